@@ -14,10 +14,12 @@ from chaos.sites.operator import eventually
 from chaos.sites.plan import ORDINARY, VOTED
 
 if TYPE_CHECKING:
+    from collections.abc import AsyncIterator
+
     from chaos.sites.contents import Contents
     from chaos.sites.ledger import Ledger, Write
     from chaos.sites.operator import Operator
-    from chaos.sites.world import World
+    from chaos.sites.world import Files, World
 
 RESTORED: Final = 2
 """So many backups of a run are restored."""
@@ -39,27 +41,41 @@ async def make(world: World, ledger: Ledger, site: str) -> None:
 async def check(world: World, ledger: Ledger, operator: Operator) -> None:
     """Restore the last backups, and note a failure for each promise that one breaks."""
     for backup in ledger.backups[-RESTORED:]:
-        machine = world.start_from_backup(backup.site, backup.data)
         try:
-            await _check_restored(world, ledger, operator, backup, machine)
+            async with restored(world, ledger, operator, backup.site, {"dump.rdb": backup.data}, "dump.rdb") as machine:
+                await _check_restored(world, ledger, operator, backup, machine)
         except NoReplyError as error:
             ledger.fail("backup does not restore", str(error))
-        world.kill(machine)
 
 
-async def _check_restored(world: World, ledger: Ledger, operator: Operator, backup: Backup, machine: str) -> None:
+@contextlib.asynccontextmanager
+async def restored(
+    world: World, ledger: Ledger, operator: Operator, site: str, files: Files, source: str
+) -> AsyncIterator[str]:
+    """A block during which a new machine serves a store that is founded from a site's files. Gives the machine's name.
+
+    Raises `NoReplyError` if the store does not come to serve.
+    """
+    machine = world.start_from_backup(site, files, source)
+
     async def why_not_serving() -> str:
         reply = await ask(world, machine, "ping")
         return "" if reply == "PONG" else str(reply)
 
+    try:
+        if reason := await eventually(world, why_not_serving, RESTORE_S):
+            raise NoReplyError(f"the restored {source} of {site}: {reason}; {world.last_exit(machine)}")
+        if "exact" in ledger.plan.features:  # docs/store/backup.md: a site that is alone must be made the home
+            name = (await operator.info(machine))["site"]
+            await operator.command(machine, "causal", "home", ledger.plan.pattern(VOTED), name)
+        yield machine
+    finally:
+        world.kill(machine)
+
+
+async def _check_restored(world: World, ledger: Ledger, operator: Operator, backup: Backup, machine: str) -> None:
     title = f"the backup of {backup.site}"
-    if reason := await eventually(world, why_not_serving, RESTORE_S):
-        ledger.fail("backup does not restore", f"{title}: {reason}; {world.last_exit(machine)}")
-        return
     ledger.counts["backups restored"] += 1
-    if "exact" in ledger.plan.features:  # docs/store/backup.md: a site that is alone must be made the home
-        name = (await operator.info(machine))["site"]
-        await operator.command(machine, "causal", "home", ledger.plan.pattern(VOTED), name)
     contents = await read_all(world, machine)
     if failure := check_whole_transactions(contents, title):
         ledger.fail(*failure)

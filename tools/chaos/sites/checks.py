@@ -31,6 +31,8 @@ if TYPE_CHECKING:
     from chaos.sites.world import World
 
 CONVERGE_S: Final = 25.0
+NEAR_DEADLINE_S: Final = 3 * 3600
+"""A nearer deadline may pass, or move with its home to another clock."""
 EMPTY_STORE_BYTES: Final = 4096
 """What `used_memory` may be with no key."""
 EMPTY_JOURNAL_ROWS: Final = 40
@@ -98,11 +100,27 @@ class Checks:
         """Take note of what the holders agree on now. Returns whether they do."""
         return await self._require(self._unserved) and await self._require(self._inequality)
 
+    async def note_unchanging(self) -> None:
+        """Note the keys that the drills must leave as they are."""
+        if any("journal.lost" in self._world.files(site) for site in self._sites):
+            return  # a drill replays these writes
+        if await self.read_again():
+            seconds, _ = await ask(self._world, self._sites[0], "time")
+            far_ms = 1000 * (int(seconds) + NEAR_DEADLINE_S)
+            self._ledger.unchanging |= {key: value for key, value in self._contents.items() if value.outlasts(far_ms)}
+
     async def check_nothing_forgotten(self) -> None:
-        """The holders agree, and still have every write that they had when they last agreed."""
+        """The holders agree, and have every write that they had when they last agreed, and all `unchanging` keys."""
+        ledger = self._ledger
         before = self._present()
-        if await self.read_again() and (lost := before - self._present()):
-            self._ledger.fail("write lost in a drill", str(self._ledger.writes[min(lost)]))
+        if not await self.read_again():
+            return
+        if lost := before - self._present():
+            ledger.fail("write lost in a drill", str(ledger.writes[min(lost)]))
+        ledger.counts["unchanging keys judged"] += len(ledger.unchanging)
+        for key, value in ledger.unchanging.items():
+            if (found := self._contents.get(key)) != value:
+                ledger.fail("key changes by itself", f"{key} was {value!r:.300}, and is {found!r:.300}")
 
     async def _unserved(self) -> Failure | None:
         """Every site takes a write to each kind of key, and gets those of all others."""

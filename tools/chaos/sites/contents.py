@@ -39,6 +39,11 @@ class Value(NamedTuple):
         """Return the content as `keys.reading` gives it."""
         return self.content[::2] if self.type == "zset" else self.content
 
+    def outlasts(self, time_ms: int) -> bool:
+        """Whether neither the key nor any of its fields has a deadline before this time."""
+        deadlines = [self.deadline, *(self.more if self.type == "hash" and self.more else ())]
+        return not any(0 <= each < time_ms for each in deadlines)
+
 
 Contents = dict[str, Value]
 """By key. The keys of database 1 end in `@1`."""

@@ -18,6 +18,7 @@ from chaos.sites.plan import CHANGING, SINGLE, VOTED
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
+    from chaos.sites.contents import Contents
     from chaos.sites.plan import Plan
     from chaos.sites.world import Files
     from harness.linearizability import Call
@@ -127,6 +128,8 @@ class Ledger:
         self.deliveries: defaultdict[str, list[Delivery]] = defaultdict(list)
         """By stream, what its group has delivered as new."""
         self.backups: list[Backup] = []
+        self.unchanging: Contents = {}
+        """Keys that no client writes during the drills and that do not expire, as all their holders have shown them."""
 
         self.ready = dict.fromkeys(plan.sites, False)
         """The last answer of each site's `/readyz`."""

@@ -14,6 +14,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from causalcast import CausalcastError, GroupClosedError, JoinError, JournalError, datatypes
+from causalcast.testing.process import CURRENT
 from chaos.sites.calls import CALLS, EXPIRING, make_call
 from chaos.sites.checks import CONVERGE_S
 from chaos.sites.ledger import MARKER
@@ -51,6 +52,12 @@ def _mark(replica: datatypes.Replica, kind: str, marker: str, cause: str) -> Non
             (handle.add if kind.endswith("set") else handle.append)(marker)
         replica.counter("count").increment()
         replica.map("causes")[marker] = cause
+
+
+def _is_alive() -> bool:
+    """Whether the caller's process runs. A killed process unwinds for a while, on files that no longer count."""
+    process = CURRENT.get()
+    return process is not None and process.alive
 
 
 def _values(replica: datatypes.Replica) -> dict[str, Any]:
@@ -93,6 +100,8 @@ class Programs:
                     group="library",
                     compare_every=3,
                 ) as replica:
+                    if not _is_alive():
+                        return
                     self._replicas[site] = replica
                     await self._work(site, replica)
             await asyncio.sleep(RESTART_S)
@@ -124,7 +133,8 @@ class Programs:
         _mark(replica, self._chance.choice(MARKED), marker, self._chance.choice(latest or [""]))
         with contextlib.suppress(TimeoutError):
             await replica.replicated(timeout=SYNC_S)
-            self._durable.add(marker)
+            if _is_alive():
+                self._durable.add(marker)
 
     def _judge(self, site: str, replica: datatypes.Replica) -> set[str]:
         """Return a replica's markers. Each must be there once, with all of its batch and with its cause."""

@@ -102,6 +102,7 @@ LIMITS: Final[dict[str, tuple[float, ...]]] = {
 FIXED_LIMITS: Final[dict[str, float]] = {
     "runtime.limits.TAIL_BYTES": 16 * 1024,
     "runtime.journal.writer.KEPT_BYTES": 64 * 1024,
+    "runtime.hosts.state.UNSAVED_ROWS": 100,
     "protocols.tcb_dynamic.state.backlog.PAGE_WEIGHT": 32 * 1024,
     "protocols.tcb_dynamic.wire.spans.SPAN_LEAST": 1,
     "store.engine.keys.large_moves.MAX_SENT_AT_ONCE": 20,

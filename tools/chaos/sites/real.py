@@ -179,11 +179,13 @@ class RealWorld:
     def add_options(self, site: str, *options: str) -> None:
         self._machines[site].arguments += options
 
-    def start_from_backup(self, site: str, backup: bytes) -> str:
+    def start_from_backup(self, site: str, files: Files, source: str) -> str:
         name = f"restored-{len(self._machines)}"
-        file = self._folder / f"{name}.rdb"
-        file.write_bytes(backup)
-        self._machines[name] = _Machine(site, self._folder / name, ["--partial", "--restore", str(file)])
+        folder = self._folder / f"{name}-backup"
+        folder.mkdir()
+        for file, data in files.items():
+            (folder / file).write_bytes(data)
+        self._machines[name] = _Machine(site, self._folder / name, ["--partial", "--restore", str(folder / source)])
         self.start(name)
         return name
 
@@ -215,6 +217,10 @@ class RealWorld:
             (disk / name).parent.mkdir(exist_ok=True)
             (disk / name).write_bytes(data)
 
+    def rename_file(self, site: str, old: str, new: str) -> None:
+        disk = self._machines[site].disk
+        (disk / old).rename(disk / new)
+
     def fill_disk(self, site: str, *, full: bool) -> None:
         self._machines[site].file_size_limit = 0 if full else resource.RLIM_INFINITY
         self._machines[site].limit_files()
@@ -243,5 +249,5 @@ class RealWorld:
     def reset(self, one: str, other: str) -> None:
         self._network.reset(frozenset((one, other)))
 
-    def add_latency(self, sender: str, receiver: str, seconds: float) -> None:
-        """All links have the plan's mean latency."""
+    def add_latency(self, sender: str, receiver: str, seconds: float) -> bool:
+        return False  # all links have the plan's mean latency

@@ -51,6 +51,7 @@ async def run(world: World, ledger: Ledger, redis: tuple[Redis, Redis]) -> None:
                 checks.check_homes()
                 await checks.check_groups()
                 await checks.check_messages()
+                await checks.note_unchanging()
                 await drills.run(world, ledger, operator)
                 await checks.check_nothing_forgotten()
                 await examples.judge()

@@ -110,12 +110,12 @@ class VirtualWorld:
         self._programs[site] = program
         return True
 
-    def start_from_backup(self, site: str, backup: bytes) -> str:
+    def start_from_backup(self, site: str, files: Files, source: str) -> str:
         machine = f"restored {len(self._sites)}"
         restored = self._sites[machine] = self._cluster.site(machine, start=False)
-        restored.restore_disk({"backup.rdb": backup})
+        restored.restore_disk({f"backup/{name}": data for name, data in files.items()})
         restored.name = site
-        restored.options += ["--join", "", "--partial", "--restore", str(restored.disk.folder / "backup.rdb")]
+        restored.options += ["--join", "", "--partial", "--restore", str(restored.disk.folder / "backup" / source)]
         restored.start()
         return machine
 
@@ -136,6 +136,10 @@ class VirtualWorld:
 
     def restore_disk(self, site: str, files: Files) -> None:
         self._sites[site].restore_disk(files)
+
+    def rename_file(self, site: str, old: str, new: str) -> None:
+        folder = self._sites[site].disk.folder
+        (folder / old).rename(folder / new)
 
     def fill_disk(self, site: str, *, full: bool) -> None:
         self._sites[site].disk.full = full
@@ -161,6 +165,7 @@ class VirtualWorld:
     def reset(self, one: str, other: str) -> None:
         self._network.reset(one, other)
 
-    def add_latency(self, sender: str, receiver: str, seconds: float) -> None:
+    def add_latency(self, sender: str, receiver: str, seconds: float) -> bool:
         latency_s = self._network.latency_s
         latency_s[sender, receiver] = max(latency_s.get((sender, receiver), 0) + seconds, 0)
+        return True

@@ -60,8 +60,11 @@ class World(Protocol):
     def add_options(self, site: str, *options: str) -> None:
         """Put options at the end of the command line of a site's later processes."""
 
-    def start_from_backup(self, site: str, backup: bytes) -> str:
-        """Found a new store on a new machine, with the name `site` and `--restore`. Returns the machine's name."""
+    def start_from_backup(self, site: str, files: Files, source: str) -> str:
+        """Found a new store on a new machine, with the name `site`. Returns the machine's name.
+
+        `source` is the one of the `files` that `--restore` names.
+        """
 
     def run_beside(self, site: str, program: Callable[[Path], Coroutine[None, None, None]]) -> bool:
         """Have every later process of a site also run `program` with its folder. Returns whether this world can."""
@@ -80,6 +83,8 @@ class World(Protocol):
 
     def restore_disk(self, site: str, files: Files) -> None:
         """Kill the process, and replace all files."""
+
+    def rename_file(self, site: str, old: str, new: str) -> None: ...
 
     def fill_disk(self, site: str, *, full: bool) -> None: ...
 
@@ -102,7 +107,8 @@ class World(Protocol):
     def reset(self, one: str, other: str) -> None:
         """Break the connections between two sites."""
 
-    def add_latency(self, sender: str, receiver: str, seconds: float) -> None: ...
+    def add_latency(self, sender: str, receiver: str, seconds: float) -> bool:
+        """Make a link slower, or with a negative time faster again. Returns whether this world can."""
 
 
 def apply_limits(limits: dict[str, float], assign: Callable[[object, str, object], None] = setattr) -> None:

@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from chaos.sites.connection import NoReplyError
-from chaos.sites.drills import clients, homes, places, restarts
+from chaos.sites.drills import bounds, clients, homes, journals, places, restarts
 from chaos.sites.drills.stage import Stage
 
 if TYPE_CHECKING:
@@ -21,11 +21,15 @@ ANY: Final = ""
 DRILLS: Final = {
     clients.pop_behind_a_cut: ANY,
     clients.share_jobs: ANY,
+    clients.hang_up_on_a_pop: ANY,
     clients.watch_keys: ANY,
     clients.cache_keys: ANY,
     clients.read_much: ANY,
     clients.deploy_code: ANY,
     clients.run_endless_script: "scripts",
+    clients.run_long_script: ANY,
+    bounds.fill_the_backlog: ANY,
+    bounds.fill_the_memory: ANY,
     homes.refuse_mistakes: "homes",
     homes.hand_over: "homes",
     homes.change_beside_a_hung_site: "homes",
@@ -36,6 +40,10 @@ DRILLS: Final = {
     homes.replace_a_site: "homes",
     places.refuse_mistakes: "places",
     places.pop_while_a_place_moves: "places",
+    places.watch_while_a_place_moves: "places",
+    places.lose_the_new_holder: "places",
+    places.nest_places: "places",
+    places.begin_a_place_anew: "places",
     places.write_around_a_cut: "places",
     places.move_under_writes: "places",
     places.evict_the_only_holder: "places",
@@ -44,6 +52,8 @@ DRILLS: Final = {
     restarts.crash_with_the_only_copy: ANY,
     restarts.catch_up_across_restarts: ANY,
     restarts.restart_all: ANY,
+    journals.restore_from_a_journal: ANY,
+    journals.move_a_file_away: ANY,
 }
 """Each drill with the feature that it needs. They run in a random order, so each meets what the others have left."""
 

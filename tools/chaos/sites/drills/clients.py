@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final
 from causalcast.store.engine.remote.requests import MAX_REQUEST_BYTES
 from chaos.sites.churn import ENDLESS_SCRIPT
 from chaos.sites.connection import Connection, Error, NoReplyError, ask
-from chaos.sites.drills.stage import PAUSE_S
+from chaos.sites.drills.stage import FAR_S, PAUSE_S
 from chaos.sites.liveness import PROGRESS_S
 from chaos.sites.merges import isolated
 from chaos.sites.plan import ORDINARY, PLACED, VOTED
@@ -18,6 +18,7 @@ if TYPE_CHECKING:
     from chaos.sites.drills.stage import Stage
 
 LIBRARY: Final = "#!lua name=drill\nredis.register_function('seven', function() return 7 end)"
+LONG_SCRIPT: Final = "local count = redis.call('incr', KEYS[1]) for i = 1, 6e6 do end return count"
 WORKERS: Final = 3
 QUEUES: Final = (
     ("rpush {key} {job}", "blpop {key} 0"),
@@ -41,10 +42,16 @@ async def require_job(stage: Stage, worker: Connection, key: str) -> None:
     stage.expect("no progress: blocked pop", f"a full queue at {worker.site}", reply, [key, "job"])
 
 
+async def _serving_sites(stage: Stage, prefix: str) -> list[str]:
+    """Return the holders or the leader of a kind of key; none for ordinary keys."""
+    row = (await stage.operator.table(stage.sites[0], "places" if prefix == PLACED else "homes")).get(prefix, {})
+    names: str = row.get("holders") or row.get("home") or ""
+    return names.split(",") if names else []
+
+
 async def _forwarding_site(stage: Stage, prefix: str) -> tuple[str, str]:
     """Draw a site that mostly has to forward the writes to a kind of key, and another site."""
-    row = (await stage.operator.table(stage.sites[0], "places" if prefix == PLACED else "homes")).get(prefix, {})
-    serving = (row.get("holders") or row.get("home") or "").split(",")
+    serving = await _serving_sites(stage, prefix)
     forwarding = [site for site in stage.sites if site not in serving]
     site = stage.chance.choice(forwarding if forwarding and stage.chance.random() < 0.8 else stage.sites)
     return site, stage.chance.choice([each for each in stage.sites if each != site])
@@ -93,6 +100,31 @@ async def share_jobs(stage: Stage) -> None:
         stage.expect("jobs are not shared", f"{waiting} at {site}", [job for job in jobs if job in replies], jobs)
 
     await asyncio.gather(*map(share, stage.prefixes))
+
+
+async def hang_up_on_a_pop(stage: Stage) -> None:
+    """A worker goes while its pop is on the way to a home or a place. The job is put back."""
+    world = stage.world
+    for prefix in stage.prefixes:
+        serving = await _serving_sites(stage, prefix)
+        forwarding = [site for site in stage.sites if site not in serving]
+        if not (serving and forwarding):
+            continue
+        site = stage.chance.choice(forwarding)
+        key = f"{prefix}:abandoned"
+        await stage.require("does not serve", site, "rpush", key, "job", "next", wanted=2)
+        await stage.spread(*serving)
+        others = [each for each in stage.sites if each != site]
+        if not all(world.add_latency(site, each, FAR_S) for each in others):
+            return
+        with stage.connect(site) as worker:
+            await worker.open()
+            worker.write(stage.chance.choice((("lpop", key), ("blpop", key, 0))))
+            await asyncio.sleep(FAR_S / 2)
+        for each in others:
+            world.add_latency(site, each, -FAR_S)
+        await asyncio.sleep(2 * FAR_S + 2 * PAUSE_S)
+        await stage.require("job lost", site, "lpop", key, 2, wanted=["job", "next"])
 
 
 async def watch_keys(stage: Stage) -> None:
@@ -175,3 +207,14 @@ async def run_endless_script(stage: Stage) -> None:
     site, _ = await _forwarding_site(stage, prefix)
     await stage.require_refusal("ERR", site, "eval", ENDLESS_SCRIPT, 1, f"{prefix}:endless")
     await stage.require("refused write is there", site, "incr", f"{prefix}:endless", wanted=1)
+
+
+async def run_long_script(stage: Stage) -> None:
+    """A script that needs a trial run takes effect once."""
+    if "scripts" in stage.plan.features:  # the time limit of these plans leaves no room after a trial
+        return
+    for prefix in stage.prefixes:
+        site, _ = await _forwarding_site(stage, prefix)
+        script = f"-- {prefix}\n{LONG_SCRIPT}"  # a script that has passed a trial gets no second one
+        await stage.require("wrong count", site, "eval", script, 1, f"{prefix}:tried", wanted=1)
+        await stage.require("wrong count", site, "incr", f"{prefix}:tried", wanted=2)

@@ -22,7 +22,7 @@ CONFIGURED: Final = "n"
 LOCK_MS: Final = 100_000
 CONVERSION_MS: Final = 250
 """The most by which the conversion between two clocks may move a deadline, on the links of a store that is whole."""
-_TTL_AT_LEADER: Final = "return redis.call('pttl', KEYS[1])"
+_TTLS_AT_LEADER: Final = "return {redis.call('pttl', KEYS[1]), redis.call('hpttl', KEYS[2], 'fields', 1, 'lease')[1]}"
 
 
 async def restore_voters(stage: Stage) -> None:
@@ -96,9 +96,11 @@ async def lose_the_leader(stage: Stage) -> None:
 
 
 async def _take_lock(stage: Stage, site: str, prefix: str) -> tuple[float, float]:
-    """Take a lock, and return the times between which that has happened."""
+    """Take a lock as a key and as a field, and return the times between which that has happened."""
     began = stage.world.now()
     await stage.require("does not serve", site, "set", f"{prefix}:lease", 1, "px", LOCK_MS)
+    field = "hsetex", f"{prefix}:leases", "px", LOCK_MS, "fields", 1, "lease", 1
+    await stage.require("does not serve", site, *field, wanted=1)
     return began, stage.world.now()
 
 
@@ -109,10 +111,10 @@ async def _require_ttl(stage: Stage, site: str, prefix: str, taken: tuple[float,
         reply = await stage.operator.command(site, *acquire)
     stage.expect("no progress: homes", f"{acquire} at {site}", reply, None)
     most = LOCK_MS - 1000 * (stage.world.now() - taken[1]) + CONVERSION_MS
-    ttl = await ask(stage.world, site, "eval", _TTL_AT_LEADER, 1, f"{prefix}:lease")
+    ttls = await ask(stage.world, site, "eval", _TTLS_AT_LEADER, 2, f"{prefix}:lease", f"{prefix}:leases")
     least = LOCK_MS - 1000 * (stage.world.now() - taken[0]) - CONVERSION_MS
-    if not (isinstance(ttl, int) and least <= ttl <= most):
-        stage.ledger.fail("expiry", f"the new leader gives {prefix}:lease {ttl} ms, not {least:.0f} to {most:.0f}")
+    if not (isinstance(ttls, list) and all(least <= each <= most for each in ttls)):
+        stage.ledger.fail("expiry", f"the new leader gives {prefix}:lease {ttls} ms, not {least:.0f} to {most:.0f}")
 
 
 def _require_distinct(stage: Stage, replies: list[object]) -> None:

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import math
 from typing import TYPE_CHECKING, Final
 
 from chaos.sites.connection import ask
 from chaos.sites.drills.clients import require_job
-from chaos.sites.drills.stage import PAUSE_S
+from chaos.sites.drills.stage import FAR_S, PAUSE_S
 from chaos.sites.keys import LARGE_ELEMENTS
 from chaos.sites.liveness import PROGRESS_S
 from chaos.sites.merges import isolated
@@ -22,6 +23,10 @@ AWAITED: Final = "e"
 MOVED: Final = "f"
 ORPHANED: Final = "i"
 STOPPED: Final = "k"
+GIVEN: Final = "l"
+WATCHED: Final = "q"
+NESTED: Final = "r"
+ABANDONED: Final = "t"
 """The first letters of the keys to which the drills give a place."""
 
 
@@ -63,6 +68,40 @@ async def pop_while_a_place_moves(stage: Stage) -> None:
     await stage.require("placed write lost", site, "lpop", key, wanted="next")
 
 
+async def watch_while_a_place_moves(stage: Stage) -> None:
+    """A site gives away a key that a client watches, and the new holder writes the key. EXEC must fail."""
+    site, holder = stage.chance.sample(stage.sites, 2)
+    key = f"{WATCHED}:watched"
+    with stage.connect(site) as watcher:
+        await watcher.call("watch", key)
+        await _give(stage, WATCHED, holder)
+        await stage.require("does not serve", holder, "set", key, 1)
+        *_, result = await watcher.pipeline(("multi",), ("incr", key), ("exec",))
+    stage.expect("wrong WATCH", f"EXEC on {key} at {site}", result, None)
+    await _give(stage, WATCHED)
+
+
+async def nest_places(stage: Stage) -> None:
+    """A narrower pattern takes its keys out of a wider place, and gives them back when it is removed."""
+    wide, narrow = stage.chance.sample(stage.sites, 2)
+    inner = f"{NESTED}:inner"
+    names = f"{inner}:key", f"{NESTED}:outer:key"
+
+    async def require_holders(*holders: str) -> None:
+        for key, holder in zip(names, holders, strict=True):
+            await stage.require("placed write lost", holder, "keys", key, wanted=[key])
+            await stage.require("placed write lost", stage.chance.choice(stage.sites), "get", key, wanted="1")
+
+    await stage.send(narrow, *(("incr", key) for key in names))
+    await _give(stage, NESTED, wide)
+    await _give(stage, inner, narrow)
+    await require_holders(narrow, wide)
+    await _give(stage, inner)
+    await require_holders(wide, wide)
+    await _give(stage, NESTED)
+    await require_holders(narrow, narrow)
+
+
 async def write_around_a_cut(stage: Stage) -> None:
     """Two holders have no link to each other. They get each other's writes unless they share a strict place."""
     places = await stage.operator.table(stage.sites[0], "places")
@@ -101,6 +140,36 @@ async def move_under_writes(stage: Stage) -> None:
         await _give(stage, MOVED, second, third)
     for site in stage.sites:
         await stage.require("placed write lost", site, "scard", large, wanted=LARGE_ELEMENTS)
+
+
+async def lose_the_new_holder(stage: Stage) -> None:
+    """Keys move to a site that loses its disk before it has shown them. The former holder gives the keys back."""
+    world = stage.world
+    places = await stage.lists(stage.sites[0])
+    only_holders = {sites for (rule, _), sites in places.items() if rule == "place"}
+    candidates = [each for each in stage.sites if each not in only_holders]
+    if not candidates:
+        return
+    new = stage.chance.choice(candidates)
+    former = stage.chance.choice([each for each in stage.sites if each != new])
+    key = f"{GIVEN}:counter"
+    await _give(stage, GIVEN, former)
+    await stage.require("does not serve", former, "incr", key, wanted=1)
+    if not world.add_latency(former, new, FAR_S):
+        return
+    moving = asyncio.create_task(stage.operator.command(former, "causal", "place", f"{GIVEN}:*", new))
+    while not moving.done() and (await stage.operator.table(former, "places"))[GIVEN]["holders"] != new:
+        await asyncio.sleep(FAR_S / 4)
+    stage.ledger.note_identity_loss("lose disk")
+    async with stage.down(new, "SIGKILL"):
+        stage.ledger.note_lost_files(world.files(new))
+        stage.ledger.note_rollback(new, -math.inf, "new disk")
+        world.restore_disk(new, {})
+        world.add_latency(former, new, -FAR_S)
+    await moving
+    await stage.operator.recover()
+    await stage.require("placed write lost", former, "get", key, wanted="1")
+    await _give(stage, GIVEN)
 
 
 async def stop_a_holder(stage: Stage) -> None:
@@ -148,3 +217,33 @@ async def evict_the_only_holder(stage: Stage) -> None:
 
     if await eventually(stage.world, needless_copies, PROGRESS_S):
         stage.ledger.fail("leftovers", f"{holder} keeps a copy of keys that are back")
+
+
+async def begin_a_place_anew(stage: Stage) -> None:
+    """A place goes on without its evicted holder. That site leaves its keys to the operator, in a file."""
+    world = stage.world
+    holder, other = stage.chance.sample(stage.sites, 2)
+    key = f"{ABANDONED}:counter"
+    await _give(stage, ABANDONED, holder)
+    await stage.require("does not serve", holder, "incrby", key, 7, wanted=7)
+    await stage.spread(holder)
+    earlier_files = set(world.files(holder))
+    stage.ledger.note_identity_loss("evict")
+    with isolated(world, holder, stage.sites):
+        await stage.require("no progress: eviction", other, "causal", "evict", holder, "force")
+        await stage.require("no progress: places", other, "causal", "place", f"{ABANDONED}:*", other)
+        await stage.require("does not serve", other, "incr", key, wanted=1)
+    await stage.operator.recover()
+
+    async def has_no_alarm() -> bool:
+        return not (await world.metrics(holder))["places_in_conflict"]
+
+    if await eventually(world, has_no_alarm, PROGRESS_S):
+        stage.ledger.fail("no alarm: places", f"{holder} does not say that it has kept keys")
+    await stage.require("wrong count", holder, "get", key, wanted="1")
+    files = world.files(holder)
+    copies = [name for name in files.keys() - earlier_files if name.endswith(".rdb") and key.encode() in files[name]]
+    stage.expect("placed write lost", f"the count of kept copies at {holder}", len(copies), 1)
+    for name in copies:
+        world.rename_file(holder, name, "abandoned.rdb")
+    await _give(stage, ABANDONED)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import itertools
+import json
 from typing import TYPE_CHECKING, Final
 
 from causalcast.store.data.memory.disposal import STEP_ELEMENTS
@@ -31,6 +32,8 @@ _BY_TYPE: Final = (
     ("xadd {key} * f 1", "xgroup create {key} g 0 mkstream", "xgroup destroy {key} g", "xtrim {key} maxlen 1"),
 )
 """A key mostly gets the writes of one row. None of the deadlines passes."""
+ROLLED_BACK_WRITES: Final = 30
+_WRITE_AND_LOOP: Final = "for _, each in ipairs(ARGV) do redis.pcall(unpack(cjson.decode(each))) end while true do end"
 WRITES: Final = 20
 RECOVERY_SYNCS: Final = 4
 VALUE_BYTES: Final = 10, 3000, 20_000
@@ -41,6 +44,7 @@ async def merge_across_a_restart(stage: Stage) -> None:
     """Many keys get a few concurrent writes each, so that no later write hides a wrong merge. All sites must agree.
 
     One site restarts between its own writes and those of the others, so that it merges into what it has stored.
+    Neither a script that is rolled back nor a later drill may change the result.
     """
     chance = stage.chance
     stem = f"{ORDINARY}:burst"
@@ -62,7 +66,12 @@ async def merge_across_a_restart(stage: Stage) -> None:
         await asyncio.sleep(chance.choice((0, PAUSE_S / 3, 3 * PAUSE_S)))
     await stage.operator.recover()
     await stage.spread(*stage.sites)
+    if "scripts" in stage.plan.features:
+        for site in stage.sites:
+            writes = [json.dumps(draw(number)) for number in chance.sample(range(MERGED_KEYS), ROLLED_BACK_WRITES)]
+            await stage.require_refusal("ERR", site, "eval", _WRITE_AND_LOOP, 1, f"{stem}:large", *writes)
     first, *others = [await read_all(stage.world, site, f"{stem}:*") for site in stage.sites]
+    stage.ledger.unchanging |= first
     for view in others:
         for key in sorted({*first, *view}):
             stage.expect("holders differ", key, view.get(key), first.get(key))

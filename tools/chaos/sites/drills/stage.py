@@ -25,6 +25,8 @@ Ending: TypeAlias = Literal["SIGKILL", "SIGTERM", "loss of power"]
 SIGNALS: Final[tuple[Ending, ...]] = "SIGKILL", "SIGTERM"
 PAUSE_S: Final = 0.3
 """Longer than a round trip in a store that is whole."""
+FAR_S: Final = 0.2
+"""The delay of a link on which a drill can act between a question and its answer."""
 AFTER_MS: Final = 5000
 """For so long a site may take to have the writes of a token."""
 COUNTING_PAUSE_S: Final = 0.05
@@ -94,6 +96,9 @@ class Stage:
             {"SIGKILL": world.kill, "SIGTERM": world.terminate, "loss of power": world.lose_power}[ending](site)
             if await eventually(world, runs, PROGRESS_S):
                 self.ledger.fail("does not end", f"{site} still runs {PROGRESS_S:g} s after SIGTERM")
+            if ending == "SIGTERM" and self.chance.random() < 0.5:
+                self.ledger.say(f"{site} is switched off")  # what a graceful stop has left must be on the disk
+                world.lose_power(site)
             yield
 
     async def restart(self, site: str, ending: Ending | None = None) -> None:

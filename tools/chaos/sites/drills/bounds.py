@@ -1,0 +1,84 @@
+"""Drills of the bounds on the backlog and on memory: writes are refused, and removals still work."""
+
+from __future__ import annotations
+
+import contextlib
+import itertools
+from typing import TYPE_CHECKING
+
+from chaos.sites.connection import Error, ask
+from chaos.sites.liveness import PROGRESS_S
+from chaos.sites.operator import eventually
+from chaos.sites.plan import ORDINARY
+
+if TYPE_CHECKING:
+    from collections.abc import AsyncIterator, Sequence
+
+    from chaos.sites.drills.stage import Stage
+
+
+@contextlib.asynccontextmanager
+async def _configured(stage: Stage, sites: Sequence[str], *settings: object) -> AsyncIterator[None]:
+    """A block during which some sites have other settings, which are given as to CONFIG SET."""
+    before = {site: await ask(stage.world, site, "config", "get", *settings[::2]) for site in sites}
+    for site in sites:
+        await stage.require("does not serve", site, "config", "set", *settings)
+    try:
+        yield
+    finally:
+        for site in sites:
+            await stage.require("does not serve", site, "config", "set", *before[site])
+
+
+async def _prepare_keys(stage: Stage, prefixes: Sequence[str], name: str) -> list[str]:
+    """Return a set of each kind of key, with a member for each site."""
+    names = [f"{prefix}:{name}" for prefix in prefixes]
+    for key in names:
+        await stage.require("does not serve", stage.sites[0], "sadd", key, *stage.sites, wanted=len(stage.sites))
+    await stage.spread(*stage.sites)
+    return names
+
+
+async def _require_only_removals(stage: Stage, code: str, sites: Sequence[str], names: list[str]) -> None:
+    for site in sites:
+        for key in names:
+            await stage.require_refusal(code, site, "sadd", key, "refused")
+            await stage.require("no progress: removals", site, "srem", key, site, wanted=1)
+
+
+async def _require_members(stage: Stage, names: list[str], members: Sequence[str]) -> None:
+    await stage.operator.recover()
+    await stage.spread(*stage.sites)
+    for key in names:
+        found = await ask(stage.world, stage.chance.choice(stage.sites), "smembers", key)
+        stage.expect("refused write is there", key, sorted(found), sorted(members))
+
+
+async def fill_the_backlog(stage: Stage) -> None:
+    """A site is away, and the others have no room for more of what that site misses."""
+    if "backlog evicts" in stage.plan.features:
+        return
+    absent, *present = stage.chance.sample(stage.sites, len(stage.sites))
+    ordinary, *homed = await _prepare_keys(stage, [ORDINARY, *stage.plan.homes], "backlogged")
+
+    async def has_room() -> bool:
+        replies = [await ask(stage.world, site, "incr", f"{ordinary}:ballast") for site in present]
+        return not all(isinstance(each, Error) for each in replies)
+
+    async with stage.down(absent, "SIGTERM"), _configured(stage, present, "backlog-memory", 1):
+        if await eventually(stage.world, has_room, PROGRESS_S):
+            stage.ledger.fail("bound is ignored", f"{present} take writes beyond backlog-memory")
+            return
+        await _require_only_removals(stage, "BACKLOG", present, [ordinary])
+        for site, key in itertools.product(present, homed):
+            await stage.require_refusal("BACKLOG", site, "sadd", key, "refused")
+    await _require_members(stage, [ordinary], [absent])
+    await _require_members(stage, homed, stage.sites)
+
+
+async def fill_the_memory(stage: Stage) -> None:
+    """All sites are beyond `maxmemory`, and may evict nothing."""
+    names = await _prepare_keys(stage, stage.prefixes, "crowded")
+    async with _configured(stage, stage.sites, "maxmemory-policy", "noeviction", "maxmemory", 1):
+        await _require_only_removals(stage, "OOM", stage.sites[1:], names)
+    await _require_members(stage, names, [stage.sites[0]])
