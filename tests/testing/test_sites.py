@@ -91,6 +91,34 @@ def test_the_first_call_after_a_loss_of_power_meets_no_dead_connection(monkeypat
         assert tokyo.incr("eu:visits") == 2
 
 
+@pytest.mark.parametrize("holder_has_dialled", [False, True])
+@pytest.mark.parametrize("has_line", [False, True])
+@pytest.mark.parametrize("down_s", [0.02, 0.1, 0.3])
+def test_a_call_after_a_quick_restart_does_not_fail_with_an_earlier_call(down_s, has_line, holder_has_dialled):
+    async def restart_under_a_call():
+        early, late = (redis.asyncio.Redis(host=caller.host, port=caller.port) for _ in range(2))
+        await early.ping()
+        holder.lose_power()  # so the call begins while the link seems to be up
+        calling = asyncio.gather(early.get("eu:visits"), return_exceptions=True)
+        await asyncio.sleep(down_s)
+        holder.start()
+        while holder.why_not_ready() or caller.metrics()["places_unreachable"]:
+            await asyncio.sleep(0.01)
+        count = await late.incr("eu:visits")
+        await asyncio.gather(calling, late.aclose())
+        await early.aclose()
+        return count
+
+    with Cluster(seed=1) as cluster:
+        holder = cluster.site("paris", "--place", "eu:*=paris")
+        caller = cluster.site("tokyo")
+        if holder_has_dialled:  # then the caller also asks the holder to dial back, and waits for that
+            holder.kill()
+            cluster.restart("paris")
+        assert (caller if has_line else holder).client().incr("eu:visits") == 1
+        assert cluster.run(restart_under_a_call()) == 2
+
+
 def test_a_full_disk_refuses_writes_until_it_has_room(causal_cluster):
     site = causal_cluster.site("paris")
     client = site.client()

@@ -92,6 +92,8 @@ class _Opening:
         self.over = asyncio.Event()
         """Set once the lane has a line, or the attempt has failed."""
         self.reason = "the line was closed"
+        self.is_outdated = False
+        """Whether the link has come up anew since the attempt began, so that its failure says nothing about now."""
 
 
 class CallLines:
@@ -180,6 +182,7 @@ class CallLines:
     def restarted(self, member: ProcessId) -> None:
         """End the lines to the earlier run of `member`. If its address has changed, nothing else would for a while."""
         self._kept = {call: reply for call, reply in self._kept.items() if call[0] != member}
+        self._outdate_openings(member)
         for bulk in (False, True):
             for line in list(self._lines.get((member, bulk), ())):
                 self._mesh.end_rpc(line.rpc, f"{member} was started again")
@@ -189,6 +192,7 @@ class CallLines:
 
         A member tells of its restart only on its first connection, which this end may never have seen open.
         """
+        self._outdate_openings(member)
         for bulk in (False, True):
             for line in self._lines.get((member, bulk), ()):
                 if line.rpc.error is None:
@@ -199,14 +203,26 @@ class CallLines:
     async def _line_for(self, lane: Lane) -> _CallLine:
         """Return the line of `lane`, and open one if needed. Raises `CallError`."""
         member, bulk = lane
-        if not self._mesh.is_connected(member):
-            raise CallError(f"there is no link to {member}", delivered=False)
-        if lane not in self._lines:
-            opening = self._openings.get(lane) or self._open(lane, has_rung=self._mesh.ring(member, _RING_BITS[bulk]))
+        may_try_again = True
+        while True:
+            if not self._mesh.is_connected(member):
+                raise CallError(f"there is no link to {member}", delivered=False)
+            if lane in self._lines:
+                return self._lines[lane][0]
+            opening = self._openings.get(lane)
+            if opening is None or opening.over.is_set():  # one whose line has ended takes a moment to go
+                opening = self._open(lane, has_rung=self._mesh.ring(member, _RING_BITS[bulk]))
             await opening.over.wait()
-            if lane not in self._lines:
+            if lane in self._lines:
+                return self._lines[lane][0]
+            if not (opening.is_outdated and may_try_again):
                 raise CallError(f"{member} cannot be called: {opening.reason}", delivered=False)
-        return self._lines[lane][0]
+            may_try_again = False
+
+    def _outdate_openings(self, member: ProcessId) -> None:
+        for bulk in (False, True):
+            if (opening := self._openings.get((member, bulk))) is not None:
+                opening.is_outdated = True
 
     def _dial_back(self, member: ProcessId, bits: int) -> None:
         for bulk, bit in _RING_BITS.items():
@@ -218,7 +234,8 @@ class CallLines:
         self._openings[lane] = opening
 
         def ended(_: object) -> None:
-            del self._openings[lane]
+            if self._openings.get(lane) is opening:
+                del self._openings[lane]
             opening.over.set()
 
         self._mesh.spawn(self._dial(lane, opening, has_rung=has_rung)).add_done_callback(ended)
