@@ -28,6 +28,7 @@ if TYPE_CHECKING:
 MANUAL: Final = ROOT / "docs/store/store.md"
 MORE_ROWS: Final = """
 | `SET k xyz` | `SETRANGE k 1 ab` `APPEND k c` | `SETRANGE k 2 d` `APPEND k e` | `GET k` | `xadce` |
+| `SET k x` | `SETRANGE k 3 a` | `SETRANGE k 5 b` | `STRLEN k` `GETRANGE k 3 3` | `6` `a` |
 | `SET k x` | `APPEND k a` | `SET k y` | `GET k` | `ya` |
 | `SET k 00` | `SETBIT k 7 1` | `BITFIELD k SET u4 12 5` | `GET k` | `15` |
 | `SET k 1` | `INCRBYFLOAT k 0.5` `INCRBYFLOAT k 0.5` `INCR k` | `INCRBYFLOAT k 0.25` | `GET k` | `3.25` |
@@ -125,6 +126,22 @@ class Examples:
         await self.judge()
         self._played = [row for row in self._played if row.then[0][0] != _WRITES_AFTERWARDS]
 
+    async def play_after(self, rest: Callable[[], Awaitable[None]], converge: Callable[[], Awaitable[bool]]) -> None:
+        """Do as `play` does without near deadlines, and call `rest` between the first and the concurrent writes."""
+        sites = self._ledger.plan.sites
+        pair = self._chance.sample(sites, 2)
+        lasting = [row for row in rows() if "SOON" not in str(row)]
+        cast = {
+            site: [row.with_keys(f"{ORDINARY}:rested:{site}:{at}", 0) for at, row in enumerate(lasting)]
+            for site in pair
+        }
+        await self._prepare(pair, cast)
+        await rest()
+        with isolated(self._world, pair[0], sites):
+            await self._write_apart(pair, cast)
+        await self._note_played(pair, cast, converge)
+        await self.judge()
+
     async def _play(self, converge: Callable[[], Awaitable[bool]]) -> None:
         sites = self._ledger.plan.sites
         pair = self._chance.sample(sites, 2)
@@ -138,22 +155,36 @@ class Examples:
             ]
             for site in pair
         }
-        for site in pair:
-            await self._send(site, [command for row in cast[site] for command in row.before])
-        for site, other in (pair, pair[::-1]):
-            (token,) = await self._send(site, [["causal", "token"]])
-            await self._send(other, [["causal", "after", token, "1000"]])
+        await self._prepare(pair, cast)
         with isolated(self._world, pair[0], sites):
-            for site, other in (pair, pair[::-1]):
-                writes = [command for row in cast[site] if _THEN not in row.earlier for command in row.earlier]
-                writes += [command for row in cast[other] for command in row.later]
-                await self._send(site, [["set", f"{_ORDER}:{other}", site], *writes, ["set", f"{_ORDER}:{site}", site]])
-                await asyncio.sleep(APART_S)
+            await self._write_apart(pair, cast)
             for site in sorted(pair, key=passed_at.__getitem__):
                 # A write that comes before the sweep makes the expiry itself, in the same batch.
                 await asyncio.sleep(passed_at[site] + self._chance.choice((APART_S, SWEEP_S)) - self._world.now())
                 await self._send(site, [row.earlier[1] for row in cast[site] if _THEN in row.earlier])
             await asyncio.sleep(max(passed_at.values()) + SWEEP_S - self._world.now())
+        await self._note_played(pair, cast, converge)
+
+    async def _prepare(self, pair: list[str], cast: dict[str, list[Row]]) -> None:
+        """Make the writes from which both sites start."""
+        for site in pair:
+            await self._send(site, [command for row in cast[site] for command in row.before])
+        for site, other in (pair, pair[::-1]):
+            (token,) = await self._send(site, [["causal", "token"]])
+            await self._send(other, [["causal", "after", token, "1000"]])
+
+    async def _write_apart(self, pair: list[str], cast: dict[str, list[Row]]) -> None:
+        """Make the concurrent writes that wait for no deadline."""
+        for site, other in (pair, pair[::-1]):
+            writes = [command for row in cast[site] if _THEN not in row.earlier for command in row.earlier]
+            writes += [command for row in cast[other] for command in row.later]
+            await self._send(site, [["set", f"{_ORDER}:{other}", site], *writes, ["set", f"{_ORDER}:{site}", site]])
+            await asyncio.sleep(APART_S)
+
+    async def _note_played(
+        self, pair: list[str], cast: dict[str, list[Row]], converge: Callable[[], Awaitable[bool]]
+    ) -> None:
+        """Note the rows whose later writes were later by the store's clocks too."""
         # The second time is for the repairs, which follow the expiries.
         if await converge() and await converge():
             for site in pair:  # the key has met this site's last write and the other's first

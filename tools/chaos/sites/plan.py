@@ -99,6 +99,8 @@ LIMITS: Final[dict[str, tuple[float, ...]]] = {
     "store.engine.remote.requests.MAX_REQUEST_COMMANDS": (2,),
 }
 """Small values that make rare paths common. A plan has some of them."""
+REMEMBERED_KEYS: Final = 400
+"""More than the clients write between a WATCH and its EXEC, which would fail otherwise."""
 FIXED_LIMITS: Final[dict[str, float]] = {
     "runtime.limits.TAIL_BYTES": 16 * 1024,
     "runtime.journal.writer.KEPT_BYTES": 64 * 1024,
@@ -109,6 +111,7 @@ FIXED_LIMITS: Final[dict[str, float]] = {
     "store.commands.ranges.MAX_NAMED_ELEMENTS": 2,
     "store.commands.types.lists.MAX_POSITIONED_ELEMENTS": 100,
     "store.data.keys.large.MAX_REMOVED_AT_ONCE": 8,
+    "store.engine.homes.versions.REMEMBERED_KEYS": REMEMBERED_KEYS,
 }
 """Every run has these. A simulated sync reads the whole file, and no run could afford real pages, bursts and large
 keys.

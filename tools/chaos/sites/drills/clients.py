@@ -12,7 +12,7 @@ from chaos.sites.connection import Connection, Error, NoReplyError, ask
 from chaos.sites.drills.stage import FAR_S, PAUSE_S
 from chaos.sites.liveness import PROGRESS_S
 from chaos.sites.merges import isolated
-from chaos.sites.plan import ORDINARY, PLACED, VOTED
+from chaos.sites.plan import ORDINARY, PLACED, REMEMBERED_KEYS, VOTED
 
 if TYPE_CHECKING:
     from chaos.sites.drills.stage import Stage
@@ -146,6 +146,51 @@ async def watch_keys(stage: Stage) -> None:
         stage.expect("wrong WATCH", f"EXEC on {key} at {site}", results, [[2], None, [11]])
 
     await asyncio.gather(*map(watch, stage.prefixes))
+
+
+async def watch_behind_the_leader(stage: Stage) -> None:
+    """EXEC fails although the client's site has not got the write yet, however many other keys were written since."""
+    world = stage.world
+    site, other = await _forwarding_site(stage, VOTED)
+    key = f"{VOTED}:overtaken"
+    count = stage.chance.choice((0, 1, 2))
+    fillers = [[f"{key}:{turn}:{number}" for number in range(REMEMBERED_KEYS)] for turn in range(count)]
+    senders = [each for each in stage.sites if each != site]
+    with stage.connect(site) as watcher:
+        await watcher.call("watch", key)
+        for sender in senders:
+            world.add_latency(sender, site, 4 * FAR_S)
+        await stage.require("does not serve", other, "set", key, 1)
+        for names in fillers:
+            await stage.send(other, ("mset", *(word for name in names for word in (name, 1))))
+        *_, result = await watcher.pipeline(("multi",), ("incr", key), ("exec",))
+        for sender in senders:
+            world.add_latency(sender, site, -4 * FAR_S)
+    stage.expect("wrong WATCH", f"EXEC on {key} at {site}", result, None)
+    await stage.send(other, *(("del", *names) for names in fillers))
+
+
+async def follow_a_stream(stage: Stage) -> None:
+    """A reader that keeps its connection also gets an entry that comes late from a site that was cut off."""
+    for prefix in (ORDINARY, PLACED):
+        writers = stage.sites if prefix == ORDINARY else await _serving_sites(stage, prefix)
+        if len(writers) < 2:
+            continue
+        apart, other = stage.chance.sample(writers, 2)
+        site = stage.chance.choice([each for each in stage.sites if each not in writers] or [other])
+        key = f"{prefix}:followed"
+        await stage.require("does not serve", other, "xadd", key, "2-0", "f", 2, wanted="2-0")
+        with stage.connect(site) as reader:
+            await stage.spread(other)
+            with isolated(stage.world, apart, stage.sites):
+                await stage.require("does not serve", apart, "xadd", key, "3-0", "f", 3, wanted="3-0")
+                await stage.require("does not serve", other, "xadd", key, "4-0", "f", 4, wanted="4-0")
+                await asyncio.sleep(PAUSE_S)
+                replies = [await reader.call("xread", "streams", key, "2-0")]
+            await stage.spread(apart, other)
+            replies.append(await reader.call("xread", "streams", key, "4-0"))
+        wanted = [[[key, [[f"{number}-0", ["f", str(number)]]]]] for number in (4, 3)]
+        stage.expect("entry skipped", f"XREAD at {site}", replies, wanted)
 
 
 async def cache_keys(stage: Stage) -> None:

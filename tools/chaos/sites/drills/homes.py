@@ -66,7 +66,7 @@ async def ask_for_advice(stage: Stage) -> None:
 
 
 async def hand_over(stage: Stage) -> None:
-    """A home goes to the site that the operator names, and its locks keep their TTLs."""
+    """A home goes to the site that the operator names, and its locks keep their TTLs. So do all homes of a site."""
     for prefix in (VOTED, SINGLE):
         row = (await stage.operator.table(stage.sites[0], "homes"))[prefix]
         successor = stage.chance.choice(row["sites"].split(",") if prefix == VOTED else stage.sites)
@@ -76,6 +76,13 @@ async def hand_over(stage: Stage) -> None:
         leader = (await stage.operator.table(asked, "homes"))[prefix]["home"]
         stage.expect("OK without effect", f"the table at {asked} after a handover", leader, successor)
         await _require_ttl(stage, asked, prefix, taken)
+    rows = await stage.operator.table(asked, "homes")
+    leader = rows[VOTED]["home"]
+    successor = stage.chance.choice([each for each in rows[VOTED]["sites"].split(",") if each != leader])
+    own = [row for row in rows.values() if row["home"] == leader]
+    if all("," not in row["sites"] or successor in row["sites"] for row in own):
+        homes = {row["sites"] for row in own}
+        await stage.require("no progress: handover", leader, "causal", "handover", successor, wanted=len(homes))
 
 
 async def lose_the_leader(stage: Stage) -> None:

@@ -27,6 +27,7 @@ GIVEN: Final = "l"
 WATCHED: Final = "q"
 NESTED: Final = "r"
 ABANDONED: Final = "t"
+CONFIGURED: Final = "u"
 """The first letters of the keys to which the drills give a place."""
 
 
@@ -69,13 +70,16 @@ async def pop_while_a_place_moves(stage: Stage) -> None:
 
 
 async def watch_while_a_place_moves(stage: Stage) -> None:
-    """A site gives away a key that a client watches, and the new holder writes the key. EXEC must fail."""
+    """A site gives away a key, and the new holder writes it. A WATCH and a client's cache must notice."""
     site, holder = stage.chance.sample(stage.sites, 2)
     key = f"{WATCHED}:watched"
-    with stage.connect(site) as watcher:
-        await watcher.call("watch", key)
+    with stage.connect(site) as watcher, stage.connect(site) as listener:
+        number, _ = await listener.pipeline(("client", "id"), ("subscribe", "__redis__:invalidate"))
+        await watcher.pipeline(("client", "tracking", "on", "redirect", number), ("get", key), ("watch", key))
         await _give(stage, WATCHED, holder)
         await stage.require("does not serve", holder, "set", key, 1)
+        ((_, _, outdated),) = await listener.read(1)
+        stage.expect("stale cache", f"the first invalidation at {site}", outdated or [key], [key])
         *_, result = await watcher.pipeline(("multi",), ("incr", key), ("exec",))
     stage.expect("wrong WATCH", f"EXEC on {key} at {site}", result, None)
     await _give(stage, WATCHED)
@@ -100,6 +104,30 @@ async def nest_places(stage: Stage) -> None:
     await require_holders(wide, wide)
     await _give(stage, NESTED)
     await require_holders(narrow, narrow)
+
+
+async def place_by_an_option(stage: Stage) -> None:
+    """A site is restarted with `--place` for a new pattern. The place comes to be, and has the earlier keys."""
+    site, holder = stage.chance.sample(stage.sites, 2)
+    pattern = f"{CONFIGURED}:*"
+    key = f"{CONFIGURED}:counter"
+    await stage.require("does not serve", site, "incr", key, wanted=1)
+    stage.world.add_options(site, "--place", f"{pattern}={holder}")
+    await stage.restart(site, "SIGTERM")
+    await stage.operator.recover()
+
+    async def is_missing() -> bool:
+        return (await stage.lists(site)).get(("place", pattern)) != holder
+
+    if await eventually(stage.world, is_missing, PROGRESS_S):
+        stage.ledger.fail("no progress: places", f"the new --place of {site} has no effect")
+    await stage.require("wrong count", site, "incr", key, wanted=2)
+    cursor, names, _ = await ask(stage.world, site, "causal", "scan", 0, pattern)
+    while cursor != "0":
+        cursor, more, _ = await ask(stage.world, site, "causal", "scan", cursor, pattern)
+        names += more
+    stage.expect("placed write lost", f"CAUSAL SCAN at {site}", names, [key])
+    await _give(stage, CONFIGURED)
 
 
 async def write_around_a_cut(stage: Stage) -> None:
@@ -166,6 +194,8 @@ async def lose_the_new_holder(stage: Stage) -> None:
         stage.ledger.note_rollback(new, -math.inf, "new disk")
         world.restore_disk(new, {})
         world.add_latency(former, new, -FAR_S)
+        if stage.chance.random() < 0.5:
+            await stage.restart(former)
     await moving
     await stage.operator.recover()
     await stage.require("placed write lost", former, "get", key, wanted="1")
@@ -173,12 +203,18 @@ async def lose_the_new_holder(stage: Stage) -> None:
 
 
 async def stop_a_holder(stage: Stage) -> None:
-    """WAIT counts the other holder, and a worker goes over to that holder when the first one stops."""
+    """WAIT counts the other holder. A read goes on beside a holder that hangs, and a worker beside one that stops."""
     first, second, site = stage.chance.sample(stage.sites, 3)
     key = f"{STOPPED}:jobs"
     await _give(stage, STOPPED, first, second)
     replies = await stage.send(site, ("incr", f"{STOPPED}:counter"), ("wait", 2, int(3000 * PAUSE_S)))
     stage.expect("wrong WAIT", f"a write at {site}", replies, [1, 1])
+    hung = stage.chance.choice((first, second))
+    with stage.operator.kept_down(hung):
+        stage.world.stop(hung)
+        await stage.require("no progress: places", site, "get", f"{STOPPED}:counter", wanted="1")
+        stage.world.resume(hung)
+    await stage.operator.recover()
     with stage.connect(site) as worker:
         await worker.open()
         worker.write(("blpop", key, 0))
@@ -204,6 +240,8 @@ async def evict_the_only_holder(stage: Stage) -> None:
         await stage.require_refusal("ERR", other, "causal", "evict", holder)
         await stage.require("no progress: eviction", other, "causal", "evict", holder, "force")
         await stage.require_refusal("PLACEDOWN", other, "get", names[0])
+        *_, afterwards = await stage.send(other, ("multi",), increments[0], ("exec",), ("ping",))
+        stage.expect("unlike Redis", f"PING after a refused EXEC at {other}", afterwards, "PONG")
     await stage.operator.recover()
     await stage.operator.wait_for_lost_writes(holder)
     await stage.operator.command(holder, "causal", "lost", "replay")

@@ -13,7 +13,10 @@ from chaos.sites.commands import FAR_S
 from chaos.sites.connection import NoReplyError, ask
 from chaos.sites.contents import read_all
 from chaos.sites.drills.stage import PAUSE_S, SIGNALS
+from chaos.sites.examples import Examples
+from chaos.sites.liveness import PROGRESS_S
 from chaos.sites.merges import isolated
+from chaos.sites.operator import eventually
 from chaos.sites.plan import ORDINARY
 
 if TYPE_CHECKING:
@@ -77,6 +80,57 @@ async def merge_across_a_restart(stage: Stage) -> None:
             stage.expect("holders differ", key, view.get(key), first.get(key))
 
 
+async def merge_after_a_rest(stage: Stage) -> None:
+    """The manual's examples also hold for keys that have lost their timestamps, or were loaded from a journal."""
+
+    async def is_unsettled() -> bool:
+        return any([(await stage.world.metrics(site))["unsettled_keys"] for site in stage.sites])
+
+    async def rest() -> None:
+        settles, restarts = stage.chance.choice(((True, False), (False, True), (True, True)))
+        if settles:
+            await eventually(stage.world, is_unsettled, PROGRESS_S)
+        if restarts:
+            await asyncio.gather(*map(stage.restart, stage.sites))
+            await stage.operator.recover()
+
+    async def converge() -> bool:
+        await stage.spread(*stage.sites)
+        return True
+
+    await Examples(stage.world, stage.ledger).play_after(rest, converge)
+
+
+async def outlive_an_author(stage: Stage) -> None:
+    """A site crashes when only one other site has its write. The others get that write with the next of that site."""
+    world = stage.world
+    key = f"{ORDINARY}:outlived"
+    for turn in 1, 2:  # the second time shows what the first repair has left behind
+        author, witness, *others = stage.chance.sample(stage.sites, len(stage.sites))
+        with contextlib.ExitStack() as cuts:
+            for other in others:
+                world.cut(author, other)
+                cuts.callback(world.mend, author, other)
+            await stage.send(author, ("incr", key))
+            await _await_count(stage, [witness], key, 2 * turn - 1)
+            async with stage.down(author, "SIGKILL"):
+                await stage.send(witness, ("incr", key))
+                if stage.chance.random() < 0.3:
+                    await asyncio.sleep(PAUSE_S / 3)
+                    await stage.restart(others[0])
+                await _await_count(stage, others, key, 2 * turn)
+        await stage.operator.recover()
+        await stage.spread(*stage.sites)
+
+
+async def _await_count(stage: Stage, sites: list[str], key: str, count: int) -> None:
+    async def lagging() -> list[str]:
+        return [site for site in sites if await ask(stage.world, site, "get", key) != str(count)]
+
+    left = await eventually(stage.world, lagging, PROGRESS_S)
+    stage.expect("no progress: replication", f"the search for sites without {count} in {key}", left, [])
+
+
 async def crash_with_the_only_copy(stage: Stage) -> None:
     """A site that is cut off has trouble with its disk, and crashes. The site keeps all that it has called synced."""
     world = stage.world
@@ -116,12 +170,24 @@ async def _crash_in_the_recovery(stage: Stage, site: str) -> None:
 
 
 async def catch_up_across_restarts(stage: Stage) -> None:
-    """A site misses much. A supplier restarts with its backlog, and the site restarts while it catches up."""
+    """A site misses much, and restarts while it catches up. Before, a supplier has a full disk, and restarts too."""
     absent, *writers = stage.chance.sample(stage.sites, 3)
     key = f"{ORDINARY}:missed"
     async with stage.down(absent, stage.chance.choice(SIGNALS)):
         for writer in writers * WRITES:
             await stage.send(writer, ("set", f"{key}:ballast", "v" * VALUE_BYTES[-1]), ("incr", key))
+        with stage.operator.disk_trouble(writers[0]):
+            stage.world.fill_disk(writers[0], full=True)
+            for _ in range(WRITES // 4):
+                await stage.send(writers[1], ("set", f"{key}:ballast", "v" * VALUE_BYTES[-1]))
+            await asyncio.sleep(PAUSE_S)
+            stage.world.fill_disk(writers[0], full=False)
+
+        async def refusal() -> bool:
+            return bool(await ask(stage.world, writers[0], "set", f"{key}:ballast", "") != "OK")
+
+        if await eventually(stage.world, refusal, PROGRESS_S):
+            stage.ledger.fail("no progress: writes", f"{writers[0]} refuses writes although its disk has room again")
         await stage.send(writers[0], ("del", f"{key}:ballast"), ("waitaof", 1, 0, 0))
         await stage.restart(writers[0], stage.chance.choice((*SIGNALS, "loss of power")))
     for ending in stage.chance.sample(SIGNALS, len(SIGNALS)):
