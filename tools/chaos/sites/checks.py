@@ -107,7 +107,11 @@ class Checks:
         if await self.read_again():
             seconds, _ = await ask(self._world, self._sites[0], "time")
             far_ms = 1000 * (int(seconds) + NEAR_DEADLINE_S)
-            self._ledger.unchanging |= {key: value for key, value in self._contents.items() if value.outlasts(far_ms)}
+            for key, value in self._contents.items():
+                # docs/store/streams.md: a group's counters begin anew in a file, such as a kept copy.
+                may_be_recounted = value.type == "stream" and self._ledger.holder_lists.get(key[0])
+                if value.outlasts(far_ms) and not may_be_recounted:
+                    self._ledger.unchanging[key] = value
 
     async def check_nothing_forgotten(self) -> None:
         """The holders agree, and have every write that they had when they last agreed, and all `unchanging` keys."""

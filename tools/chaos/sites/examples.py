@@ -72,7 +72,6 @@ _NEXT_WRITES: Final = {
     "list": ("rpush", "next"),
     "zset": ("zadd", "1", "next"),
 }
-_ORDER: Final = f"{ORDINARY}:example:order"
 
 
 class Row(NamedTuple):
@@ -114,10 +113,12 @@ def _as_text(reply: Any) -> str:
 class Examples:
     """The examples of one run."""
 
-    def __init__(self, world: World, ledger: Ledger) -> None:
+    def __init__(self, world: World, ledger: Ledger, name: str = "example") -> None:
+        """`name` is a part of all keys, so that a run can play the examples twice."""
+        self._stem = f"{ORDINARY}:{name}"
         self._world = world
         self._ledger = ledger
-        self._chance = random.Random(f"examples {ledger.plan.seed}")
+        self._chance = random.Random(f"{name}s {ledger.plan.seed}")
         self._played: list[Row] = []
 
     async def play(self, converge: Callable[[], Awaitable[bool]]) -> None:
@@ -132,8 +133,7 @@ class Examples:
         pair = self._chance.sample(sites, 2)
         lasting = [row for row in rows() if "SOON" not in str(row)]
         cast = {
-            site: [row.with_keys(f"{ORDINARY}:rested:{site}:{at}", 0) for at, row in enumerate(lasting)]
-            for site in pair
+            site: [row.with_keys(f"{self._stem}:{site}:{at}", 0) for at, row in enumerate(lasting)] for site in pair
         }
         await self._prepare(pair, cast)
         await rest()
@@ -150,9 +150,7 @@ class Examples:
         passed_at = {site: self._world.now() + soon_s - clock for site, clock in clocks.items()}
         # By site, the rows in which that site has the earlier writes.
         cast = {
-            site: [
-                row.with_keys(f"{ORDINARY}:example:{site}:{at}", int(1000 * soon_s)) for at, row in enumerate(rows())
-            ]
+            site: [row.with_keys(f"{self._stem}:{site}:{at}", int(1000 * soon_s)) for at, row in enumerate(rows())]
             for site in pair
         }
         await self._prepare(pair, cast)
@@ -178,7 +176,8 @@ class Examples:
         for site, other in (pair, pair[::-1]):
             writes = [command for row in cast[site] if _THEN not in row.earlier for command in row.earlier]
             writes += [command for row in cast[other] for command in row.later]
-            await self._send(site, [["set", f"{_ORDER}:{other}", site], *writes, ["set", f"{_ORDER}:{site}", site]])
+            first, last = (["set", f"{self._stem}:order:{each}", site] for each in (other, site))
+            await self._send(site, [first, *writes, last])
             await asyncio.sleep(APART_S)
 
     async def _note_played(
@@ -188,7 +187,7 @@ class Examples:
         # The second time is for the repairs, which follow the expiries.
         if await converge() and await converge():
             for site in pair:  # the key has met this site's last write and the other's first
-                if await ask(self._world, site, "get", f"{_ORDER}:{site}") != site:
+                if await ask(self._world, site, "get", f"{self._stem}:order:{site}") != site:
                     self._played += cast[site]
 
     async def _clock(self, site: str) -> float:

@@ -150,22 +150,20 @@ async def watch_keys(stage: Stage) -> None:
 
 async def watch_behind_the_leader(stage: Stage) -> None:
     """EXEC fails although the client's site has not got the write yet, however many other keys were written since."""
-    world = stage.world
-    site, other = await _forwarding_site(stage, VOTED)
+    leaders = await _serving_sites(stage, VOTED)
+    site, other = stage.chance.sample([each for each in stage.sites if each not in leaders], 2)
     key = f"{VOTED}:overtaken"
     count = stage.chance.choice((0, 1, 2))
     fillers = [[f"{key}:{turn}:{number}" for number in range(REMEMBERED_KEYS)] for turn in range(count)]
-    senders = [each for each in stage.sites if each != site]
     with stage.connect(site) as watcher:
         await watcher.call("watch", key)
-        for sender in senders:
-            world.add_latency(sender, site, 4 * FAR_S)
-        await stage.require("does not serve", other, "set", key, 1)
-        for names in fillers:
-            await stage.send(other, ("mset", *(word for name in names for word in (name, 1))))
-        *_, result = await watcher.pipeline(("multi",), ("incr", key), ("exec",))
-        for sender in senders:
-            world.add_latency(sender, site, -4 * FAR_S)
+        with isolated(stage.world, site, stage.sites):
+            await stage.require("does not serve", other, "set", key, 1)
+            for names in fillers:
+                await stage.send(other, ("mset", *(word for name in names for word in (name, 1))))
+            watcher.write(("multi",), ("incr", key), ("exec",))
+            await asyncio.sleep(PAUSE_S / 10)
+        *_, result = await watcher.read(3)
     stage.expect("wrong WATCH", f"EXEC on {key} at {site}", result, None)
     await stage.send(other, *(("del", *names) for names in fillers))
 
@@ -186,7 +184,7 @@ async def follow_a_stream(stage: Stage) -> None:
                 await stage.require("does not serve", apart, "xadd", key, "3-0", "f", 3, wanted="3-0")
                 await stage.require("does not serve", other, "xadd", key, "4-0", "f", 4, wanted="4-0")
                 await asyncio.sleep(PAUSE_S)
-                replies = [await reader.call("xread", "streams", key, "2-0")]
+                replies = [await reader.call("xread", "streams", key, "2-0", seconds=PROGRESS_S)]
             await stage.spread(apart, other)
             replies.append(await reader.call("xread", "streams", key, "4-0"))
         wanted = [[[key, [[f"{number}-0", ["f", str(number)]]]]] for number in (4, 3)]

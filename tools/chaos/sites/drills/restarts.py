@@ -98,7 +98,7 @@ async def merge_after_a_rest(stage: Stage) -> None:
         await stage.spread(*stage.sites)
         return True
 
-    await Examples(stage.world, stage.ledger).play_after(rest, converge)
+    await Examples(stage.world, stage.ledger, "rest").play_after(rest, converge)
 
 
 async def outlive_an_author(stage: Stage) -> None:
