@@ -170,6 +170,8 @@ class Checks:
         for attempt in range(2):
             for site in self._sites:
                 ledger.note_lost_files(self._world.files(site))
+                if (await self._world.metrics(site)).get("places_in_conflict"):
+                    ledger.note_kept_copies(self._world.files(site))
             present = self._present()
             missing = [write for write in ledger.writes.values() if not present[write.marker]]
             lost = [

@@ -151,7 +151,7 @@ class Ledger:
         self.has_given_keys_back = False
         """Whether a site has filled a place from its kept copy. Those keys may show writes whose causes are lost."""
         self.listed: set[str] = set()
-        """The markers that were seen in a file of lost writes."""
+        """The markers that were seen in a file of lost writes, or in a kept copy that is left to the operator."""
         for prefix, sites in plan.places.items():
             self.holder_lists[prefix].append(sites)
 
@@ -216,6 +216,12 @@ class Ledger:
     def note_lost_files(self, files: Files) -> None:
         """Note the writes that a disk's file of lost writes lists."""
         self.listed.update(MARKER.findall(files.get("journal.lost", b"").decode("latin-1")))
+
+    def note_kept_copies(self, files: Files) -> None:
+        """Note the writes in the kept copies of a site that leaves these files to the operator."""
+        for name, data in files.items():
+            if name.startswith("journal.kept-"):
+                self.listed.update(MARKER.findall(data.decode("latin-1")))
 
     def _surely_holds(self, site: str, prefix: str) -> bool:
         """Whether a site that shows a key has it on its own disk, and is never told to give it away."""

@@ -37,6 +37,7 @@ DRILLS: Final = {
     homes.change_beside_a_hung_site: "homes",
     homes.ask_for_advice: "exact",
     homes.lose_the_leader: "homes",
+    homes.ask_without_an_answer: "homes",
     homes.change_under_writes: "homes",
     homes.change_by_options: "homes",
     homes.replace_a_site: "homes",

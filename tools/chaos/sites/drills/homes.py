@@ -5,10 +5,11 @@ from __future__ import annotations
 import asyncio
 from typing import TYPE_CHECKING, Final
 
-from chaos.sites.connection import as_dict, ask
+from chaos.sites.connection import Error, as_dict, ask
 from chaos.sites.drills.stage import PAUSE_S, SIGNALS
 from chaos.sites.faults import begin_change
 from chaos.sites.liveness import PROGRESS_S
+from chaos.sites.merges import isolated
 from chaos.sites.operator import eventually
 from chaos.sites.plan import ORDINARY, SINGLE, STRICT, VOTED
 
@@ -100,6 +101,23 @@ async def lose_the_leader(stage: Stage) -> None:
             reply = await stage.operator.command(asked, "causal", "home", "unused:*", asked)
             stage.expect("mistake is not refused", f"{reply!r} at {asked}", "needs every site" in reply, True)
     _require_distinct(stage, replies)
+
+
+async def ask_without_an_answer(stage: Stage) -> None:
+    """A site that is cut off from the leaders ends a write in time, by an error or by closing the connection."""
+    rows = await stage.operator.table(stage.sites[0], "homes")
+    site = stage.chance.choice(
+        [each for each in stage.sites if each not in (rows[VOTED]["home"], rows[SINGLE]["home"])]
+    )
+    names = [f"{prefix}:unanswered" for prefix in (VOTED, SINGLE)]
+    with isolated(stage.world, site, stage.sites):
+        replies = await asyncio.gather(*(ask(stage.world, site, "incr", key, seconds=PROGRESS_S) for key in names))
+    await stage.operator.recover()
+    for key, reply in zip(names, replies, strict=True):
+        is_ended = isinstance(reply, Error) and "TimeoutError" not in reply
+        stage.expect("request never ends", f"{reply!r} at {site}", is_ended, True)
+        if "nothing was written" in str(reply):
+            await stage.require("refused write is there", site, "incr", key, wanted=1)
 
 
 async def _take_lock(stage: Stage, site: str, prefix: str) -> tuple[float, float]:
