@@ -46,7 +46,7 @@ NEWER_COMMANDS: Final = {
 }
 """Each with the error that it gets while sites of format 1 are members, if any. Afterwards all work."""
 PLACED: Final = {f"eu:{number}": b"%d" % number for number in range(100)}
-REFUSAL: Final = "the store has format 2, which 0.1.1 cannot read: upgrade this site"
+REFUSAL: Final = "the store has format 4, which 0.1.1 cannot read: upgrade this site"
 
 
 class Upgrade:
@@ -126,7 +126,7 @@ class Upgrade:
                 raise
             print(f"an old site is refused now: {REFUSAL}")
         else:
-            raise RunError("an old site has joined a store of format 2")
+            raise RunError("an old site has joined a store of a newer format")
 
     def _step(self, title: str, action: Callable[[], object]) -> None:
         before = self.workload.outcomes["done"]
