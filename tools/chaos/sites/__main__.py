@@ -90,10 +90,12 @@ def _describe(result: Result) -> str:
 def _report_failure(result: Result, name: str) -> None:
     print(f"  {result.plan.durability}; {', '.join(result.plan.features) or 'no features'}")
     lines = _lines(result.timeline)
-    if len(lines) > SHOWN_LINES:
-        print(f"  ({len(lines) - SHOWN_LINES} earlier lines are in the log)")
-    for line in lines[-SHOWN_LINES:]:
-        print(line[:SHOWN_CHARACTERS])
+    failures = [at for at, line in enumerate(lines) if " FAILED, " in line]
+    end = min(failures, default=len(lines))  # what has led to the first failure matters most
+    if end > SHOWN_LINES:
+        print(f"  ({end - SHOWN_LINES} earlier lines are in the log)")
+    for at in [*range(max(end - SHOWN_LINES, 0), end), *failures]:
+        print(lines[at][:SHOWN_CHARACTERS])
     file = _keep(result, name)
     print(f"  log: {file.with_suffix('.log')}; again: python -m chaos.sites {file}", flush=True)
 
