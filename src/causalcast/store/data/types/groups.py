@@ -145,7 +145,7 @@ class GroupPosition:
     def advance(self, to: bytes, ends: dict[bytes, bytes]) -> None:
         """Pass the entries up to an ID. `ends` has the last known ID of each lane; the other lanes are forgotten."""
         lanes = {}
-        for lane, end in ends.items():
+        for lane, end in sorted(ends.items()):  # so that equal positions have equal bytes
             bounds = self.lanes.get(lane) or [self.floor]
             high = min(to, end)
             if high > bounds[-1]:
