@@ -108,6 +108,8 @@ class Site:
         self.name, self.slot = member_name(identity), ROSTER.slots[identity]
         self.skew = world.rng.choice((0, 1, 1, 1000)) * world.rng.randint(-TTL_MS, TTL_MS)
         self.unstable, self.tasks, self.up = [], set(), False
+        self.handlers, self.measured = [], {identity}
+        """The tasks in which others answer its calls, and the identities whose clocks it has measured."""
 
     def start(self):
         self._table = StateTable()
@@ -173,7 +175,8 @@ class Site:
         callee, luck = self.world.sites.get(member_name(identity)), self.world.rng.random()
         if not (callee and callee.identity == identity and self.world.linked(self, callee)) or luck < 0.05:
             raise CallError("lost")
-        await asyncio.wait([callee.spawn(callee.engine.incoming_calls.answer(self.identity, request))])
+        self.handlers.append(callee.spawn(callee.engine.incoming_calls.answer(self.identity, request)))
+        await asyncio.wait(self.handlers[-1:])
         if luck < 0.2 or not callee.up:
             raise CallError("lost")
 
@@ -236,6 +239,7 @@ class Site:
             elif isinstance(each, Echo):
                 if each.to == self.identity:
                     self.homes.echoed(tag.origin, each.sent_ms, wall_ms)
+                    self.measured.add(tag.origin)
             else:
                 self.homes.hear(each, tag, wall_ms)
         self.homes.advance()
@@ -296,6 +300,7 @@ class Run:
         self._templates = ";".join([*self.rng.sample(GROUPS, 2), OTHER_WRITES]).replace("flushall;", "").split(";")
         self.sites, self.logs, self.errors, self.history, self.counts = {}, {}, [], [], Counter()
         self._cut, self.believed, self.slow, self._tokens = [], [], set(), {}
+        self._leaders = set()
         self._numbers, self._steps = itertools.count(1), itertools.count()
 
     def linked(self, one, other):
@@ -350,6 +355,18 @@ class Run:
             raise self.errors[0]
         for key in (b"h:", b"k"):
             self._require_one_rule(key)
+        self._note_leaders()
+
+    def _note_leaders(self):
+        """docs/store/homes.md: a leader cannot convert the TTLs of a predecessor whose clock it has never measured."""
+        for site in self.sites.values():
+            directory = site.engine.homes.directory
+            terms = directory.current.get(directory.of(b"h:"))
+            if site.up and terms and terms.leads:
+                # A joiner also has the measurements of its contact.
+                is_joiner = site.identity != site.name
+                self.counts["unmeasured clocks"] += not (is_joiner or self._leaders <= site.measured)
+                self._leaders.add(site.identity)
 
     def _require_one_rule(self, key):
         """All sites at which a key is open give it one log, and no other log may still write it."""
@@ -448,6 +465,8 @@ class Run:
         settled = all(each.up and not each.engine.homes.directory.awaits_horizon for each in self.sites.values())
         if settled and site.slot % LIVES < LIVES - 1:
             site.crash()
+            for handler in site.handlers:  # as when a line breaks: what they wait for may be lost with the disk
+                handler.cancel()
             for slot in self.logs.keys() - {each.slot for each in others}:
                 del self.logs[slot][max(each.counts[slot] for each in others) :]
             self._add(ROSTER.names[site.slot + 1], self.rng.choice(others))
@@ -486,6 +505,8 @@ class Run:
             self._cut = []
         await self._served(sites[0], ["incr", *["pop"] * sum(call.kind == "push" for call in self.history)], attempts=3)
         verdicts = judge(self.history)
+        if self.counts["unmeasured clocks"]:
+            verdicts["h:lock"] = None
         require(False not in verdicts.values(), f"not linearizable: {verdicts}")
         await self._until(lambda: not any(each.replica.keyspace.deadlines["A"] for each in sites), "a lock never ends")
         await self._until(lambda: self._is_at_rest(sites), "entries or metadata are left")
