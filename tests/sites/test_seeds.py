@@ -31,6 +31,7 @@ LEAST_JUDGED = {
     "messages judged": 9,
     "drills judged": 10,
     "results of drills judged": 100,
+    "unchanging keys judged": 20,
     "emptied stores judged": 1,
 }
 """What every seed must have judged, whatever its faults excuse."""
@@ -42,7 +43,7 @@ LEAST_JUDGED_BY_FEATURE = {
     "strict place": {"sites searched for a strict place": 1},
     "library": {"calls of the library": 50, "writes of the library that must survive": 20},
 }
-LEAST_JUDGED_BY_SEED = {2: {"outages judged": 1}, 6: {"changes undone": 1}, 15: {"backups restored": 1}}
+LEAST_JUDGED_BY_SEED = {2: {"outages judged": 1, "changes undone": 1}, 15: {"backups restored": 1}}
 """Only some plans have these checks."""
 LEAST_JUDGED_AT_ONCE = {"acknowledged writes": 400, "judged reads": 400}
 """For some seeds together, since a single one may be mostly an outage, or have no memory left."""
