@@ -129,8 +129,9 @@ class GroupPosition:
         """The start, then the ascending bounds of the spans that were delivered, each without its lower bound."""
 
     def dump(self) -> bytes:
-        """Return the value of its field."""
-        return _encode((self.generation, self.last, self.read, self.floor, self.lanes))
+        """Return the value of its field. Equal positions have equal bytes."""
+        lanes = dict(sorted(self.lanes.items()))
+        return _encode((self.generation, self.last, self.read, self.floor, lanes))
 
     def gaps(self, lane: bytes) -> list[tuple[bytes, bytes]]:
         """Return the ranges of a lane's new IDs, each without its lower bound."""
@@ -145,7 +146,7 @@ class GroupPosition:
     def advance(self, to: bytes, ends: dict[bytes, bytes]) -> None:
         """Pass the entries up to an ID. `ends` has the last known ID of each lane; the other lanes are forgotten."""
         lanes = {}
-        for lane, end in sorted(ends.items()):  # so that equal positions have equal bytes
+        for lane, end in ends.items():
             bounds = self.lanes.get(lane) or [self.floor]
             high = min(to, end)
             if high > bounds[-1]:
