@@ -191,6 +191,7 @@ class Site:
 
     def flush(self):
         if self.replica.context is not None:
+            self.world.note_leader(self)
             self.counts[self.slot] += 1
             tag = Tag(self.identity, self.counts[self.slot], (), tuple(self.counts), ROSTER)
             self.world.logs.setdefault(self.slot, []).append((tag, payload := self.replica.payload()))
@@ -355,18 +356,15 @@ class Run:
             raise self.errors[0]
         for key in (b"h:", b"k"):
             self._require_one_rule(key)
-        self._note_leaders()
 
-    def _note_leaders(self):
+    def note_leader(self, site):
         """docs/store/homes.md: a leader cannot convert the TTLs of a predecessor whose clock it has never measured."""
-        for site in self.sites.values():
-            directory = site.engine.homes.directory
-            terms = directory.current.get(directory.of(b"h:"))
-            if site.up and terms and terms.leads:
-                # A joiner also has the measurements of its contact.
-                is_joiner = site.identity != site.name
-                self.counts["unmeasured clocks"] += not (is_joiner or self._leaders <= site.measured)
-                self._leaders.add(site.identity)
+        directory = site.engine.homes.directory
+        terms = directory.current.get(directory.of(b"h:"))
+        if terms and terms.leads:
+            is_joiner = site.identity != site.name  # it also has the measurements of its contact
+            self.counts["unmeasured clocks"] += not (is_joiner or self._leaders <= site.measured)
+            self._leaders.add(site.identity)
 
     def _require_one_rule(self, key):
         """All sites at which a key is open give it one log, and no other log may still write it."""
