@@ -54,7 +54,7 @@ NEWER_VALUES = VALUES | {
     "W": ["nx", "xx", "gt", "fnx", "fxx", "keepttl", "persist", "exat", "fields", "zz"],
 }
 FIRST_FIXED_DEADLINE_S = 4_000_000_000
-"""Of those in `NEWER_VALUES` that have not passed."""
+"""The earliest future deadline in `NEWER_VALUES`. A nearer deadline comes from a TTL."""
 
 
 def comparable_deadline(deadline, per_second):

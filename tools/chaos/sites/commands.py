@@ -79,6 +79,7 @@ NOT_DRAWN: Final = {
 """The commands with the flag `readonly` or `write` that are not drawn, each with the reason."""
 
 COUNT_THRESHOLDS: Final = (
+    # The limit of homes counts keys, and no elements.
     *(int(value) for name, value in FIXED_LIMITS.items() if name.startswith("store.") and "homes" not in name),
     MAX_PACKED_ELEMENTS,
     MAX_ADDED_SINGLY,

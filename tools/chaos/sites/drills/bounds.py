@@ -56,7 +56,7 @@ async def _require_members(stage: Stage, names: list[str], members: Sequence[str
 
 async def fill_the_backlog(stage: Stage) -> None:
     """A site is away, and the others have no room for more of what that site misses."""
-    if "backlog evicts" in stage.plan.features:
+    if "backlog evicts" in stage.plan.features:  # the others would evict the absent site
         return
     absent, *present = stage.chance.sample(stage.sites, len(stage.sites))
     ordinary, *homed = await _prepare_keys(stage, [ORDINARY, *stage.plan.homes], "backlogged")

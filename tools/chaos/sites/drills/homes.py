@@ -67,7 +67,10 @@ async def ask_for_advice(stage: Stage) -> None:
 
 
 async def hand_over(stage: Stage) -> None:
-    """A home goes to the site that the operator names, and its locks keep their TTLs. So do all homes of a site."""
+    """A home goes to the site that the operator names, and its locks keep their TTLs.
+
+    Without a pattern, a handover moves all homes of the site that is asked.
+    """
     for prefix in (VOTED, SINGLE):
         row = (await stage.operator.table(stage.sites[0], "homes"))[prefix]
         successor = stage.chance.choice(row["sites"].split(",") if prefix == VOTED else stage.sites)

@@ -102,7 +102,7 @@ async def merge_after_a_rest(stage: Stage) -> None:
 
 
 async def outlive_an_author(stage: Stage) -> None:
-    """A site crashes when only one other site has its write. The others get that write with the next of that site."""
+    """A site crashes when only one witness has its write. The others get that write with the witness's next one."""
     world = stage.world
     key = f"{ORDINARY}:outlived"
     for turn in 1, 2:  # the second time shows what the first repair has left behind
