@@ -5,6 +5,7 @@ import fcntl
 import functools
 import gc
 import os
+import secrets
 from pathlib import Path
 
 import pytest
@@ -21,6 +22,8 @@ from tests.repeat import Repeat
 
 GC_THRESHOLD = 20_000
 """Allocations between two collections; with Python's 700 the simulations spend much of their time in them."""
+HASH_SEED = os.environ.get("PYTHONHASHSEED") or str(secrets.randbits(32) if THOROUGH else 0)
+"""The workers' hash seed. It orders sets of texts, so a seeded test repeats only with the same hash seed."""
 
 # By default Hypothesis fails a test for an example that was slow, which says more about the machine than the code.
 settings.register_profile("untimed", deadline=None, suppress_health_check=[HealthCheck.too_slow], print_blob=True)
@@ -39,7 +42,19 @@ def pytest_addoption(parser):
     parser.addoption("--repeat", type=int, metavar="N", help="run each test N times, with uneven waits and disks")
 
 
+@pytest.hookimpl(optionalhook=True)
+def pytest_xdist_setupnodes():
+    os.environ["PYTHONHASHSEED"] = HASH_SEED
+
+
+def pytest_terminal_summary(terminalreporter, exitstatus):
+    if exitstatus and "PYTHONHASHSEED" in os.environ:
+        terminalreporter.write_line(f"To repeat a seeded test, set PYTHONHASHSEED={HASH_SEED}")
+
+
 def pytest_configure(config):
+    if hasattr(config, "workerinput"):
+        os.environ.pop("PYTHONHASHSEED", None)  # child processes must differ in it, as the members of a group do
     os.environ.setdefault("OPENBLAS_NUM_THREADS", "1")  # its idle threads spin at each import of NumPy
     if config.getoption("outside") and (missing := [str(each) for each in outside.FOLDERS if not each.is_dir()]):
         raise pytest.UsageError(f"the tests on outside files need the folders {', '.join(missing)}")

@@ -21,6 +21,7 @@ from tests.store.server.nearby import run
 from tests.store.world import RUNS, Node, World, changed
 
 CHANGES = "del K;del K;pexpire K T;persist K;set F N;incr F;append F N;hset F a N;flushall;rename k l"
+MAX_HISTORIES = 100
 
 
 @pytest.fixture(autouse=True)
@@ -128,11 +129,15 @@ def history(seed, met):
 
 @pytest.mark.soak
 def test_converted_rows_make_an_equal_site_that_stays_equal():
+    """Which rows a history meets depends on the hash seed too, so histories go on until all kinds were met."""
+    wanted = {*"A#@-*=+", "garbage"}
     met = Counter()
-    for seed in range(RUNS // 6):
+    for seed in range(MAX_HISTORIES):
         print("seed", seed)
         history(seed, met)
-    assert {*+met} >= {*"A#@-*=+", "garbage"}
+        if seed + 1 >= RUNS // 6 and {*+met} >= wanted:
+            break
+    assert {*+met} >= wanted
 
 
 @pytest.mark.parametrize("changes", ["hdel k a", "del k", "set k 1", "hset k c 3 d 4;hdel k a", "hdel k a b;sadd k a"])
