@@ -301,7 +301,8 @@ class Run:
         self._templates = ";".join([*self.rng.sample(GROUPS, 2), OTHER_WRITES]).replace("flushall;", "").split(";")
         self.sites, self.logs, self.errors, self.history, self.counts = {}, {}, [], [], Counter()
         self._cut, self.believed, self.slow, self._tokens = [], [], set(), {}
-        self._leaders = set()
+        self._leaders = {}
+        """By identity, the skew of each site that has led."""
         self._numbers, self._steps = itertools.count(1), itertools.count()
 
     def linked(self, one, other):
@@ -363,8 +364,9 @@ class Run:
         terms = directory.current.get(directory.of(b"h:"))
         if terms and terms.leads:
             is_joiner = site.identity != site.name  # it also has the measurements of its contact
-            self.counts["unmeasured clocks"] += not (is_joiner or self._leaders <= site.measured)
-            self._leaders.add(site.identity)
+            unmeasured = [skew for identity, skew in self._leaders.items() if identity not in site.measured]
+            self.counts["unmeasured clocks"] += not is_joiner and any(skew != site.skew for skew in unmeasured)
+            self._leaders[site.identity] = site.skew
 
     def _require_one_rule(self, key):
         """All sites at which a key is open give it one log, and no other log may still write it."""
