@@ -97,6 +97,21 @@ def test_any_site_answers_for_any_key_and_only_holders_keep_it(tmp_path):
     placed(tmp_path, scenario)
 
 
+@pytest.mark.parametrize(
+    "read", ["XLEN eu:x", "XREAD STREAMS eu:x 0", "XREAD COUNT 1 STREAMS eu:x 0", "XREAD STREAMS eu:x block 0 0"]
+)
+def test_a_read_that_does_not_block_goes_on_beside_a_holder_that_is_cut_off(tmp_path, read):
+    async def scenario(sites, paris, london, tokyo):
+        await paris("XADD eu:x 5-1 f v")
+        await level(paris, london, tokyo)
+        wanted = await london(read)
+        with sites.apart("paris"):
+            async with asyncio.timeout(3):
+                assert await tokyo(read) == wanted
+
+    placed(tmp_path, scenario)
+
+
 def test_requests_across_places_are_refused_alike_at_every_site(tmp_path):
     places = EU, Place(b"jp:*", ("tokyo",)), Place(b"eu:fr:*", ("paris",), strict=True)
     script = "EVAL \"redis.call('set', KEYS[1], 1) return redis.call('{}', '{}', 1)\" 1 {}".format

@@ -343,6 +343,14 @@ def read_keys(args: Arguments) -> Arguments:
     return args[at : at + (len(args) - at) // 2]
 
 
+def has_block_option(args: Arguments) -> bool:
+    """Return whether an XREAD or XREADGROUP has the option BLOCK. A key or a group may have that name too."""
+    at = 1
+    while at < len(args) and args[at].lower() not in (b"block", b"streams"):
+        at += _OPTION_WORDS.get(args[at].lower(), 1)
+    return at < len(args) and args[at].lower() == b"block"
+
+
 _OPTION_WORDS: Final = {b"group": 3, b"count": 2, b"block": 2}
 
 

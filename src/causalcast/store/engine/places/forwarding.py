@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Final
 import msgspec
 
 from causalcast import CallError, member_name
-from causalcast.store.commands.types.streams import MAX_FOLLOWED_STREAMS
+from causalcast.store.commands.types.streams import MAX_FOLLOWED_STREAMS, has_block_option
 from causalcast.store.data.operations import LACKS_SCRIPT, NEVER, Name, Place
 from causalcast.store.engine.client import Wait
 from causalcast.store.engine.places.session import PlaceSession, asked_holders, session_of
@@ -46,6 +46,13 @@ SHUNNED_S: Final = 10.0
 def request_of(client: Client, steps: list[tuple[Command, Arguments]]) -> Arguments:
     """Return the command that runs these steps: the only one, or the EXEC of their transaction."""
     return steps[0][1] if client.queued is None else [b"exec"]
+
+
+def _may_block(entry: Command, args: Arguments) -> bool:
+    """Return whether a command may wait at its holder, so that the holder's silence is no sign of a failure."""
+    if entry.name in ("xread", "xreadgroup"):
+        return has_block_option(args)
+    return "blocking" in entry.flags
 
 
 class PlaceForwarding:
@@ -81,7 +88,7 @@ class PlaceForwarding:
             raise ReplyError(f"TRYAGAIN '{shown(place.pattern)}' has got a place meanwhile; nothing was written")
         if client.queued is not None and any(entry.local and not concerns_connection(entry) for entry, _ in steps):
             raise ReplyError(f"ERR a transaction that runs at {sites} cannot change the connection or the server")
-        blocks = client.queued is None and "blocking" in steps[0][0].flags
+        blocks = client.queued is None and _may_block(*steps[0])
         is_pop = client.queued is None and steps[0][1][0].lower() in POPS
         # A closed socket looks like a half-closed one, so the end of the input ends a pop.
         return Wait(partial(self._forward, client, place, steps, blocks=blocks), finite=not (blocks or is_pop))
