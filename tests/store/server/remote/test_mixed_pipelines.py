@@ -123,6 +123,27 @@ def test_each_mixture_takes_at_most_three_times_as_long_as_plain_writes(cluster,
         assert round_trips_of(cluster, name, kinds) < 3 * plain + 0.5, kinds
 
 
+@pytest.mark.parametrize("name", ["paris", "tokyo"])
+@pytest.mark.parametrize("is_aborted", [False, True])
+@pytest.mark.parametrize("kind", [kind for kind, lines in KINDS.items() if "INCR" in str(lines).upper()])
+def test_what_follows_a_transaction_with_select_runs_in_the_database_that_is_selected_then(
+    cluster, name, kind, is_aborted
+):
+    async def scenario():
+        empty = "DEL exact:0 exact:1", "DEL free:0"
+        line = await Connection.to(name, "CLIENT TRACKING ON OPTIN", "SELECT 1", *empty, "SELECT 0", *empty)
+        if is_aborted:
+            await line.pipeline("WATCH exact:2", "INCR exact:2")
+        following = [each.format(n=0) for each in KINDS[kind]]
+        await line.until_end(["MULTI", "SELECT 1", "INCR exact:2", "EXEC", *following, "INCR exact:1"])
+        counts = await line.pipeline(f"SELECT {int(is_aborted)}", "EXISTS exact:0 exact:1", "EXISTS free:0")
+        line.writer.close()
+        return counts
+
+    assert cluster.run(scenario()) == ["OK", 0, 0]
+    cluster.advance(1)
+
+
 @pytest.mark.parametrize("holds_reads", [True, False])
 def test_whoever_sees_a_write_of_a_pipeline_sees_the_earlier_ones(cluster, holds_reads, monkeypatch):
     if not holds_reads:

@@ -125,6 +125,8 @@ class Requests:
         """Add to a request what follows in the client's pipeline, as far as it goes that way and fits."""
         request.more = []
         gathered = Gathered()
+        if any(args[0].lower() == b"select" for args in request.commands):
+            return gathered  # only the reply says in which database the next commands run
         room = min(MAX_REQUEST_BYTES, self._replica.value_limit) - size_of([*request.commands, list(sources.values())])
         pipeline = itertools.islice(client.pipeline(MAX_REQUEST_BYTES), MAX_REQUEST_COMMANDS)
         needed = 0
