@@ -54,7 +54,7 @@ def _mark(replica: datatypes.Replica, kind: str, marker: str, cause: str) -> Non
         replica.map("causes")[marker] = cause
 
 
-def _is_alive() -> bool:
+def is_alive() -> bool:
     """Whether the caller's process runs. A killed process unwinds for a while, on files that no longer count."""
     process = CURRENT.get()
     return process is not None and process.alive
@@ -100,7 +100,7 @@ class Programs:
                     group="library",
                     compare_every=3,
                 ) as replica:
-                    if not _is_alive():
+                    if not is_alive():
                         return
                     self._replicas[site] = replica
                     await self._work(site, replica)
@@ -133,7 +133,7 @@ class Programs:
         _mark(replica, self._chance.choice(MARKED), marker, self._chance.choice(latest or [""]))
         with contextlib.suppress(TimeoutError):
             await replica.replicated(timeout=SYNC_S)
-            if _is_alive():
+            if is_alive():
                 self._durable.add(marker)
 
     def _judge(self, site: str, replica: datatypes.Replica) -> set[str]:

@@ -42,7 +42,7 @@ class VirtualWorld:
         for site in self._sites.values():
             site.options += ["--join", ",".join(each.address for each in self._sites.values())]
         self._temporary_folder = bytes(site.disk.folder.parent.parent)
-        self._programs: dict[str, Callable[[Path], Coroutine[None, None, None]]] = {}
+        self._programs: dict[str, list[Callable[[Path], Coroutine[None, None, None]]]] = {}
         self._sealed: dict[bytes, bytes] = {}
         """By the end of each sealed batch, what it contains."""
         self._note_seals()
@@ -97,17 +97,20 @@ class VirtualWorld:
         return Exit(status, "".join(traceback.format_exception(error, limit=-4)) if error else "")
 
     def start(self, site: str) -> None:
-        started = self._sites[site]
-        started.start()
-        if program := self._programs.get(site):
-            assert started._process is not None
-            self._network.loop.create_task(program(started.disk.folder), context=started._process.context())
+        self._sites[site].start()
+        for program in self._programs.get(site, ()):
+            self._run_in_process(site, program)
+
+    def _run_in_process(self, site: str, program: Callable[[Path], Coroutine[None, None, None]]) -> None:
+        if (process := self._sites[site]._process) is not None:
+            self._network.loop.create_task(program(self._sites[site].disk.folder), context=process.context())
 
     def add_options(self, site: str, *options: str) -> None:
         self._sites[site].options += options
 
     def run_beside(self, site: str, program: Callable[[Path], Coroutine[None, None, None]]) -> bool:
-        self._programs[site] = program
+        self._programs.setdefault(site, []).append(program)
+        self._run_in_process(site, program)
         return True
 
     def start_from_backup(self, site: str, files: Files, source: str) -> str:

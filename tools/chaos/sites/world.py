@@ -67,7 +67,7 @@ class World(Protocol):
         """
 
     def run_beside(self, site: str, program: Callable[[Path], Coroutine[None, None, None]]) -> bool:
-        """Have every later process of a site also run `program` with its folder. Returns whether this world can."""
+        """Have a site's processes also run `program` with their folder from now on. Returns whether this world can."""
 
     def terminate(self, site: str) -> None: ...
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from chaos.sites.connection import NoReplyError
-from chaos.sites.drills import bounds, clients, homes, journals, places, restarts
+from chaos.sites.drills import advice, bounds, clients, exact, homes, journals, members, places, restarts
 from chaos.sites.drills.stage import Stage
 
 if TYPE_CHECKING:
@@ -24,27 +24,37 @@ DRILLS: Final = {
     clients.hang_up_on_a_pop: ANY,
     clients.watch_keys: ANY,
     clients.watch_behind_the_leader: "homes",
+    clients.count_by_watching: "homes",
     clients.follow_a_stream: ANY,
     clients.cache_keys: ANY,
     clients.read_much: ANY,
     clients.deploy_code: ANY,
+    clients.expire_in_a_script: ANY,
     clients.run_endless_script: "scripts",
     clients.run_long_script: ANY,
+    advice.ask_for_prefixes: "homes",
+    advice.miss_a_home: ANY,
+    exact.read_without_a_quorum: "exact",
+    exact.select_within_a_transaction: "exact",
+    exact.mix_pipelines: "exact",
     bounds.fill_the_backlog: ANY,
     bounds.fill_the_memory: ANY,
     homes.refuse_mistakes: "homes",
     homes.hand_over: "homes",
     homes.change_beside_a_hung_site: "homes",
-    homes.ask_for_advice: "exact",
     homes.lose_the_leader: "homes",
     homes.ask_without_an_answer: "homes",
     homes.change_under_writes: "homes",
+    homes.change_at_two_sites: "homes",
+    homes.count_by_a_hash_tag: "homes",
+    homes.restore_a_voter: "homes",
     homes.change_by_options: "homes",
     homes.replace_a_site: "homes",
     places.refuse_mistakes: "places",
     places.pop_while_a_place_moves: "places",
     places.watch_while_a_place_moves: "places",
     places.lose_the_new_holder: "places",
+    places.evict_the_giver: "places",
     places.nest_places: "places",
     places.begin_a_place_anew: "places",
     places.place_by_an_option: "places",
@@ -60,6 +70,8 @@ DRILLS: Final = {
     restarts.restart_all: ANY,
     journals.restore_from_a_journal: ANY,
     journals.move_a_file_away: ANY,
+    journals.start_without_a_file: ANY,
+    members.resume_a_plain_group: ANY,
 }
 """Each drill with the feature that it needs. They run in a random order, so each meets what the others have left."""
 

@@ -19,6 +19,7 @@ if TYPE_CHECKING:
 
 LIBRARY: Final = "#!lua name=drill\nredis.register_function('seven', function() return 7 end)"
 LONG_SCRIPT: Final = "local count = redis.call('incr', KEYS[1]) for i = 1, 6e6 do end return count"
+_RENEW: Final = "return {redis.call('incr', KEYS[1]), redis.call('ttl', KEYS[1])}"
 WORKERS: Final = 3
 QUEUES: Final = (
     ("rpush {key} {job}", "blpop {key} 0"),
@@ -148,6 +149,25 @@ async def watch_keys(stage: Stage) -> None:
     await asyncio.gather(*map(watch, stage.prefixes))
 
 
+async def count_by_watching(stage: Stage) -> None:
+    """All sites increment a counter at a home by WATCH, GET and SET at once. No two succeed from one value."""
+
+    async def count_at(site: str, key: str) -> list[int]:
+        counts = []
+        with stage.connect(site) as client:
+            for _ in range(WORKERS):
+                _, value = await client.pipeline(("watch", key), ("get", key))
+                count = int(value or 0) + 1
+                *_, result = await client.pipeline(("multi",), ("set", key, count), ("exec",))
+                counts += [count] * (result == ["OK"])
+        return counts
+
+    for prefix in stage.plan.homes:
+        counts = await asyncio.gather(*(count_at(site, f"{prefix}:optimistic") for site in stage.sites * 2))
+        found = sorted(count for each in counts for count in each)
+        stage.expect("wrong WATCH", f"counting in {prefix}:*", found, list(range(1, max(len(found), 1) + 1)))
+
+
 async def watch_behind_the_leader(stage: Stage) -> None:
     """EXEC fails although the client's site has not got the write yet, however many other keys were written since."""
     leaders = await _serving_sites(stage, VOTED)
@@ -242,6 +262,18 @@ async def deploy_code(stage: Stage) -> None:
     else:
         await stage.spread(site)
     await stage.require("unlike Redis", other, "fcall", "seven", 0, wanted=7)
+
+
+async def expire_in_a_script(stage: Stage) -> None:
+    """A script that meets an expired key finds none, and makes a key without a TTL."""
+    for prefix in stage.prefixes:
+        site, _ = await _forwarding_site(stage, prefix)
+        key = f"{prefix}:renewed"
+        await stage.require("does not serve", site, "set", key, 5, "px", 1)
+        await asyncio.sleep(PAUSE_S / 30)
+        await stage.require("expiry", site, "eval", _RENEW, 1, key, wanted=[1, -1])
+        await stage.spread(site)
+        await stage.require("expiry", stage.chance.choice(stage.sites), "get", key, wanted="1")
 
 
 async def run_endless_script(stage: Stage) -> None:

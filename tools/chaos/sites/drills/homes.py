@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
+import itertools
 from typing import TYPE_CHECKING, Final
 
-from chaos.sites.connection import Error, as_dict, ask
-from chaos.sites.drills.stage import PAUSE_S, SIGNALS
+from chaos.sites.connection import Error, ask
+from chaos.sites.drills.stage import PAUSE_S, REJOIN_SYNCS, SIGNALS
 from chaos.sites.faults import begin_change
+from chaos.sites.ledger import SYNCED_AFTER_S
 from chaos.sites.liveness import PROGRESS_S
 from chaos.sites.merges import isolated
 from chaos.sites.operator import eventually
@@ -19,6 +22,7 @@ if TYPE_CHECKING:
 STALLED: Final = "d"
 REHOMED: Final = "g"
 CONFIGURED: Final = "n"
+CONTESTED: Final = "v"
 """The first letters of the keys to which the drills give a home."""
 LOCK_MS: Final = 100_000
 CONVERSION_MS: Final = 250
@@ -48,22 +52,10 @@ async def refuse_mistakes(stage: Stage) -> None:
         await stage.require_refusal("CROSSHOME", site, "mset", key, 1, f"{prefix}:crossing", 1)
     script = f"redis.call('incr', KEYS[1]) redis.call('incr', '{key}')"
     await stage.require_refusal("CROSSHOME", site, "eval", script, 1, f"{SINGLE}:crossing")
+    await stage.send(site, ("multi",), ("config", "get", "port"), ("incr", key), ("exec",))
     for prefix in (VOTED, SINGLE, ORDINARY):
         await stage.require("refused write is there", site, "del", f"{prefix}:crossing", wanted=0)
     stage.expect("mistake is not refused", f"the table at {site}", await stage.lists(site), before)
-
-
-async def ask_for_advice(stage: Stage) -> None:
-    """CAUSAL PREFIXES does not call a prefix mergeable that a client of another site has used as a lock or a queue."""
-    site, other = stage.chance.sample(stage.sites, 2)
-    await stage.send(site, ("set", "lock:a", 1, "nx"), ("lpop", "jobs:a"), ("set", "cache:a", 1), ("incr", "hits:a"))
-    advice = as_dict(await ask(stage.world, other, "causal", "prefixes"))
-    for verdict, wanted in (
-        ("mergeable", {"cache:*": "written", "hits:*": "counted"}),
-        ("needs-home", {"lock:*": "locked", "jobs:*": "popped"}),
-    ):
-        uses = as_dict(advice[verdict])
-        stage.expect("wrong advice", f"{verdict} at {other}", {each: uses.get(each) for each in wanted}, wanted)
 
 
 async def hand_over(stage: Stage) -> None:
@@ -107,15 +99,21 @@ async def lose_the_leader(stage: Stage) -> None:
 
 
 async def ask_without_an_answer(stage: Stage) -> None:
-    """A site that is cut off from the leaders ends a write in time, by an error or by closing the connection."""
+    """A site that is cut off from the leaders ends a write in time, by an error or by closing the connection.
+
+    The write by which a worker of Celery records a job waits instead.
+    """
     rows = await stage.operator.table(stage.sites[0], "homes")
     site = stage.chance.choice(
         [each for each in stage.sites if each not in (rows[VOTED]["home"], rows[SINGLE]["home"])]
     )
     names = [f"{prefix}:unanswered" for prefix in (VOTED, SINGLE)]
+    record = "hset", f"{VOTED}:unacked", "job", 1
     with isolated(stage.world, site, stage.sites):
+        recording = asyncio.create_task(ask(stage.world, site, *record, seconds=3 * PROGRESS_S))
         replies = await asyncio.gather(*(ask(stage.world, site, "incr", key, seconds=PROGRESS_S) for key in names))
     await stage.operator.recover()
+    stage.expect("job lost", f"{record} at {site}", await recording, 1)
     for key, reply in zip(names, replies, strict=True):
         is_ended = isinstance(reply, Error) and "TimeoutError" not in reply
         stage.expect("request never ends", f"{reply!r} at {site}", is_ended, True)
@@ -164,6 +162,75 @@ async def change_under_writes(stage: Stage) -> None:
             await give(size)
     _require_distinct(stage, replies)
     stage.expect("no progress: change of homes", "INCR", [each for each in replies if isinstance(each, str)], [])
+
+
+async def change_at_two_sites(stage: Stage) -> None:
+    """Two operators change one pattern at once, and then one removes it. Scripts that name no key count rightly."""
+    pattern = f"{CONTESTED}:*"
+
+    async def give(site: str) -> object:
+        sites = ",".join(stage.chance.sample(stage.sites, stage.chance.choice((1, 3))))
+        return await stage.operator.command(site, "causal", "home", pattern, sites)
+
+    stage.expect("no progress: change of homes", "a new home", await give(stage.sites[0]), "OK")
+    async with stage.counting(f"{CONTESTED}:counter", by_script=True) as replies:
+        await asyncio.gather(*map(give, stage.chance.sample(stage.sites, 2)))
+        await stage.operator.recover()
+        _require_distinct(stage, replies)
+        await stage.require("no progress: change of homes", stage.sites[0], "causal", "home", pattern, "")
+    refusals = [each for each in replies if isinstance(each, str) and not each.startswith("CROSSHOME")]
+    stage.expect("no progress: change of homes", "the script", refusals, [])
+
+
+async def count_by_a_hash_tag(stage: Stage) -> None:
+    """A key has the home of its hash tag."""
+    async with stage.counting(f"by-tag:{{{SINGLE}:counter}}") as replies:
+        with isolated(stage.world, stage.chance.choice(stage.sites), stage.sites):
+            await asyncio.sleep(PAUSE_S)
+    _require_distinct(stage, replies)
+
+
+async def restore_a_voter(stage: Stage) -> None:
+    """A voter's disk is restored from before a write. That voter and one that has missed the write are no quorum."""
+    world = stage.world
+    row = (await stage.operator.table(stage.sites[0], "homes"))[VOTED]
+    leader = row["home"]
+    followers = [each for each in row["sites"].split(",") if each != leader]
+    restored, behind, *more = stage.chance.sample(followers, len(followers))
+    if more or await _is_only_site_of_a_rule(stage, restored):
+        return
+    key = f"{VOTED}:forgotten"
+
+    async def hears_others() -> bool:
+        return (await world.metrics(restored))["sites_connected"] > 2
+
+    stage.ledger.note_identity_loss("restore disk")
+    with contextlib.ExitStack() as cuts:
+        for one, other in itertools.permutations(stage.sites, 2):
+            if (one in (leader, restored)) != (other in (leader, restored)):
+                world.cut(one, other)
+                cuts.callback(world.mend, one, other)
+        await eventually(world, hears_others, 2 * PROGRESS_S)
+        await asyncio.sleep(SYNCED_AFTER_S)
+        moment = world.now()
+        files = world.files(restored)
+        await stage.require("no progress: homes", leader, "incr", key, wanted=1)
+        async with stage.down(restored, "SIGKILL"):
+            stage.ledger.note_rollback(restored, moment, "restore")
+            world.restore_disk(restored, files)
+    with isolated(world, leader, stage.sites):
+        await asyncio.sleep(2 * SYNCED_AFTER_S)
+        replies = [await ask(world, behind, "incr", key) for _ in range(2)]
+    stage.expect("not linearizable", f"{replies} at {behind}", 1 in replies, False)
+    with stage.crashing(restored, REJOIN_SYNCS):
+        await stage.operator.recover()
+
+
+async def _is_only_site_of_a_rule(stage: Stage, site: str) -> bool:
+    """Whether a site is a single home or a place's only holder, whose keys a restore may lose by the manual."""
+    homes = await stage.operator.table(site, "homes")
+    is_single_home = any(row["home"] == site and "," not in row["sites"] for row in homes.values())
+    return is_single_home or site in (await stage.lists(site)).values()
 
 
 async def change_by_options(stage: Stage) -> None:

@@ -11,6 +11,8 @@ from chaos.sites.connection import NoReplyError
 from chaos.sites.contents import read_all
 from chaos.sites.drills.stage import PAUSE_S, SIGNALS
 from chaos.sites.keys import LARGE_ELEMENTS
+from chaos.sites.liveness import PROGRESS_S
+from chaos.sites.operator import eventually
 from chaos.sites.plan import ORDINARY
 
 if TYPE_CHECKING:
@@ -61,3 +63,23 @@ async def move_a_file_away(stage: Stage) -> None:
         async with stage.down(site, "SIGKILL"):
             world.rename_file(site, "elsewhere", name)
     stage.expect("synced into a lost file", f"WAITAOF at {site} without {name}", synced, [])
+
+
+async def start_without_a_file(stage: Stage) -> None:
+    """A killed site does not start on a part of its journal, and goes on once the file is back."""
+    world = stage.world
+    site = stage.chance.choice(stage.sites)
+
+    async def runs() -> bool:
+        return world.is_running(site)
+
+    with stage.operator.disk_trouble(site):
+        async with stage.down(site, "SIGKILL"):
+            for name in "journal", "journal-tail":
+                world.rename_file(site, name, "elsewhere")
+                world.start(site)
+                await eventually(world, runs, PROGRESS_S)
+                ending = world.last_exit(site)
+                stage.expect("journal in part", f"the start of {site} without {name}", ending and ending.status, 2)
+                world.kill(site)
+                world.rename_file(site, "elsewhere", name)

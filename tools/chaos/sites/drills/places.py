@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final
 
 from chaos.sites.connection import ask
 from chaos.sites.drills.clients import require_job
-from chaos.sites.drills.stage import FAR_S, PAUSE_S
+from chaos.sites.drills.stage import FAR_S, PAUSE_S, REJOIN_SYNCS
 from chaos.sites.keys import LARGE_ELEMENTS
 from chaos.sites.liveness import PROGRESS_S
 from chaos.sites.merges import isolated
@@ -28,6 +28,7 @@ WATCHED: Final = "q"
 NESTED: Final = "r"
 ABANDONED: Final = "t"
 CONFIGURED: Final = "u"
+HALF_MOVED: Final = "w"
 """The first letters of the keys to which the drills give a place."""
 
 
@@ -128,6 +129,9 @@ async def place_by_an_option(stage: Stage) -> None:
         names += more
     stage.expect("placed write lost", f"CAUSAL SCAN at {site}", names, [key])
     await _give(stage, CONFIGURED)
+    await stage.require("no progress: places", site, "incr", key, wanted=3)
+    await asyncio.sleep(2 * PAUSE_S)
+    stage.expect("OK without effect", f"the search for the removed {pattern}", await is_missing(), True)
 
 
 async def write_around_a_cut(stage: Stage) -> None:
@@ -181,6 +185,10 @@ async def lose_the_new_holder(stage: Stage) -> None:
     new = stage.chance.choice(candidates)
     former = stage.chance.choice([each for each in stage.sites if each != new])
     key = f"{GIVEN}:counter"
+    renamed = f"{ORDINARY}:renamed away"  # its rows have the old name, which the new holder must get all the same
+    await stage.send(former, ("sadd", f"{GIVEN}:large", *range(LARGE_ELEMENTS)))
+    await stage.spread(former)
+    await stage.require("does not serve", former, "rename", f"{GIVEN}:large", renamed)
     await _give(stage, GIVEN, former)
     await stage.require("does not serve", former, "incr", key, wanted=1)
     if not world.add_latency(former, new, FAR_S):
@@ -199,7 +207,34 @@ async def lose_the_new_holder(stage: Stage) -> None:
     await moving
     await stage.operator.recover()
     await stage.require("placed write lost", former, "get", key, wanted="1")
+    await stage.require("ordinary write lost", new, "scard", renamed, wanted=LARGE_ELEMENTS)
     await _give(stage, GIVEN)
+
+
+async def evict_the_giver(stage: Stage) -> None:
+    """A holder is cut off and evicted while it moves a place. The other holder goes on, and can change the place."""
+    world = stage.world
+    giver, other, new = stage.chance.sample(stage.sites, 3)
+    key = f"{HALF_MOVED}:counter"
+    await _give(stage, HALF_MOVED, giver, other)
+    await stage.require("does not serve", other, "incr", key, wanted=1)
+    if not world.add_latency(new, giver, FAR_S):
+        return
+    moving = asyncio.create_task(stage.operator.command(giver, "causal", "place", f"{HALF_MOVED}:*", f"{other},{new}"))
+    while not moving.done() and (await stage.operator.info(other)).get("places_changing") == "0":
+        await asyncio.sleep(FAR_S / 4)
+    await asyncio.sleep(stage.chance.uniform(0, 2 * FAR_S))
+    stage.ledger.note_identity_loss("evict")
+    with isolated(world, giver, stage.sites):
+        world.add_latency(new, giver, -FAR_S)
+        await stage.require("no progress: eviction", other, "causal", "evict", giver, "force")
+        await stage.require("no progress: places", other, "incr", key, wanted=2)
+        await asyncio.sleep(PAUSE_S)
+        await stage.require("no progress: places", other, "causal", "place", f"{HALF_MOVED}:*", f"{other},{new}")
+    with stage.crashing(giver, REJOIN_SYNCS):
+        await moving
+        await stage.operator.recover()
+    await stage.require("placed write lost", new, "get", key, wanted="2")
 
 
 async def stop_a_holder(stage: Stage) -> None:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import itertools
 import json
 from typing import TYPE_CHECKING, Final
 
@@ -133,10 +132,14 @@ async def _await_count(stage: Stage, sites: list[str], key: str, count: int) -> 
 
 async def crash_with_the_only_copy(stage: Stage) -> None:
     """A site that is cut off has trouble with its disk, and crashes. The site keeps all that it has called synced."""
+    for trouble in "failed sync", stage.chance.choice(("none", "full disk")):
+        await _crash_after(stage, trouble)
+
+
+async def _crash_after(stage: Stage, trouble: str) -> None:
     world = stage.world
     site = stage.chance.choice(stage.sites)
     key = f"{ORDINARY}:only copy"
-    trouble = stage.chance.choice(("none", "failed sync", "full disk"))
     troubled_write = stage.chance.randrange(WRITES)
     synced = []
     with isolated(world, site, stage.sites), stage.operator.disk_trouble(site):
@@ -150,7 +153,8 @@ async def crash_with_the_only_copy(stage: Stage) -> None:
         world.fail_syncs(site, 0)
         world.fill_disk(site, full=False)
         await stage.restart(site, stage.chance.choice((*SIGNALS, "loss of power", "loss of power")))
-        await _crash_in_the_recovery(stage, site)
+        with stage.crashing(site, RECOVERY_SYNCS):
+            await asyncio.sleep(PAUSE_S)
     await stage.operator.recover()
     await stage.spread(site)
     stage.ledger.counts["only copies judged"] += len(synced)
@@ -158,15 +162,7 @@ async def crash_with_the_only_copy(stage: Stage) -> None:
         missing = set(synced).difference(await ask(world, each, "hkeys", key))
         stage.expect("ordinary write lost", f"the search for synced fields that {each} lacks", missing, set())
     await stage.send(site, ("del", key))
-
-
-async def _crash_in_the_recovery(stage: Stage, site: str) -> None:
-    """Kill a site that is about to start, in one of its first syncs."""
-    syncs = itertools.count(1)
-    fatal_sync = stage.chance.randint(1, RECOVERY_SYNCS)
-    stage.world.before_sync(site, lambda: stage.world.kill(site) if next(syncs) == fatal_sync else None)
-    await asyncio.sleep(PAUSE_S)
-    stage.world.before_sync(site, None)
+    await stage.spread(site)
 
 
 async def catch_up_across_restarts(stage: Stage) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import itertools
 import random
 from typing import TYPE_CHECKING, Any, Final, Literal, TypeAlias
 
@@ -13,7 +14,7 @@ from chaos.sites.operator import eventually
 from chaos.sites.plan import CHANGING, STRICT
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator
+    from collections.abc import AsyncIterator, Iterator
 
     from chaos.sites.connection import Command
     from chaos.sites.ledger import Ledger
@@ -30,6 +31,8 @@ FAR_S: Final = 0.2
 AFTER_MS: Final = 5000
 """For so long a site may take to have the writes of a token."""
 COUNTING_PAUSE_S: Final = 0.05
+REJOIN_SYNCS: Final = 24
+"""About so many syncs lie between a site's return and the end of its new join."""
 
 
 class Stage:
@@ -106,15 +109,30 @@ class Stage:
         async with self.down(site, ending or self.chance.choice(SIGNALS)):
             pass
 
+    @contextlib.contextmanager
+    def crashing(self, site: str, syncs: int) -> Iterator[None]:
+        """A block during which a site is killed in one of its next so many syncs."""
+        numbers = itertools.count(1)
+        fatal_sync = self.chance.randint(1, syncs)
+        self.world.before_sync(site, lambda: self.world.kill(site) if next(numbers) == fatal_sync else None)
+        try:
+            yield
+        finally:
+            self.world.before_sync(site, None)
+
     @contextlib.asynccontextmanager
-    async def counting(self, key: str) -> AsyncIterator[list[Any]]:
-        """A block during which all sites increment a new counter, which must then be right. Gives their replies."""
+    async def counting(self, key: str, *, by_script: bool = False) -> AsyncIterator[list[Any]]:
+        """A block during which all sites increment a new counter, which must then be right. Gives their replies.
+
+        With `by_script`, the requests do not name the key.
+        """
+        increment = ("eval", f"return redis.call('incr', '{key}')", 0) if by_script else ("incr", key)
         replies: list[Any] = []
         is_over = asyncio.Event()
 
         async def count_at(site: str) -> None:
             while not is_over.is_set():
-                replies.append(await ask(self.world, site, "incr", key))
+                replies.append(await ask(self.world, site, *increment))
                 await asyncio.sleep(self.chance.uniform(0, 2 * COUNTING_PAUSE_S))
 
         counters = asyncio.gather(*map(count_at, self.sites))
