@@ -176,9 +176,11 @@ async def change_at_two_sites(stage: Stage) -> None:
     async with stage.counting(f"{CONTESTED}:counter", by_script=True) as replies:
         await asyncio.gather(*map(give, stage.chance.sample(stage.sites, 2)))
         await stage.operator.recover()
-        _require_distinct(stage, replies)
+    _require_distinct(stage, replies)
+    async with stage.counting(f"{CONTESTED}:homeless", by_script=True) as later_replies:
         await stage.require("no progress: change of homes", stage.sites[0], "causal", "home", pattern, "")
-    refusals = [each for each in replies if isinstance(each, str) and not each.startswith("CROSSHOME")]
+    # A script that meets a closed key at its home cannot wait there.
+    refusals = [each for each in replies + later_replies if isinstance(each, str) and not each.startswith("CROSSHOME")]
     stage.expect("no progress: change of homes", "the script", refusals, [])
 
 

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import itertools
+import tarfile
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
@@ -15,6 +16,7 @@ from chaos.sites.drills.stage import PAUSE_S
 from chaos.sites.library import is_alive
 from chaos.sites.liveness import PROGRESS_S
 from chaos.sites.operator import eventually
+from harness.processes import ROOT
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -23,9 +25,20 @@ if TYPE_CHECKING:
 
 PORT: Final = 7600
 STACKS: Final = "tcb", "tcb", "cbcast", "tcb-dynamic"
+FIRST_JOURNALS: Final = ROOT / "tests/compat/stored/0.1.0/journals"
+"""For each stack, an archive with the journals of three members of the first release, which were killed."""
+_MARK: Final = b"drill"
 STEP_S: Final = 0.1
 """The mean pause between two broadcasts of a member. Its consumer is about as slow, so that events wait."""
 ENDINGS: Final[tuple[Ending, ...]] = "SIGKILL", "loss of power", "SIGKILL", "loss of power"
+
+
+def _unpack_first_journal(stack: str, site: str, folder: Path) -> None:
+    with tarfile.open(FIRST_JOURNALS / f"{stack}.tar.gz") as archive:
+        for entry in archive:
+            name = entry.name.removeprefix("./")
+            if name.startswith(f"{site}.journal") and (file := archive.extractfile(entry)):
+                (folder / name).write_bytes(file.read())
 
 
 class _Members:
@@ -39,7 +52,10 @@ class _Members:
         self.must_close = {site: asyncio.Event() for site in self.sites}
         self.open_sites: set[str] = set()
         self._stage = stage
-        self._redelivers = stage.chance.random() < 0.5
+        # The stored journals of the other stack remember real addresses.
+        is_upgraded = self.stack != "tcb-dynamic" and stage.chance.random() < 0.5
+        self._to_upgrade = set(self.sites if is_upgraded else ())
+        self._redelivers = not is_upgraded and stage.chance.random() < 0.7
         self._numbers = itertools.count(1)
         self._committed: set[int] = set()
         """The messages that are on their sender's disk."""
@@ -52,6 +68,9 @@ class _Members:
     async def run(self, site: str, folder: Path) -> None:
         """Be the member at a site whenever `may_open` is set."""
         peers = {each: f"{each}:{PORT}" for each in self.sites if each != site}
+        if site in self._to_upgrade:
+            self._to_upgrade.remove(site)
+            _unpack_first_journal(self.stack, site, folder)
         while await self.may_open.wait():
             self.must_close[site].clear()
             async with (
@@ -60,9 +79,8 @@ class _Members:
                     listen=f"{site}:{PORT}",
                     peers=peers,
                     stack=self.stack,
-                    journal=folder / "member",
+                    journal=folder / f"{site}.journal",
                     redeliver=self._redelivers,
-                    group="members",
                 ) as group,
                 asyncio.TaskGroup() as tasks,
             ):
@@ -77,7 +95,7 @@ class _Members:
         while self.is_sending and is_alive():
             number = next(self._numbers)
             cause = self._known[site][-1]
-            await group.broadcast(b"%d %d" % (number, cause if cause in self._never_again[site] else 0))
+            await group.broadcast(b"%b %d %d" % (_MARK, number, cause if cause in self._never_again[site] else 0))
             self._known[site].append(number)
             await self._commit(site, group)
             if is_alive():
@@ -100,7 +118,9 @@ class _Members:
             self._unsynced[site] -= covered
 
     def _judge(self, site: str, message: causalcast.Message) -> None:
-        number, cause = map(int, message.payload.split())
+        if not message.payload.startswith(_MARK):
+            return  # the first release has sent it
+        number, cause = map(int, message.payload.split()[1:])
         self._stage.expect("member: message repeated", f"{number} at {site}", number in self._never_again[site], False)
         self._stage.expect("member: effect without its cause", f"{number} at {site}", cause in self._known[site], True)
         self._known[site].append(number)
@@ -132,7 +152,10 @@ class _Members:
 
 
 async def resume_a_plain_group(stage: Stage) -> None:
-    """Members crash, close and change their stack. Each gets every committed message once, and after its cause."""
+    """Members are upgraded, crash, close and change their stack.
+
+    Each gets every committed message once, and after its cause.
+    """
     members = _Members(stage)
     if not all(stage.world.run_beside(site, partial(members.run, site)) for site in members.sites):
         return

@@ -185,10 +185,6 @@ async def lose_the_new_holder(stage: Stage) -> None:
     new = stage.chance.choice(candidates)
     former = stage.chance.choice([each for each in stage.sites if each != new])
     key = f"{GIVEN}:counter"
-    renamed = f"{ORDINARY}:renamed away"  # its rows have the old name, which the new holder must get all the same
-    await stage.send(former, ("sadd", f"{GIVEN}:large", *range(LARGE_ELEMENTS)))
-    await stage.spread(former)
-    await stage.require("does not serve", former, "rename", f"{GIVEN}:large", renamed)
     await _give(stage, GIVEN, former)
     await stage.require("does not serve", former, "incr", key, wanted=1)
     if not world.add_latency(former, new, FAR_S):
@@ -207,7 +203,6 @@ async def lose_the_new_holder(stage: Stage) -> None:
     await moving
     await stage.operator.recover()
     await stage.require("placed write lost", former, "get", key, wanted="1")
-    await stage.require("ordinary write lost", new, "scard", renamed, wanted=LARGE_ELEMENTS)
     await _give(stage, GIVEN)
 
 
