@@ -41,6 +41,7 @@ TESTS_S: Final = 8
 """A mutant gets the quickest of its tests, as many as took so long in the survey."""
 HANG_S: Final = 20 * TESTS_S
 """Tests that take longer have met a mutant that hangs."""
+SHOWN_CHARACTERS: Final = 150
 FOCUSES: Final = ("homes", "places", "expiry"), ("exact", "expiry"), ("places", "strict place", "small backlog")
 """The plans of a survey have these features in turn, beside those that they draw."""
 
@@ -186,8 +187,10 @@ def _ask_simulator(name: str, product: Path, surveyed: Survey, most_plans: int) 
         results = outcomes(product, "--until-failure", *chosen)
     except RunError:
         return True, "the simulator cannot start"
-    kinds = "; ".join(results[-1]["failures"])
-    return bool(kinds), f"{len(results)} of the {len(reaching)} plans that reach it: {kinds or 'nothing'}"
+    failures = results[-1]["failures"]
+    # A mutant also shifts the schedule, so a reader must see whether the first failure is its own.
+    found = next((f"{kind}: {text:.{SHOWN_CHARACTERS}}" for kind, text in failures.items()), "nothing")
+    return bool(failures), f"{len(results)} of the {len(reaching)} plans that reach it: {found}"
 
 
 def _ask_tests(name: str, product: Path, surveyed: Survey) -> tuple[bool, str]:

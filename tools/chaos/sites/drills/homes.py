@@ -24,6 +24,8 @@ REHOMED: Final = "g"
 CONFIGURED: Final = "n"
 CONTESTED: Final = "v"
 """The first letters of the keys to which the drills give a home."""
+MAJORITY_S: Final = 2.0
+"""Within this time a majority finishes a change that a hung site has seen. Its last messages may need a repair."""
 LOCK_MS: Final = 100_000
 CONVERSION_MS: Final = 250
 """The most by which the conversion between two clocks may move a deadline, on the links of a store that is whole."""
@@ -283,13 +285,17 @@ async def change_beside_a_hung_site(stage: Stage) -> None:
                 return f"{well[-1]} answers a write to {prefix}:* with {reply}"
         return ""
 
+    async def is_stalled() -> bool:
+        return not (await world.metrics(well[-1]))["homes_settled"]
+
     with stage.operator.kept_down(hung):
         stage.ledger.say(f"{hung} hangs")
         world.stop(hung)
         await asyncio.sleep(4 * PAUSE_S)
         if text := await eventually(world, refusal, PROGRESS_S):
             stage.ledger.fail("no progress: change of homes", text)
-        if not (await world.metrics(well[-1]))["homes_settled"]:
+        await eventually(world, is_stalled, MAJORITY_S)
+        if await is_stalled():
             stage.ledger.counts["changes undone"] += 1
             if await ask(world, well[-1], "set", f"{STALLED}:closed", 1, seconds=PAUSE_S) == "OK":
                 stage.ledger.fail("changing key is written", f"{well[-1]} writes before {hung} has the change")

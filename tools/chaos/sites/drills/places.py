@@ -239,6 +239,11 @@ async def stop_a_holder(stage: Stage) -> None:
     await _give(stage, STOPPED, first, second)
     replies = await stage.send(site, ("incr", f"{STOPPED}:counter"), ("wait", 2, int(3000 * PAUSE_S)))
     stage.expect("wrong WAIT", f"a write at {site}", replies, [1, 1])
+    wait = "wait", len(stage.sites), int(3000 * PAUSE_S)
+    replies = await stage.send(second, ("set", f"{STOPPED}:held", 1), wait)
+    stage.expect("wrong WAIT", f"a write at the holder {second}", replies[-1], 1)
+    replies = await stage.send(site, ("set", f"{STOPPED}:held", 2), ("set", f"{ORDINARY}:held", 1), wait)
+    stage.expect("wrong WAIT", f"an ordinary write at {site}", replies[-1], len(stage.sites) - 1)
     hung = stage.chance.choice((first, second))
     with stage.operator.kept_down(hung):
         stage.world.stop(hung)
