@@ -11,6 +11,7 @@ from tests.store.drawn import GROUPS
 from tests.store.world import RUNS, World
 
 LONG_NUMBER = re.compile(rb",?(-?(?:\d+\.\d+|\d{17,}|[\d.]+e[+-]\d+))\r\n")
+RANGE_WORD = re.compile(rb"-?\d+|bit")
 
 
 def alike(args, reply):
@@ -25,6 +26,13 @@ def alike(args, reply):
     return reply
 
 
+def alike_before_7_4(args, reply):
+    """Since Redis 7.4, BITCOUNT and BITPOS refuse a range that is no number before they look at the key."""
+    if args[0] in (b"bitcount", b"bitpos") and not all(map(RANGE_WORD.fullmatch, args[2:])):
+        return b"-", b""
+    return alike(args, reply)
+
+
 def alike_in_any_version(args, reply):
     return in_substance(args, alike(args, reply))
 
@@ -33,7 +41,7 @@ def alike_in_any_version(args, reply):
 @pytest.mark.parametrize("protocol", [b"2", b"3"])
 def test_random_commands_get_the_replies_of_redis(protocol):
     with pair(protocol) as both:
-        compared = alike if both.version() in {"7.0", "7.4"} else alike_in_any_version
+        compared = {"7.0": alike_before_7_4, "7.4": alike}.get(both.version(), alike_in_any_version)
         differences = both.differences(GROUPS, range(RUNS), alike=compared)
     assert not differences, differences
 
