@@ -74,6 +74,7 @@ async def hand_over(stage: Stage) -> None:
         leader = (await stage.operator.table(asked, "homes"))[prefix]["home"]
         stage.expect("OK without effect", f"the table at {asked} after a handover", leader, successor)
         await _require_ttl(stage, asked, prefix, taken)
+        await stage.spread(asked)
     rows = await stage.operator.table(asked, "homes")
     leader = rows[VOTED]["home"]
     successor = stage.chance.choice([each for each in rows[VOTED]["sites"].split(",") if each != leader])
