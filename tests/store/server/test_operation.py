@@ -11,6 +11,7 @@ import ssl
 import subprocess
 import sys
 import threading
+import time
 import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
@@ -114,6 +115,7 @@ def test_a_site_that_differs_is_named_and_resyncs_and_its_lost_writes_count_once
     with cluster.apart(tokyo):
         tokyo.client.incr("sold", 10)
         tokyo.client.set("k", "old")
+        time.sleep(0.01)  # of concurrent writes within one millisecond, either may count as the newer
         paris.client.set("k", "new")
         paris.causal("EVICT", "tokyo")
     until(lambda: tokyo.client.info("causal")["lost_commands"])
