@@ -11,6 +11,7 @@ import pytest
 
 import causalcast
 from causalcast import CallError
+from causalcast.runtime.hosts.dynamic.calls import CallLines
 from causalcast.testing import Cluster
 from tests import clock
 
@@ -120,6 +121,24 @@ def test_a_patient_call_gets_the_reply_that_a_stall_has_held_up_and_runs_once(ca
         callee = {"a": "b", "b": "a"}[caller]
         assert cluster.run(cluster[caller].call(callee, b"take", patient=True)) == b"the only copy"
         assert requests == [b"take"]
+
+
+@pytest.mark.parametrize("patient", [False, True])
+def test_a_reply_that_was_kept_for_an_earlier_run_meets_no_call_of_the_next(patient, monkeypatch):
+    monkeypatch.setattr(CallLines, "restarted", lambda *_: None)  # the callee has missed the first connection
+
+    async def echo(_caller, request):
+        return request
+
+    with Cluster(1) as cluster:
+        cluster.group("a", send_only=True)
+        cluster.group("b", send_only=True).answer_calls(echo)
+        for run in (b"first", b"second", b"third"):
+            assert cluster.run(cluster["a"].call("b", run, patient=patient)) == run
+            assert cluster.run(cluster["a"].call("b", run, patient=True)) == run
+            cluster.kill("a")
+            cluster.restart("a")
+            cluster.settle()
 
 
 @pytest.mark.parametrize(("fault", "within_s"), [("kill", 2), ("stall", 25), ("cut", 80)])

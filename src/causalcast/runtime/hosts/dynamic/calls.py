@@ -22,6 +22,7 @@ from __future__ import annotations
 import asyncio
 import itertools
 import logging
+import secrets
 import time
 from collections import deque
 from contextlib import suppress
@@ -106,7 +107,8 @@ class CallLines:
         """The lines on which this member may call. It uses the first of a lane, so that its calls keep their order."""
         self._openings: dict[Lane, _Opening] = {}
         """The lanes for which this member dials, or has dialled a line that is still open."""
-        self._numbers = itertools.count(1)
+        self._numbers = itertools.count(1 + secrets.randbits(62))
+        """A callee may have missed this member's restart, and still keep a reply under a number of the earlier run."""
         self._kept: dict[tuple[ProcessId, int], bytes | None] = {}
         """By caller and number, the replies to patient calls that may not have arrived; the oldest first.
 
