@@ -142,6 +142,14 @@ class DotRepair:
             members.route()
             self._port.send([name], Parked())
 
+    def remind(self, name: ProcessId) -> None:
+        """Tell `name` again that it is parked, if it is. Call this when `name` has come to know this process.
+
+        A member gives up on a stranger whose supply does not help, and would then stay parked for good.
+        """
+        if name in self._members.parked and self.is_paced:  # the replay of an earlier release must send nothing more
+            self._port.send([name], Parked())
+
     def answer(self, name: ProcessId, lacking: Lacking) -> None:
         """Send `name` the next dots that it lacks. After the last of them, `name` gets broadcasts again."""
         members = self._members
