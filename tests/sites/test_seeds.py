@@ -29,21 +29,21 @@ LEAST_JUDGED = {
     "merges judged": 7,
     "examples judged": 100,
     "messages judged": 9,
-    "drills judged": 10,
+    "drills judged": 20,
     "results of drills judged": 100,
     "unchanging keys judged": 20,
     "emptied stores judged": 1,
 }
 """What every seed must have judged, whatever its faults excuse."""
 LEAST_JUDGED_BY_FEATURE = {
-    "homes": {"histories judged": 4, "calls judged": 10, "calls on locks judged": 1, "drills judged": 17},
+    "homes": {"histories judged": 4, "calls judged": 10, "calls on locks judged": 1, "drills judged": 30},
     "places": {"old journals judged": 1},
     "exact": {"watched transactions": 1, "watches of a changed key": 1},
     "streams": {"groups judged": 1, "deliveries judged": 4},
     "strict place": {"sites searched for a strict place": 1},
     "library": {"calls of the library": 50, "writes of the library that must survive": 20},
 }
-LEAST_JUDGED_BY_SEED = {2: {"outages judged": 1, "changes undone": 1}, 15: {"backups restored": 1}}
+LEAST_JUDGED_BY_SEED = {6: {"outages judged": 1, "changes undone": 1}, 15: {"backups restored": 1}}
 """Only some plans have these checks."""
 LEAST_JUDGED_AT_ONCE = {"acknowledged writes": 400, "judged reads": 400}
 """For some seeds together, since a single one may be mostly an outage, or have no memory left."""

@@ -11,6 +11,7 @@ from causalcast.model import Delivered, Stable, TopicError
 from causalcast.protocols.tcb_dynamic.state import backlog
 from causalcast.simulation.world.properties import Judge
 from causalcast.simulation.world.steps import CrashStep, JoinStep, LeaveStep, Receive, Restart, Suspect, Take
+from tests.effort import examples
 from tests.protocols.tcb_dynamic.worlds import (
     CHURN,
     SEEDS,
@@ -103,6 +104,25 @@ def test_the_backlog_outlives_the_members_that_made_it() -> None:
     assert len(payloads(run, "cat")) == 20
     assert others(run, "cat") == ["dan"]
     assert sum(kind.startswith("stable") for kind in kinds(run, "dan")) == 20
+
+
+@pytest.mark.parametrize("seed", range(examples(gate=30, full=300)))
+def test_nobody_stays_parked_after_a_joiner_has_parked_a_member_that_did_not_know_it(seed: int) -> None:
+    run = with_cat_away(20, "dan")
+    run.do(JoinStep("dan", "ann"))
+    settle_apart(run, ["cat"])
+    for name in run.processes:
+        member(run, name).repair.is_paced = True
+    for number in range(5):
+        run.broadcast("dan", b"new %d" % number)
+        settle_apart(run, ["cat"])
+    member(run, "dan").joins.heard_from("cat")  # as after a phantom that a third member has relayed
+    assert member(run, "dan").members.parked == {"cat"}
+    chance = random.Random(seed)
+    while steps := run.enabled(fifo=True):
+        run.do(chance.choice(steps))
+    assert [name for name in run.processes if member(run, name).members.parked] == []
+    assert len(payloads(run, "cat")) == 25
 
 
 def test_an_eviction_releases_the_backlog_page_by_page() -> None:
