@@ -391,6 +391,33 @@ PLANTED: Final = (
         ("backups",),
         ("backup", "backup", "backup"),
     ),
+    # What only a drill finds
+    Planted(
+        "journal-forgets-a-take",
+        "runtime/journal/journal.py",
+        "self.log.append(Done(1) if entry == _ONE_DONE else Taken(entry))",
+        "pass",
+    ),
+    Planted(
+        "journal-starts-without-its-tail",
+        "runtime/journal/journal.py",
+        "if file.has_tail:",
+        "if False:",
+    ),
+    Planted(
+        "exact-pipeline-ignores-select",
+        "store/engine/remote/requests.py",
+        'if any(args[0].lower() == b"select" for args in request.commands):',
+        "if False:",
+        features=("exact",),
+    ),
+    Planted(
+        "exact-refusal-leaves-the-transaction-open",
+        "store/engine/homes/reading.py",
+        'if entry.name == "exec":',
+        "if False:",
+        features=("exact",),
+    ),
 )
 
 
