@@ -197,6 +197,8 @@ async def count_by_a_hash_tag(stage: Stage) -> None:
 
 async def restore_a_voter(stage: Stage) -> None:
     """A voter's disk is restored from before a write. That voter and one that has missed the write are no quorum."""
+    if "library" in stage.plan.features:  # no operator looks after a replica on a restored disk
+        return
     world = stage.world
     row = (await stage.operator.table(stage.sites[0], "homes"))[VOTED]
     leader = row["home"]
