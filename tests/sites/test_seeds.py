@@ -15,6 +15,8 @@ from tests.sites.simulator import simulate
 
 SEEDS = range(1, 17)
 SEEDS_AT_ONCE = 4
+SEED_S = 300
+"""Each seed has the time of a whole test. The simulator itself ends a run that takes too much CPU time."""
 LARGE_KEYS_SEED = 4
 PLANS = sorted(Path(__file__).with_name("plans").glob("*.json"))
 
@@ -61,6 +63,7 @@ def check(name, outcome):
 
 
 @pytest.mark.long
+@pytest.mark.timeout(SEEDS_AT_ONCE * SEED_S)
 @pytest.mark.parametrize("first", SEEDS[::SEEDS_AT_ONCE])
 def test_the_store_keeps_its_promises_on_fixed_seeds(first):
     outcomes = simulate(f"{first}-{first + SEEDS_AT_ONCE - 1}")

@@ -52,10 +52,10 @@ def test_every_kind_of_read_sees_what_another_site_has_acknowledged(options, is_
         for name, read in READS.items():
             paris.set("key1", 1)
             assert read(tokyo) == is_exact, name
-            cluster.advance(0.6)
+            cluster.settle()
             paris.delete("key1")
             assert read(tokyo) != is_exact, name
-            cluster.advance(0.6)
+            cluster.settle()
 
 
 def test_a_site_that_is_not_listed_reads_exactly_too():
