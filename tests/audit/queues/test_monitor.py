@@ -143,6 +143,22 @@ def test_a_stopped_queue_and_a_renamed_field_are_findings_once_and_an_idle_queue
     assert (monitor.count("stalled"), monitor.count("misfit"), monitor.count("lost")) == (50, 7, 0)
 
 
+@pytest.mark.parametrize("is_late", [False, True])
+def test_no_loss_stands_in_a_stretch_of_which_a_collector_dropped_lines(is_late: bool) -> None:
+    monitor = Monitor(ONE_GROUP)
+    notice = story("150 journald Suppressed m0")[0] | {"text": "Suppressed 50 messages from billing-a.service"}
+    monitor.step(published(range(150)) + handled(range(100), without=[30]))
+
+    after = published(range(150, 300)) + handled(range(150, 300), without=[200])
+    for lines in (after, [notice]) if is_late else ([notice], after):
+        monitor.step(lines)
+
+    violated = {case["message"] for case in monitor.cases if (case["kind"], case["status"]) == ("lost", "violated")}
+    # A late notice no longer shows when the pause began.
+    assert violated - set(monitor.named("withdrawn")) == ({"m200"} if is_late else {"m30", "m200"})
+    assert (monitor.count("dropped"), monitor.count("withdrawn")) == (1, 51 * is_late)
+
+
 def test_the_time_in_which_the_monitor_did_not_run_is_no_silence() -> None:
     monitor = Monitor(ONE_GROUP)
     monitor.step(published(range(99)) + handled(range(20)) + handled([20], "b"))

@@ -50,6 +50,16 @@ def written(tmp_path: Path) -> list[str]:
     return [json.loads(line)["message"] for file in files for line in file.read_text().splitlines()]
 
 
+def test_a_notice_of_dropped_lines_forbids_a_pass_also_when_its_log_is_gone(command, tmp_path, capsys):
+    write(tmp_path / "logs" / "old.log", "imjournal: 50 messages lost due to rate-limiting\n")
+    assert run_command(command) == 4
+    assert "dropped: the collector has dropped lines" in capsys.readouterr().err
+
+    (tmp_path / "logs" / "old.log").unlink()
+    write(tmp_path / "logs" / "all.log", lines(range(50), lost=-1))
+    assert run_command(command) == 4
+
+
 def test_it_goes_on_from_its_checkpoint_and_keeps_the_findings_of_one_that_does_not_fit(command, tmp_path, capsys):
     assert run_command(command) == 1
     assert f"lost: consumers never handled m40 on orders\n  {tmp_path}/logs/all.log:81" in capsys.readouterr().err

@@ -188,7 +188,7 @@ class Extractor:
                 own = events["time"].filter(pc.is_in(events["process"], pa.array(names, TEXT)))
                 # The unit's first line after the pause has the notice's time, or nearly so.
                 since = until and pc.max(own.filter(pc.less(own, until - _BESIDE_A_NOTICE))).as_py()
-                dropped.append(DroppedLines(some.lines[index], notice[0][:MAX_TEXT], since, until))
+                dropped.append(DroppedLines(some.lines[index], notice[0][:MAX_TEXT], since, until, notice["unit"]))
                 if len(dropped) > MOST_NOTICES:
                     dropped[MOST_NOTICES - 1 :] = [dropped[-2]._replace(since=None, until=None)]
 

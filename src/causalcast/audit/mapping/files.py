@@ -103,6 +103,8 @@ def identity_of(file: File, mapping: LogMapping) -> str:
     first = None
     with contextlib.suppress(FileRefused):  # the head ends within a cell
         first = next((events["line"][0].as_py() for events in map(extractor.events, found) if len(events)), None)
+    # A collector's own log may have nothing but notices of dropped lines.
+    first = min(filter(None, (first, *(each.line for each in extractor.tally.dropped))), default=None)
     if first is None and len(head) < HEAD:
         return ""
     named = {FILE, FOLDER, *dict(file.partition)}.intersection(mapping.paths("process"))  # its lines may not differ

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
-from causalcast.cli.auditing.audit import exit_status, print_result, showing_progress
+from causalcast.cli.auditing.audit import EXIT_INCONCLUSIVE, exit_status, print_result, showing_progress
 from causalcast.cli.common.console import stderr_console, stdout_console
 from causalcast.cli.common.errors import EXIT_PASS, EXIT_VIOLATED, CommandError
 from causalcast.extras import require
@@ -131,7 +131,8 @@ def conclude_queue(watched: WatchedQueue, engine: EngineName, *, json: bool) -> 
         raise CommandError(
             "no line of the topic was an event, so nothing was judged: check the topic and the mapping", 2
         )
-    return EXIT_PASS if audit is None else exit_status(audit)
+    status = EXIT_PASS if audit is None else exit_status(audit)
+    return EXIT_INCONCLUSIVE if status == EXIT_PASS and "dropped" in undecided else status
 
 
 def _address(text: str) -> tuple[str, int]:

@@ -13,7 +13,7 @@ import re
 from typing import Final, NamedTuple
 
 NOTICE: Final = re.compile(
-    r"\b(?:Suppressed \d+ messages from (?P<unit>\S+)|Forwarding to syslog missed \d+ messages"
+    r"\b(?:Suppressed \d+ messages from (?P<unit>[^\s\"']+)|Forwarding to syslog missed \d+ messages"
     r"|\d+ messages lost due to rate-limiting|lost \d+ messages from pid \d+ due to rate-limiting)"
 )
 WORD_OF_NOTICES: Final = " messages"
@@ -29,6 +29,8 @@ class DroppedLines(NamedTuple):
     notice: str
     since: int | None
     until: int | None
+    unit: str | None
+    """Whose lines they were, if the notice says so."""
 
 
 def is_unit_of(unit: str | None, process: str) -> bool:

@@ -46,6 +46,15 @@ class LogNews(msgspec.Struct, array_like=True):
     """The time of the last line. That is not the highest time, so that one wrong time moves nothing for long."""
 
 
+class DroppedStretch(msgspec.Struct, array_like=True):
+    """The times between which a collector has dropped lines of a `unit`. `since` is 0 if the lines do not show it."""
+
+    since: int
+    until: int
+    unit: str | None
+    notice: str
+
+
 class Arrival(msgspec.Struct):
     """What one bucket is told of some new lines. Only bucket 0 gets the counts and the `unreadable` lines."""
 
@@ -54,6 +63,7 @@ class Arrival(msgspec.Struct):
     news: list[LogNews]
     partitions: dict[str, int]
     """The time that each partition of Kafka, or file with more to read, has reached with these lines."""
+    dropped: list[DroppedStretch] = []
     read: int = 0
     skipped: int = 0
     shapeless: int = 0
@@ -104,6 +114,9 @@ class ArrivalMaker:
         self._counts.skipped += tally.skipped.total()
         self._counts.shapeless += tally.skipped[""]
         self._bad += tally.facts.bad
+        for each in tally.dropped:
+            since, until = ((time or 0) // 1000 for time in (each.since, each.until))
+            self._counts.dropped.append(DroppedStretch(since, until, each.unit, f"{file}: {each.notice}"))
         for line, reason, text in tally.facts.sample[: MOST_UNREADABLE - len(self._counts.unreadable)]:
             evidence = {"micros": 0, "file": file, "line": line, "event": "unreadable", "process": None, "id": None}
             self._counts.unreadable.append(_unreadable(f"{reason}: {text}", evidence))
@@ -115,6 +128,8 @@ class ArrivalMaker:
     def arrivals(self, now: int) -> list[Arrival]:
         """Return the arrival of each bucket. A line with an odd time is reported, and still counts for its message."""
         counts = self._counts
+        for stretch in (each for each in counts.dropped if each.until < _EARLIEST):
+            stretch.until = now
         is_timed = f"micros BETWEEN {_EARLIEST} AND {now + self._terms.lateness + self._terms.checks.tolerance}"
         with duck_database() as database:
             rows = pa.concat_tables(self._tables)
@@ -139,7 +154,7 @@ class ArrivalMaker:
             hashed = "md5_number_lower(concat(id))"  # DuckDB's own hash may change while a checkpoint lives
             blocks = [packed(block) for _, block in database.split(usable, hashed, self._terms.buckets)]
         first = msgspec.structs.replace(counts, rows=blocks[0], news=news)
-        return [first, *(Arrival(block, news, counts.partitions) for block in blocks[1:])]
+        return [first, *(Arrival(block, news, counts.partitions, counts.dropped) for block in blocks[1:])]
 
 
 def _unreadable(reason: str, line: dict[str, Any]) -> Case:

@@ -42,7 +42,8 @@ class MonitorFigures:
         findings = CounterMetricFamily("causalcast_watch_findings", "Findings so far.", labels=["kind", "status"])
         # An alert on the increase of a series misses its first value, so the usual ones begin at 0.
         usual = {(kind, "violated"): 0 for kind in ("lost", "duplicate", "overlap", "out-of-order", "unreadable")}
-        usual |= {(kind, "undecided"): 0 for kind in ("silent", "stalled", "misfit", "overflow", "withdrawn")}
+        notices = ("silent", "stalled", "misfit", "dropped", "overflow", "withdrawn")
+        usual |= {(kind, "undecided"): 0 for kind in notices}
         for labels, number in sorted((usual | self.findings).items()):
             findings.add_metric(labels, number)
         yield findings

@@ -18,13 +18,14 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
+from causalcast.audit.mapping.envelopes.notices import MOST_NOTICES, is_unit_of
 from causalcast.audit.queues.checks import MICROS
 from causalcast.audit.queues.monitor.arrivals import notice
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from causalcast.audit.queues.monitor.arrivals import Arrival, Case
+    from causalcast.audit.queues.monitor.arrivals import Arrival, Case, DroppedStretch
     from causalcast.audit.queues.monitor.terms import MonitorTerms
 
 LONGEST_STEP: Final = 60 * MICROS
@@ -63,9 +64,12 @@ class LogProgress(msgspec.Struct):
     """The value of `watched` when a line last was an event."""
     shapeless: int = 0
     """The lines since then in which the mapping found nothing, or -1 once that was reported."""
+    dropped: list[tuple[int, int]] = []
+    """The first and the last time of each stretch of which a collector has dropped lines. Old ones count as one."""
 
     def advance(self, arrivals: Sequence[Arrival], now: int, terms: MonitorTerms) -> list[Case]:
-        """Take in the news of one step. Return the cases `silent` and `misfit` that are new."""
+        """Take in the news of one step. Return the cases `dropped`, `silent` and `misfit` that are new."""
+        of_collectors = [self._add_dropped(stretch, terms) for arrival in arrivals for stretch in arrival.dropped]
         self.watched += min(max(now - self.now, 0), LONGEST_STEP) if self.now else 0
         self.now = now
         partitions: dict[str, int] = {}
@@ -86,7 +90,7 @@ class LogProgress(msgspec.Struct):
         for log in self.logs.values():
             ended_long_ago = log.backlog_of not in (None, *partitions) and now - log.reached > terms.silence
             log.is_retired |= ended_long_ago or self.watched - log.heard > terms.silence
-        cases = [*self._silent(terms), *self._misfit(arrivals, terms)]
+        cases = [*of_collectors, *self._silent(terms), *self._misfit(arrivals, terms)]
         self._forget_retired()
         return cases
 
@@ -108,6 +112,18 @@ class LogProgress(msgspec.Struct):
             if group is not None:
                 groups.setdefault(process, []).append(group)
         return {process: named[0] for process, named in groups.items() if len(named) == 1}
+
+    def _add_dropped(self, stretch: DroppedStretch, terms: MonitorTerms) -> Case:
+        """Note a stretch. It begins at its unit's last line before the pause, which an earlier step may have had."""
+        reached = [log.reached for (_, process), log in self.logs.items() if is_unit_of(stretch.unit, process)]
+        since = stretch.since or min((time for time in reached if time < stretch.until - MICROS), default=0)
+        # A message that was published up to a grace earlier may have been handled in the stretch.
+        self.dropped.append((max(since - terms.grace, 0), stretch.until))
+        if len(self.dropped) > MOST_NOTICES:
+            oldest, second, *others = sorted(self.dropped)
+            self.dropped = [(oldest[0], max(oldest[1], second[1])), *others]
+        reason = f"the collector has dropped lines ({stretch.notice}), so a loss at that time is undecided"
+        return notice("dropped", reason, stretch.until)
 
     def _silent(self, terms: MonitorTerms) -> list[Case]:
         cases = []

@@ -5,6 +5,7 @@ publishers' frontier must be there too. So the verdict on a message does not dep
 
 The frontier cannot know of a pod whose log has not begun, or that was retired wrongly. So the lines of a delivery that
 was missing or unpublished are *remembered*. A later line has it judged again, and a loss that was none is withdrawn.
+A collector's notice of dropped lines has all remembered lines judged again, and may leave such a loss undecided.
 
 Every part of the state has a bound. What the bound forces out is judged for what it shows, and never for what it lacks.
 """
@@ -12,6 +13,7 @@ Every part of the state has a bound. What the bound forces out is judged for wha
 from __future__ import annotations
 
 import contextlib
+from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
 import msgspec
@@ -117,11 +119,13 @@ class MessageWindow(msgspec.Struct):
         quiet_groups = self._quiet_groups(groups, terms)
         new = pa.concat_tables([LINES.empty_table(), *(unpacked(arrival.rows) for arrival in arrivals)])
         self.topics.update(new["topic"].unique().drop_null().to_pylist()[: MOST_TOPICS - len(self.topics)])
-        if not (len(new) or quiet_groups or frontiers != self.frontiers):
+        has_notice = any(arrival.dropped for arrival in arrivals)
+        if not (len(new) or quiet_groups or has_notice or frontiers != self.frontiers):
             return cases
         self.frontiers = frontiers
+        terms = replace(terms, checks=replace(terms.checks, dropped=tuple(self.progress.dropped)))
         with duck_database() as database:
-            return cases + _Step(self, database, terms).run(new, quiet_groups)
+            return cases + _Step(self, database, terms).run(new, quiet_groups, wakes_all=has_notice)
 
     def _quiet_groups(self, groups: Sequence[str], terms: MonitorTerms) -> list[str]:
         """Return the groups without lines for which to look, once in each grace, whether messages wait."""
@@ -145,9 +149,9 @@ class _Step:
         self._furthest = max(self._frontiers.values(), default=0)
         self._lines = 0
 
-    def run(self, new: pa.Table, quiet_groups: Sequence[str]) -> list[Case]:
+    def run(self, new: pa.Table, quiet_groups: Sequence[str], *, wakes_all: bool) -> list[Case]:
         """Judge what is due, put the rest back into the window, and return the findings."""
-        self._load(new)
+        self._load(new, wakes_all=wakes_all)
         self._deliver(wants_all=bool(quiet_groups))
         cases = [*self._stalled(quiet_groups), *self._force_out()]
         self._put_limits()
@@ -164,7 +168,7 @@ class _Step:
         tables = self._window.tables
         return unpacked(tables[name]) if name in tables else schema.empty_table()
 
-    def _load(self, new: pa.Table) -> None:
+    def _load(self, new: pa.Table, *, wakes_all: bool) -> None:
         """Define `held` with the new lines, and the small tables. A new line wakes the remembered lines of its id."""
         database = self._database
         database.put("new", new)
@@ -180,9 +184,10 @@ class _Step:
             database.view("named", "FROM every")
         database.view(
             "held",
-            """
+            f"""
             SELECT * EXCLUDE (is_new) REPLACE (
-                is_judged AND NOT coalesce(id IN (SELECT id FROM named WHERE is_new), false) AS is_judged)
+                is_judged AND NOT coalesce({wakes_all} OR id IN (SELECT id FROM named WHERE is_new), false) AS is_judged
+            )
             FROM named
             """,
         )
@@ -324,7 +329,15 @@ class _Step:
                 notice("withdrawn", "a line that came later shows that it was not lost", row.pop("born"), **row)
             )
         still_stands = f"FROM reported r ANTI JOIN (FROM deliveries WHERE NOT is_missing) d ON {same} AND kind = 'lost'"
-        database.keep("reported", f"{still_stands} UNION SELECT {columns} FROM cases")
+        doubted = f"""
+            SELECT {columns}, c.micros FROM (FROM reported WHERE kind = 'lost' AND status = 'violated')
+            JOIN (SELECT * EXCLUDE (status) FROM cases WHERE status = 'undecided') c
+            USING (kind, "group", topic, message)
+        """
+        for row in database.rows(f"SELECT * EXCLUDE (kind, status) FROM ({doubted})"):
+            cases.append(notice("withdrawn", "its lines may have been dropped", row.pop("micros"), **row))
+        still_stands += f" EXCEPT SELECT {columns} FROM ({doubted})"
+        database.keep("reported", f"({still_stands}) UNION SELECT {columns} FROM cases")
         return cases
 
     def _forget(self) -> None:
