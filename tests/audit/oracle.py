@@ -448,8 +448,8 @@ class _Topic:
             "evicted": q in oracle.evictions and not returned and not (earlier and later),
             "grace-time": oracle.grace is not None and bool(self._others(q)) and outside(oracle.grace),
             "gap": earlier and later,
-            "before-first": later,
-            "after-last": earlier,
+            "before-first": later or (not earlier and times and outside(0) and sent < (times[0][0] or sent)),
+            "after-last": earlier or (times and outside(0)),
             "none-delivered": True,
         }
         return next(reason for reason, applies in reasons.items() if applies)

@@ -385,7 +385,7 @@ class AuditResult:
     """The verdict of an audit, with its findings, measures and notes."""
 
     verdict: Literal["pass", "fail", "inconclusive"]
-    """`inconclusive` if a guess is in doubt, or if a queue has no finding and cannot pass. `doubts` says why."""
+    """`inconclusive` if a guess is in doubt, or if logs have no finding and cannot pass. `doubts` says why."""
     events: int
     processes: tuple[ProcessSummary, ...]
     messages: int
@@ -426,13 +426,22 @@ class AuditResult:
     """`None` unless the mapping is that of a queue."""
     guess: GuessReport | None = None
     """`None` unless the mapping was guessed."""
+    uncompared: tuple[str, ...] = ()
+    """The processes of a broadcast for which the check for loss compared nothing, though they lack messages."""
 
     @property
     def doubts(self) -> tuple[str, ...]:
         """Why the logs can get no pass, and what to change."""
         if self.queue is not None:
             return self.queue.doubts
-        return () if self.guess is None else self.guess.doubts
+        doubts = () if self.guess is None else self.guess.doubts
+        if self.uncompared and not self.counts:
+            more = f" and {len(self.uncompared) - 1:,} more" if self.uncompared[1:] else ""
+            doubts += (
+                f"{self.uncompared[0]}{more} delivered nothing, and the logs do not show what was owed: "
+                "give --members-throughout or --grace, or leave P2 out of --properties",
+            )
+        return doubts
 
     def by_guess(self, guess: GuessReport | None) -> AuditResult:
         """Return the result under a mapping that may have been guessed. A guess in doubt neither passes nor fails."""

@@ -180,9 +180,9 @@ def conclude(
         said.append("The findings are those shown while watching: rows that were read then are gone from the folder.")
     elif findings_vanished:
         said.append(f"Later rows, such as a crash or an eviction, excuse what was shown while watching ({len(shown)}).")
-    return WatchResult(
-        "fail" if counts else "pass", result.not_judged, result.events, counts, reasons, said, shown, result
-    )
+    said[:0] = [f"Inconclusive: {doubt}." for doubt in result.doubts]
+    verdict = "fail" if counts else result.verdict
+    return WatchResult(verdict, result.not_judged, result.events, counts, reasons, said, shown, result)
 
 
 def _from_what_was_shown(watcher: FolderWatcher) -> WatchResult:

@@ -95,10 +95,15 @@ def test_what_may_be_a_loss_is_no_plain_pass_and_a_finding_by_either_rule(name: 
 
     first = result.entitlements[0]
     assert (first.process, first.delivered, first.missing, first.excused) == ("cat", 50 - lost, 0, excused)
-    assert result.loss_undecided
     assert f"whether {lost} absent deliveries" in result.not_judged["P2"]
-    with pytest.warns(UserWarning, match="loss was not judged"):
-        assert_causal(rows)
+    if first.delivered:
+        assert result.loss_undecided
+        with pytest.warns(UserWarning, match="loss was not judged"):
+            assert_causal(rows)
+    else:
+        with pytest.raises(AssertionError, match="inconclusive: cat delivered nothing"):
+            assert_causal(rows)
+    assert run_audit(rows, properties=["P1", "P3"]).verdict == "pass"
     for rule in ({"members_throughout": True}, {"grace": 2}):
         strict = run_audit(rows, **rule)
         assert (strict.counts["undelivered"], strict.entitlements[0].missing) == (lost, lost)
@@ -128,7 +133,7 @@ def test_the_grace_time_excuses_the_edges_but_not_a_subscription_that_brings_not
     assert (result.verdict, result.loss_undecided) == ("pass", False)
     assert result.entitlements[0].excused == {"not-a-member": 29, "grace-time": 4}
     assert run_audit(rows_of(ann=SENT, cat=cat), grace=1).counts["undelivered"] == 2
-    assert run_audit(rows_of(**UNDECIDED["nothing"][0]), grace=1000).loss_undecided
+    assert run_audit(rows_of(**UNDECIDED["nothing"][0]), grace=1000).verdict == "inconclusive"
 
 
 @pytest.mark.parametrize(
@@ -161,6 +166,12 @@ def test_patterns_match_as_their_brokers_do(pattern: str, how: Any, matched: str
 
     assert [topic for topic in subscriptions.topics_of(pattern) if topic in topics] == matched.split()
     assert subscriptions.unmatched == (() if matched else (pattern,))
+
+
+def test_a_member_that_comes_after_the_last_message_raises_no_doubt() -> None:
+    result = run_audit(rows_of(**PLAIN, cat=["join @99"]))
+
+    assert (result.loss_undecided, result.entitlement_total.excused) == (True, {"before-first": 50})
 
 
 def test_a_shared_subscription_owes_nothing_and_is_no_plain_pass() -> None:
@@ -197,7 +208,8 @@ def test_terminal_json_and_report_show_what_was_excused(
 @pytest.mark.parametrize(
     ("logs", "options", "status", "not_judged"),
     [
-        (UNDECIDED["nothing"][0], (), 0, {"P2"}),
+        (UNDECIDED["nothing"][0], (), 4, {"P2"}),
+        (UNDECIDED["the last"][0], (), 0, {"P2"}),
         (UNDECIDED["nothing"][0], ("--members-throughout",), 1, set()),
         (UNDECIDED["the first"][0], ("--grace", "2"), 1, set()),
         (SHOP, (), 0, {"across-topics"}),
@@ -233,7 +245,7 @@ def test_audit_and_watch_show_what_was_excused(command: Command) -> None:
 
     text, answer = command(rows)[1], json.loads(command(rows, "--json")[1])
 
-    assert "pass, loss not judged" in text
+    assert "Inconclusive: cat delivered nothing" in text
     assert "50 none-delivered" in text
     assert answer["entitlements"][0]["excused"] == {"none-delivered": 50}
 

@@ -24,6 +24,7 @@ from causalcast.audit.broadcasts.findings.outputs import ENTITLEMENTS, FINDINGS,
 from causalcast.audit.broadcasts.intake import Intake, Translation, read_connected, read_files, read_tables
 from causalcast.audit.broadcasts.logs.further import check_names, judge_further
 from causalcast.audit.broadcasts.mapped.intake import read_logs, read_rows
+from causalcast.audit.broadcasts.measures.entitlements import uncompared
 from causalcast.audit.broadcasts.stages import judge
 from causalcast.audit.engine.base import LocalEngine, StageEngine
 from causalcast.audit.engine.frames import collected, is_frame
@@ -210,7 +211,13 @@ class BroadcastAudit:
         if dropped:
             all_notes.append(f"Findings of properties that were not asked for, and do not count: {dropped}.")
         result = add_carried(replace(result, notes=tuple(all_notes), not_judged=not_judged), carried)
-        return result.by_guess(translation.guess)
+        return self._with_uncompared(result, judged.entitlements).by_guess(translation.guess)
+
+    def _with_uncompared(self, result: AuditResult, entitlements: pa.Table) -> AuditResult:
+        """Return a result that is no pass if loss is asked for, and that check compared nothing for some process."""
+        if "P2" in self.unwanted or not (processes := uncompared(entitlements)):
+            return result
+        return replace(result, uncompared=processes, verdict="fail" if result.counts else "inconclusive")
 
     def _not_judged(self, coverage: Coverage, carried: ClockCheckResult) -> dict[str, str]:
         """Return the properties that the verdict says nothing about, each with the reason."""

@@ -25,6 +25,7 @@ if TYPE_CHECKING:
     from rich.console import Console
 
     from causalcast.audit.result import AuditResult
+    from causalcast.audit.watching import WatchResult
 
 EXIT_ENVIRONMENT: Final = 3
 EXIT_INCONCLUSIVE: Final = 4
@@ -233,7 +234,7 @@ def default_engine() -> Literal["spark", "local"]:
     return "local"
 
 
-def exit_status(result: AuditResult) -> int:
+def exit_status(result: AuditResult | WatchResult) -> int:
     """Return the exit status for a verdict."""
     return {"pass": EXIT_PASS, "fail": EXIT_VIOLATED, "inconclusive": EXIT_INCONCLUSIVE}[result.verdict]
 

@@ -26,13 +26,14 @@ from causalcast.cli.auditing.audit import (
     ThroughoutOption,
     WildcardsOption,
     default_engine,
+    exit_status,
     expected,
     kafka_options,
     showing_progress,
 )
 from causalcast.cli.auditing.watch_queue import QueueOptions, conclude_queue, follow_queue
 from causalcast.cli.common.console import stderr_console, stdout_console
-from causalcast.cli.common.errors import EXIT_PASS, EXIT_VIOLATED, CommandError
+from causalcast.cli.common.errors import CommandError
 from causalcast.extras import require
 from causalcast.version import __version__
 
@@ -147,7 +148,7 @@ def watch(  # noqa: PLR0913, PLR0917 - the options of the command
     except AuditError as error:
         raise CommandError(str(error), error.exit_code, error.offer) from error
     _print(result, json=json)
-    raise typer.Exit(EXIT_PASS if result.verdict == "pass" else EXIT_VIOLATED)
+    raise typer.Exit(exit_status(result))
 
 
 def _ends(stopped: list[int], until_quiet: float | None, quiet: float) -> bool:

@@ -463,7 +463,8 @@ def _show_run(name: str, swept: Swept, repetition: Repetition | None, files: Seq
         bad = [each for each in swept.audits if each.verdict != "pass"]
         line(f"Audit: {len(swept.audits) - len(bad)} of {len(swept.audits)} traces pass")
         for each in bad[:LISTED]:
-            line(f"  run {each.key}: {', '.join(f'{number} {kind}' for kind, number in sorted(each.counts.items()))}")
+            counts = ", ".join(f"{number} {kind}" for kind, number in sorted(each.counts.items()))
+            line(f"  run {each.key}: {counts or each.verdict}")
     if repetition is not None:
         line(f"Repeated: {repetition.same} figures are as in the kept summary, {len(repetition.different)} are not")
         for one in repetition.different[:LISTED]:

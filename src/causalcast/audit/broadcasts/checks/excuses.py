@@ -80,8 +80,11 @@ def _reasons(view: ProcessView, delivered: Bools) -> Iterator[tuple[Excuse, Bool
     if grace is not None and view.first_delivery:
         yield "grace-time", _outside(view, grace)
     yield "gap", earlier & later
-    yield "before-first", later
-    yield "after-last", earlier
+    # Without a grace the clock proves nothing, but it tells a latecomer from a member that nothing reaches.
+    outside = _outside(view, 0) & bool(view.spans)
+    came = view.spans[0].start_ns if view.spans else NO_VALUE
+    yield "before-first", later | (outside & ~earlier & (topic.time < came))
+    yield "after-last", earlier | outside
     yield "none-delivered", np.True_
 
 

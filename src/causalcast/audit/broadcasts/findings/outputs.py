@@ -38,6 +38,7 @@ def to_json(result: AuditResult) -> dict[str, Any]:
     return {
         "verdict": result.verdict,
         "guess": guess_json(result),
+        "doubts": list(result.doubts),
         "not_judged": result.not_judged,
         "events": result.events,
         "processes": len(result.processes),

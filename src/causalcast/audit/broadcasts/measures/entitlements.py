@@ -75,6 +75,13 @@ def total(table: pa.Table) -> Entitlement:
     return _entitlement("", "", {name: int(table[name].to_numpy().sum()) for name in _COUNTS})
 
 
+def uncompared(table: pa.Table) -> tuple[str, ...]:
+    """Return the processes that delivered nothing of what was sent in their time, and are not known to be owed any."""
+    sums = table.group_by("process").aggregate([("owed", "sum"), ("none-delivered", "sum")])
+    is_uncompared = (sums["owed_sum"].to_numpy() == 0) & (sums["none-delivered_sum"].to_numpy() > 0)
+    return tuple(sorted(sums["process"].filter(is_uncompared).to_pylist()))
+
+
 def _entitlement(process: str, topic: str, counts: Mapping[str, int]) -> Entitlement:
     excused = {reason: counts[reason] for reason in EXCUSES if counts[reason]}
     return Entitlement(process, topic, counts["delivered"], counts["missing"], excused)
