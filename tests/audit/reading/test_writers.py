@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from typing import TYPE_CHECKING
 
+import duckdb
 import polars as pl
 import pytest
 from hypothesis import Phase, given, settings
@@ -34,6 +35,19 @@ def test_libraries(tmp_path_factory: pytest.TempPathFactory, names: str, seed: i
         write(rows, folder / name)
         assert outcome(folder / name) == clean, name
     assert outcome(pl.DataFrame(structs(rows), infer_schema_length=None)) == clean
+
+
+def test_columns_of_parquets_type_json(tmp_path: Path) -> None:
+    """DuckDB gives that type to a column, or to the items of a list, whose values have several types."""
+    rows = trace(1)
+    (tmp_path / "source").write_text(json_lines(rows), encoding="utf-8")
+    columns = dict.fromkeys((key for row in rows for key in row), "JSON")
+
+    for tags in ("JSON", "JSON[][]"):
+        source = f"read_ndjson('{tmp_path}/source', columns = {columns | {'context': tags}})"
+        with duckdb.connect(config={"threads": 1, "autoinstall_known_extensions": False}) as database:
+            database.execute(f"COPY (FROM {source}) TO '{tmp_path}/trace.parquet'")
+        assert outcome(tmp_path / "trace.parquet") == outcome(rows), tags
 
 
 @pytest.mark.parametrize("name", TEXTS)

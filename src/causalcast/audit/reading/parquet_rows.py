@@ -10,7 +10,7 @@ import pyarrow.parquet as pq
 
 from causalcast.audit.errors import InputUnusable
 from causalcast.audit.reading.storage import is_remote, open_file
-from causalcast.audit.reading.tables import Chunk, known_columns, with_partition
+from causalcast.audit.reading.tables import JSON_TYPE, Chunk, known_columns, with_partition
 from causalcast.audit.reading.text import blocks
 from causalcast.audit.reading.values import REQUIRED, WORDS, FileRefused
 from causalcast.trace.schema import SCHEMA_KEY, other_schema
@@ -55,7 +55,31 @@ def parquet_chunk(file: File, first: int, last: int) -> Chunk:
             table = reader.read_row_groups(groups, columns=titles, use_threads=False).select(titles)
         else:  # pyarrow 18 fails on an empty list
             table = pa.Table.from_batches([], pa.schema(fields.values()))
-    return _chunk(with_partition(table.rename_columns(list(fields)), partition))
+    return _chunk(with_partition(_with_json(table, meta).rename_columns(list(fields)), partition))
+
+
+class _JsonText(pa.ExtensionType):  # type: ignore[misc]
+    """Arrow's type of JSON, for a pyarrow that lacks it."""
+
+    def __init__(self) -> None:
+        super().__init__(pa.binary(), JSON_TYPE)
+
+    def __arrow_ext_serialize__(self) -> bytes:
+        return b""
+
+    @classmethod
+    def __arrow_ext_deserialize__(cls, storage: pa.DataType, serialized: bytes) -> _JsonText:
+        return cls()
+
+
+def _with_json(table: pa.Table, meta: pq.FileMetaData) -> pa.Table:
+    """Return a table whose columns of Parquet's type JSON have Arrow's. An old pyarrow reads them as plain bytes."""
+    of_json = {column.path for column in meta.schema if column.logical_type.type == "JSON"}
+    for index, field in enumerate(table.schema):
+        if field.name in of_json and not isinstance(field.type, pa.BaseExtensionType):
+            texts = table.column(index).cast(pa.binary()).combine_chunks()
+            table = table.set_column(index, field.name, pa.ExtensionArray.from_storage(_JsonText(), texts))
+    return table
 
 
 def tables_of(file: File, first: int, last: int, wanted: Callable[[str], bool]) -> Iterator[pa.Table]:

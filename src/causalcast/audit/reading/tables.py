@@ -27,6 +27,8 @@ if TYPE_CHECKING:
 PLAIN: Final = pa.schema(
     [*((name, pa.string()) for name in (*WORDS, "context")), *((name, pa.int64()) for name in NUMBERS)]
 )
+JSON_TYPE: Final = "arrow.json"
+"""The name of the extension type whose values are JSON text."""
 _MOST_TITLES: Final = 12
 """Columns that a message lists."""
 
@@ -194,7 +196,7 @@ def _or_none(convert: Callable[[Any], Any], value: Any) -> Any:
 
 def _python(array: pa.Array) -> list[Any]:
     """Return an array's values; one that Python has no value for stands as a description that no field takes."""
-    is_json = getattr(array.type, "extension_name", None) == "arrow.json"
+    is_json = getattr(array.type, "extension_name", None) == JSON_TYPE
     failures = (ValueError, OverflowError, RecursionError, msgspec.MsgspecError)
     if "[ns" in str(array.type):
         pa.nulls(0).to_pandas()  # Arrow gives nanoseconds to Python only once it has loaded pandas

@@ -247,8 +247,9 @@ def _dot(dot: Any) -> tuple[str, str]:
     if isinstance(dot, Mapping):
         dot = (dot["origin"], dot["counter"]) if "origin" in dot and "counter" in dot else tuple(dot.values())
     if isinstance(dot, list | tuple) and len(dot) == 2:
-        origin, counter = dot
         with contextlib.suppress(Unfit, UnicodeError, msgspec.MsgspecError):
+            # An old pyarrow gives Parquet's type JSON as bytes.
+            origin, counter = (each.decode() if isinstance(each, bytes) else each for each in dot)
             if isinstance(counter, str) and isinstance(origin, str) and origin[:1] == origin[-1:] == '"':
                 origin = msgspec.json.decode(origin)  # DuckDB keeps the items of a mixed list as JSON text
             name = name_of(origin)
