@@ -69,25 +69,31 @@ def java_program(arguments: Sequence[str], log: Path, ready: str) -> Iterator[No
 
 
 @contextlib.contextmanager
-def kafka_broker(folder: Path, user: str, password: str) -> Iterator[tuple[str, str]]:
-    """Yield two addresses of an empty broker: an open one, and one that asks for the password by SASL PLAIN."""
+def kafka_broker(folder: Path, user: str, password: str, key_store: Path | None = None) -> Iterator[tuple[str, str]]:
+    """Yield two addresses of an empty broker: an open one, and one that asks for the password by SASL PLAIN.
+
+    With a `key_store`, a file of PEM with a key in PKCS #8 and its certificate, the second address speaks TLS.
+    """
+    protocol = "SASL_PLAINTEXT" if key_store is None else "SASL_SSL"
     plain, guarded, controller = (free_address() for _ in range(3))
     login = f'org.apache.kafka.common.security.plain.PlainLoginModule required user_{user}="{password}";'
     settings = {
         "node.id": 1,
         "process.roles": "broker,controller",
-        "listeners": f"PLAINTEXT://{plain},SASL_PLAINTEXT://{guarded},CONTROLLER://{controller}",
+        "listeners": f"PLAINTEXT://{plain},GUARDED://{guarded},CONTROLLER://{controller}",
         "controller.listener.names": "CONTROLLER",
-        "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,SASL_PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT",
+        "listener.security.protocol.map": f"PLAINTEXT:PLAINTEXT,GUARDED:{protocol},CONTROLLER:PLAINTEXT",
         "controller.quorum.voters": f"1@{controller}",
         "sasl.enabled.mechanisms": "PLAIN",
-        "listener.name.sasl_plaintext.plain.sasl.jaas.config": login,
+        "listener.name.guarded.plain.sasl.jaas.config": login,
         "log.dirs": folder / "data",
         "group.initial.rebalance.delay.ms": 0,
         "log.cleaner.backoff.ms": 500,
         "log.cleaner.dedupe.buffer.size": 2**23,
         "transaction.state.log.min.isr": 1,
     }
+    if key_store is not None:
+        settings |= {"ssl.keystore.type": "PEM", "ssl.keystore.location": key_store}
     for internal in ("offsets.topic", "transaction.state.log"):
         settings |= {f"{internal}.replication.factor": 1, f"{internal}.num.partitions": 1}
     (file := folder / "broker.properties").write_text("".join(f"{key}={value}\n" for key, value in settings.items()))

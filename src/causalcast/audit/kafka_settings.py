@@ -6,7 +6,9 @@ user and password, and certificates in PEM. Any other setting goes to the client
 
 from __future__ import annotations
 
+import os
 import re
+import textwrap
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
@@ -24,6 +26,7 @@ _AS_TEXT: Final = {
     "ssl.keystore.key": "ssl.key.pem",
 }
 """From Java's name to librdkafka's, for the settings that hold PEM itself."""
+_PEM_ON_ONE_LINE: Final = re.compile(r"(-----BEGIN [A-Z\d ]+-----)([A-Za-z\d+/= \t]+)(-----END [A-Z\d ]+-----)\s*")
 _NO_LOGIN: Final = re.compile(
     r"(key|value)\.(de)?serializer|schema\.registry\..*|basic\.auth\..*|ssl\.(enabled\.)?protocols?"
 )
@@ -32,7 +35,7 @@ _NO_LOGIN: Final = re.compile(
 
 def for_librdkafka(given: Mapping[str, Any]) -> dict[str, Any]:
     """Return settings in librdkafka's dialect. Raises `InputUnusable` for a login that only Java's client has."""
-    settings = {name: value for name, value in given.items() if not _NO_LOGIN.fullmatch(name)}
+    settings = {name: value for name, value in _with_lines(given).items() if not _NO_LOGIN.fullmatch(name)}
     if _JAAS in settings:
         found = _JAAS_OPTION.findall(settings.pop(_JAAS))
         login = {name: re.sub(r"\\(.)", r"\1", "".join(values)) for name, *values in found}
@@ -43,6 +46,9 @@ def for_librdkafka(given: Mapping[str, Any]) -> dict[str, Any]:
         raise InputUnusable("only Java reads this ssl.truststore.location: export it as PEM, and give ssl.ca.location")
     if "ssl.truststore.location" in settings:
         settings["ssl.ca.location"] = settings.pop("ssl.truststore.location")
+    # OpenSSL says only "BIO lib" of an absent file. With `probe`, librdkafka looks in the system's usual places.
+    if (authority := settings.get("ssl.ca.location", "probe")) != "probe" and not os.path.exists(authority):
+        raise InputUnusable("the file of the CA does not exist: correct ssl.ca.location or ssl.truststore.location")
     if settings.pop("ssl.keystore.type", None) == "PEM" and "ssl.keystore.location" in settings:
         settings["ssl.certificate.location"] = settings["ssl.key.location"] = settings.pop("ssl.keystore.location")
     if settings.get(_HOST_CHECK) == "":
@@ -52,7 +58,7 @@ def for_librdkafka(given: Mapping[str, Any]) -> dict[str, Any]:
 
 def for_java(given: Mapping[str, str]) -> dict[str, str]:
     """Return settings in Java's dialect. Raises `InputUnusable` if a file of PEM cannot be read."""
-    settings = dict(given)
+    settings = _with_lines(given)
     if "sasl.mechanisms" in settings:
         settings["sasl.mechanism"] = settings.pop("sasl.mechanisms")
     if "security.protocol" in settings:
@@ -76,8 +82,20 @@ def for_java(given: Mapping[str, str]) -> dict[str, str]:
     return settings
 
 
+def _with_lines(given: Mapping[str, Any]) -> dict[str, Any]:
+    """Return settings whose PEM has its line ends. A file of settings has them escaped, or has lost them."""
+    settings = dict(given)
+    for name in settings.keys() & {*_AS_TEXT, *_AS_TEXT.values()}:
+        settings[name] = _PEM_ON_ONE_LINE.sub(_in_lines, settings[name].replace("\\n", "\n"))
+    return settings
+
+
+def _in_lines(pem: re.Match[str]) -> str:
+    return "\n".join([pem[1], *textwrap.wrap("".join(pem[2].split()), width=64), pem[3], ""])
+
+
 def _text_of(setting: str, path: str) -> str:
     try:
-        return Path(path).read_text(encoding="ascii")
+        return Path(path).read_text(encoding="utf-8-sig")  # a bundle names its authorities in comments
     except (OSError, UnicodeError) as error:
         raise InputUnusable(f"{setting} is no file of PEM: {getattr(error, 'strerror', 'it is not text')}") from None

@@ -5,6 +5,7 @@ from __future__ import annotations
 import random
 
 import pytest
+import trustme
 
 from causalcast.audit import InputUnusable
 from causalcast.audit.kafka_settings import for_java, for_librdkafka
@@ -146,6 +147,21 @@ def test_a_login_is_the_same_in_both_dialects(mechanism: str) -> None:
     assert of_java.keys().isdisjoint(("sasl.password", "ssl.ca.pem"))
     assert for_librdkafka(of_java | {"key.serializer": "a.B"}) == for_librdkafka(login) == login
     assert for_java(of_java) == of_java
+
+
+@pytest.mark.parametrize("line_end", ["\n", "\\n", " ", ""])
+@pytest.mark.parametrize("setting", ["ssl.ca.pem", "ssl.truststore.certificates"])
+def test_pem_gets_back_the_line_ends_that_a_file_of_settings_cannot_have(setting: str, line_end: str) -> None:
+    bundle = "".join(trustme.CA().cert_pem.bytes().decode() for _ in range(2))
+    given = {setting: bundle.replace("\n", line_end)}
+
+    assert for_librdkafka(given)["ssl.ca.pem"] == for_java(given)["ssl.truststore.certificates"] == bundle
+
+
+def test_an_absent_file_of_the_ca_is_named(tmp_path) -> None:
+    for dialect in (for_librdkafka, for_java):
+        with pytest.raises(InputUnusable, match=r"does not exist|No such file"):
+            dialect({"ssl.ca.location": str(tmp_path / "absent.pem")})
 
 
 @pytest.mark.parametrize("setting", ["sasl.jaas.config", "ssl.truststore.location"])

@@ -107,7 +107,10 @@ def _with_causes(error: Exception) -> str:
     if hasattr(error, "java_exception"):
         with contextlib.suppress(Exception):  # Java may have ended
             return str(error).partition("\n: ")[2] or str(error.java_exception)
-    return f"{error}\n{getattr(error, '_stackTrace', None) or getattr(error, 'stackTrace', None) or ''}"
+    # The stack trace of a streaming query's error leaves out its causes. That of its own cause has them.
+    cause = getattr(error, "_cause", None) or getattr(error, "cause", None)
+    traces = (getattr(each, "_stackTrace", None) or getattr(each, "stackTrace", None) for each in (error, cause))
+    return "\n".join([str(error), *filter(None, traces)])
 
 
 def said(error: str) -> str:
