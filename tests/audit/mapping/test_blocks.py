@@ -9,6 +9,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from causalcast.audit.mapping import extraction
+from causalcast.audit.mapping.blocks import MOST_KEYS, columns_in
 from causalcast.audit.mapping.extraction import Extractor
 from causalcast.audit.mapping.file import load_mapping
 from causalcast.audit.mapping.records import blocks_of, from_block
@@ -116,6 +117,9 @@ ODD_LINES = st.one_of(
         st.sampled_from(["id", "offset"]),
         st.sampled_from(VALUES),
     ),
+    st.sampled_from(["", 'a"b', "`", "a` - at `$", "\n", "\0", "é", "\ud800"]).map(lambda key: as_json(1, **{key: 1})),
+    st.just(as_json(1, **{f"key{n}": n for n in range(MOST_KEYS)})),
+    st.just(as_json(1, log="Done o7\n", stream="stdout").replace('"log"', '"\\u006cog"')),
     st.sampled_from([as_json(1)[:-3], as_json(1) * 2, as_json(1, log="Done o7\n", stream="stdout"), "{}", "[]", "7"]),
 )
 
@@ -141,6 +145,22 @@ def test_regular_lines_are_not_read_as_records(monkeypatch, mapping: str) -> Non
     )
 
     assert_alike(mapping, [regular(mapping, 12) + others])
+
+
+def test_the_keys_of_objects_are_learnt_once_each() -> None:
+    keys = []
+
+    for lines in (regular("json", 3), [as_json(1), as_json(2, rare=1), as_json(0, data=1)]):
+        columns_in("\n".join(lines).encode(), load_mapping(MAPPINGS["json"]), keys)
+
+    assert keys == ["at", "pod", "event", "msg", "rare"]
+
+
+def test_objects_with_more_keys_than_are_learnt_are_not_read_as_records(monkeypatch) -> None:
+    monkeypatch.setattr(extraction, "from_block", None)
+    lines = [as_json(n, **{f"key{n}": n}) for n in range(MOST_KEYS + 5)]
+
+    assert_alike("json", [lines[:5], lines, lines[:5]])
 
 
 @settings(max_examples=examples(gate=150, full=3000), deadline=None)

@@ -32,7 +32,7 @@ from causalcast.audit.mapping.unwrapping import ENVELOPE_KEYS, is_wrapped
 from causalcast.audit.reading.values import any_true
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Sequence
+    from collections.abc import Iterable, Iterator, Mapping, Sequence
 
     from causalcast.audit.mapping.file import LogMapping
 
@@ -40,6 +40,10 @@ _ODD_CHARACTERS: Final = ("\N{NO-BREAK SPACE}".encode(), "\ufeff".encode())
 _MAY_BE_JSON: Final = r"^[^0-9A-Za-z]*\{"
 _BLANK: Final = r"^[\t-\r ]*$"
 _VALUE: Final = str | int | float | None
+_IS_PRESENT: Final = functools.partial(operator.is_not, None)
+MOST_KEYS: Final = 32
+"""The most keys of a span that are learnt. Each costs a little time in every line, also where it is absent."""
+_UNKNOWN_KEY: Final = re.compile(r"Object contains unknown field `([^`]*)`")
 
 
 class BlockColumns(NamedTuple):
@@ -50,8 +54,11 @@ class BlockColumns(NamedTuple):
     table: pa.Table
 
 
-def columns_in(data: bytes, mapping: LogMapping) -> BlockColumns:
-    """Return the columns of a block of whole lines. Raises `NotPlain` unless the block is regular."""
+def columns_in(data: bytes, mapping: LogMapping, keys: list[str]) -> BlockColumns:
+    """Return the columns of a block of whole lines. Raises `NotPlain` unless the block is regular.
+
+    `keys` has the keys of the JSON objects in earlier blocks, and gets those of this one. It changes only the speed.
+    """
     if mapping.preset or b"\x1b" in data:
         raise NotPlain
     texts = _lines_of(data)
@@ -59,7 +66,7 @@ def columns_in(data: bytes, mapping: LogMapping) -> BlockColumns:
         raise NotPlain
     numbers = pa.array(np.arange(1, len(texts) + 1))
     if not mapping.patterns:
-        return BlockColumns(texts, numbers, _of_json(data, texts, mapping))
+        return BlockColumns(texts, numbers, _of_json(data, texts, mapping, keys))
     is_blank = pc.match_substring_regex(texts, _BLANK)
     if any_true(is_blank):
         texts = texts.filter(pc.invert(is_blank))
@@ -135,14 +142,14 @@ def _refuse_fields_of_records(lines: pa.Array, columns: dict[str, pa.Array], map
 # ---------------------------------------------------------------------------------------------------------- JSON
 
 
-def _of_json(data: bytes, lines: pa.Array, mapping: LogMapping) -> pa.Table:
+def _of_json(data: bytes, lines: pa.Array, mapping: LogMapping, keys: list[str]) -> pa.Table:
     paths = tuple(dict.fromkeys(mapping.paths()))
     if TIME in paths:
         raise NotPlain
     # With these ends, no object can go on in the next line. So as many objects as lines are one in each.
     if not (pc.all(pc.starts_with(lines, "{")).as_py() and pc.all(pc.ends_with(lines, "}")).as_py()):
         raise NotPlain
-    objects = _decoded(data, paths, ENVELOPE_KEYS)
+    objects = _decoded_by_keys(data, paths, keys) or _decoded(data, paths, ENVELOPE_KEYS)
     if objects is None:
         objects = _decoded(data, paths, frozenset())
         # Many an application has a field `data` or `line`, as envelopes do.
@@ -151,14 +158,31 @@ def _of_json(data: bytes, lines: pa.Array, mapping: LogMapping) -> pa.Table:
     if len(objects) != len(lines):
         raise NotPlain
     columns = {"$row": pa.nulls(len(lines))}
+    by_keys: dict[tuple[str, ...], list[Any]] = {(): objects}
     for path in paths:
         if path.startswith("$") and b"$" not in data and b"\\" not in data:
             continue
-        if found := list(_columns_at(objects, path)):
+        if found := list(_columns_at(by_keys, path)):
             columns[path] = found[0]
         if found[1:]:  # a dot is part of a key in one line, and leads into an object in another
             raise NotPlain
     return pa.table(columns)
+
+
+def _decoded_by_keys(data: bytes, paths: tuple[str, ...], keys: list[str]) -> list[Any] | None:
+    """Do what `_decoded` does with the keys of envelopes, in about half the time, if the objects have few keys.
+
+    The decoder takes only `keys`, so it needs no field for each key of an envelope. It learns a key by failing at it.
+    """
+    while len(keys) <= MOST_KEYS:
+        try:
+            return _decoder_of_keys(paths, tuple(keys)).decode_lines(data)
+        except (msgspec.MsgspecError, ValueError, RecursionError) as error:
+            unknown = _UNKNOWN_KEY.match(str(error))
+            if unknown is None or unknown[1] in ENVELOPE_KEYS:
+                return None
+            keys.append(unknown[1])
+    return None
 
 
 def _decoded(data: bytes, paths: tuple[str, ...], forbidden: frozenset[str]) -> list[Any] | None:
@@ -187,38 +211,61 @@ def _attribute(key: str) -> str:
 
 @functools.lru_cache(maxsize=16)
 def _decoder(paths: tuple[str, ...], forbidden: frozenset[str]) -> msgspec.json.Decoder[Any]:
-    return msgspec.json.Decoder(_object_type(paths, forbidden))
+    refused = dict.fromkeys(forbidden, (Literal["no log has this value"], None))
+    return msgspec.json.Decoder(_struct(refused | _fields_of(paths)))
 
 
-def _object_type(paths: Sequence[str], forbidden: Iterable[str] = ()) -> Any:
-    """Return a struct with the keys of some paths. It recurses once for each dot of a path."""
-    fields: dict[str, tuple[Any, Any]] = dict.fromkeys(forbidden, (Literal["no log has this value"], None))
+@functools.lru_cache(maxsize=4 * MOST_KEYS)
+def _decoder_of_keys(paths: tuple[str, ...], keys: tuple[str, ...]) -> msgspec.json.Decoder[Any]:
+    mapped = _fields_of(paths)
+    fields = {key: mapped.get(key, (msgspec.Raw, None)) for key in keys}
+    return msgspec.json.Decoder(_struct(fields, has_all_keys=True))
+
+
+def _fields_of(paths: Sequence[str]) -> dict[str, tuple[Any, Any]]:
+    """Return the type and the default for each key of some paths. It recurses once for each dot of a path."""
+    fields: dict[str, tuple[Any, Any]] = {}
     for key, inner in _keys_of(paths).items():
         if inner and key in paths:
             raise NotPlain
-        kind = _object_type(inner) if inner else None
+        kind = _struct(_fields_of(inner)) if inner else None
         fields[key] = (_VALUE, None) if kind is None else (kind | None, kind())
+    return fields
+
+
+def _struct(fields: Mapping[str, tuple[Any, Any]], *, has_all_keys: bool = False) -> Any:
     names = {_attribute(key): key for key in fields}
     typed = [(name, *fields[key]) for name, key in names.items()]
-    return msgspec.defstruct("Line", typed, rename=names, frozen=True, gc=False)
+    return msgspec.defstruct("Line", typed, rename=names, frozen=True, gc=False, forbid_unknown_fields=has_all_keys)
 
 
-def _columns_at(objects: Sequence[Any], path: str) -> Iterator[pa.Array]:
-    """Yield a column for each way to read the dots of a path that finds any value."""
-    waiting: list[tuple[list[str], str]] = [([], path)]
+def _columns_at(found: dict[tuple[str, ...], list[Any]], path: str) -> Iterator[pa.Array]:
+    """Yield a column for each way to read the dots of a path that finds any value.
+
+    `found` has the objects of a block under the empty tuple. It gets inner objects under the keys that lead to them.
+    """
+    waiting: list[tuple[tuple[str, ...], str]] = [((), path)]
     while waiting:
         outer, rest = waiting.pop()
-        waiting += [([*outer, _attribute(key)], inner[0]) for key, inner in _keys_of([rest]).items() if inner]
-        names = [*outer, _attribute(rest)]
+        for key, inner in _keys_of([rest]).items():
+            if inner:
+                if (*outer, key) not in found:
+                    found[*outer, key] = _values_at(found[outer], key)
+                waiting.append(((*outer, key), inner[0]))
+        values = _values_at(found[outer], rest)
         try:
-            values = list(map(operator.attrgetter(".".join(names)), objects))
-        except AttributeError:  # an object on the way is null
-            values = list(objects)
-            for name in names:
-                values = [getattr(each, name, None) for each in values]
-        try:
-            if values[0] is not None or values.count(None) < len(values):
-                first = next(value for value in values if value is not None)
+            if (first := next(filter(_IS_PRESENT, values), None)) is not None:
                 yield pa.array(values, pa.string() if isinstance(first, str) else None)
         except (pa.ArrowException, OverflowError, UnicodeError):  # numbers beside text, or beyond 64 bits
             raise NotPlain from None
+
+
+def _values_at(objects: Sequence[Any], key: str) -> list[Any]:
+    """Return the value of a key in each of some structs of one type, or no values if none of them can have it."""
+    name = _attribute(key)
+    if not hasattr(next(filter(_IS_PRESENT, objects), None), name):
+        return []
+    try:
+        return list(map(operator.attrgetter(name), objects))
+    except AttributeError:  # an object is null
+        return [getattr(each, name, None) for each in objects]

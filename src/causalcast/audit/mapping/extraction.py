@@ -130,6 +130,7 @@ class Extractor:
         self._enricher = Enricher(mapping)
         self.tally.jobs = self._enricher.jobs
         self._is_wrapped = False
+        self._json_keys: list[str] = []
         self._pod = pod_in(rotation.log_of(path))
         self._schema = EVENTS if mapping.promise is None else QUEUE_ROWS
         folder, name = os.path.split(rotation.log_of(path))
@@ -250,7 +251,7 @@ class Extractor:
         mapping = self.mapping
         if self._unwrapper.has_parts:
             raise columnar.NotPlain
-        texts, numbers, table = columns_in(block.data, mapping)
+        texts, numbers, table = columns_in(block.data, mapping, self._json_keys)
         lines = pc.add(numbers, block.before)
         values = columnar.texts(table, mapping.fields["event"], self._constants).combine_chunks()
         others = pa.table({"line": lines, "text": texts}).filter(values.is_null())

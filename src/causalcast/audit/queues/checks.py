@@ -721,14 +721,20 @@ def of_concurrency(terms: CheckTerms, pairs: str) -> str:
 
 
 def offset_items() -> str:
-    """Return the consumers' lines of `addressed` as items, ordered by their offset."""
+    """Return the consumers' lines of `addressed` as items, ordered by their offset.
+
+    These are the most numerous items. So they lack the texts that `of_gaps` does not read, or finds in `done`.
+    """
     return f"""
         SELECT topic, grp, lane, ordinal, {ITEM} AS item FROM (
-            SELECT *, coalesce(partition_id, '') AS lane, log_offset AS ordinal, {MOMENT} AS sent, {LINE} AS done
-            FROM addressed
-            JOIN (SELECT topic, grp, id, published IS NOT NULL AS is_published FROM deliveries) USING (topic, grp, id)
-            WHERE step NOT IN ('published', 'aborted', 'ungrouped') AND log_offset IS NOT NULL
-        ) e
+            SELECT topic, grp, partition_id, log_offset, coalesce(partition_id, '') AS lane, log_offset AS ordinal,
+                struct_pack(micros, file, line, process := {NO_TEXT}) AS sent, {LINE} AS done,
+                is_unpublished IS NULL AS is_published
+            FROM addressed LEFT JOIN (
+                SELECT topic, grp, id, true AS is_unpublished FROM deliveries WHERE published IS NULL
+            ) USING (topic, grp, id)
+            WHERE step NOT IN ('published', 'aborted', 'ungrouped') AND log_offset IS NOT NULL AND grp IS NOT NULL
+        ), (SELECT {NO_TEXT} AS id, {NO_TEXT} AS message_key)
     """
 
 
@@ -776,6 +782,8 @@ class LaneCheck:
     """What orders the items: their offset, or the time of one of these lines."""
     is_of_messages: bool = False
     """Whether each message is one item."""
+    least_step: int = 0
+    """The least difference between the ordinals of a pair that meets the condition."""
 
 
 def lane_checks(terms: CheckTerms, *, has_grace: bool) -> list[LaneCheck]:
@@ -790,7 +798,8 @@ def lane_checks(terms: CheckTerms, *, has_grace: bool) -> list[LaneCheck]:
         cases = of_concurrency(terms, "pairs")
         found.append(LaneCheck("concurrency", attempt_items(terms), may_be_concurrent(terms), cases, "receipt"))
     if terms.checks_gaps:
-        found.append(LaneCheck("gaps", offset_items(), LEAVES_GAP, of_gaps(terms, "pairs", has_grace=has_grace)))
+        cases = of_gaps(terms, "pairs", has_grace=has_grace)
+        found.append(LaneCheck("gaps", offset_items(), LEAVES_GAP, cases, least_step=2))
     return found
 
 

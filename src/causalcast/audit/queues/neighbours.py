@@ -23,16 +23,20 @@ class LaneNeighbours(NamedTuple):
     """The items of some slices of lanes. Both tables have `topic`, `grp`, `lane`, and an item as `later`."""
 
     pairs: pa.Table
-    """Each item but the first of its slice, with the one before it as `earlier`."""
+    """Each item that is far enough from the one before it in its slice, with that one as `earlier`."""
     ends: pa.Table
     """The first and the last item of each slice, with `is_first`."""
+    compared: int
+    """The number of all pairs, however near."""
 
 
-def neighbours_in(items: pa.Table, width: int) -> LaneNeighbours:
+def neighbours_in(items: pa.Table, width: int, least_step: int) -> LaneNeighbours:
     """Return the neighbours among items, in the order in which DuckDB would sort their structs.
 
-    A slice is the items of a lane whose ordinals have one quotient by `width`.
+    A slice is the items of a lane whose ordinals have one quotient by `width`. Copying a pair costs more than
+    sorting it, so those whose ordinals differ by less than `least_step` are only counted.
     """
+    items = items.combine_chunks()  # or each `take` would
     fields = items
     while any(pa.types.is_struct(kind) for kind in fields.schema.types):
         fields = fields.flatten()
@@ -50,10 +54,11 @@ def neighbours_in(items: pa.Table, width: int) -> LaneNeighbours:
     is_first[1:] = (np.diff(lanes[order]) != 0) | (np.diff(quotients) != 0)
     rows = items.select([*_LANE, "item"]).rename_columns([*_LANE, "later"])
     # Copies, since DuckDB 1.5 misreads a slice of nested structs.
-    within = np.flatnonzero(~is_first)
+    within = np.flatnonzero(~is_first & (ordinals - np.roll(ordinals, 1) >= least_step))
     pairs = rows.take(order[within]).append_column("earlier", rows["later"].take(order[within - 1]))
     at_an_end = np.flatnonzero(is_first | np.roll(is_first, -1))
-    return LaneNeighbours(pairs, rows.take(order[at_an_end]).append_column("is_first", [is_first[at_an_end]]))
+    ends = rows.take(order[at_an_end]).append_column("is_first", [is_first[at_an_end]])
+    return LaneNeighbours(pairs, ends, int(np.count_nonzero(~is_first)))
 
 
 def _lane_numbers(items: pa.Table) -> NDArray[np.int64]:

@@ -376,10 +376,10 @@ def judge_slices(plan: StagePlan, blocks: list[RowBlock]) -> Iterator[RowBlock |
         yield RowBlock("begun_again", database.table(receipts))
         for check in plan.lanes:
             items = pa.concat_tables(block.rows for block in blocks if block.name == check.name)
-            pairs, ends = neighbours_in(items, plan.slice_width(check))
+            pairs, ends, compared = neighbours_in(items, plan.slice_width(check), check.least_step)
             with database.passing("in_slices", pairs):
                 _add_cases(database, check, "FROM in_slices")
-            yield _compared("pairs_within", check, len(pairs))
+            yield _compared("pairs_within", check, compared)
             with database.passing("ends", ends):
                 yield from _scattered(database, check.name, "FROM ends", "topic, grp, lane", plan.buckets)
         yield from _scattered(database, "cases", "FROM cases", "message", plan.buckets)
