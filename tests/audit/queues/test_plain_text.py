@@ -157,4 +157,4 @@ def test_the_first_command_works_without_spark_and_posix_on_an_ascii_terminal(tm
 
     assert done.returncode == 1, done.stderr
     assert b"Spark is not installed" in done.stderr
-    assert b"caf\\xe9" in done.stdout
+    assert b"caf\\u00e9" in done.stdout  # as JSON has it

@@ -5,7 +5,9 @@ They have a terminal's own width, and are wide where the output is a file or a p
 
 from __future__ import annotations
 
+import codecs
 import io
+import json
 import os
 import sys
 from typing import TYPE_CHECKING, Any, Final
@@ -14,6 +16,7 @@ if TYPE_CHECKING:
     from rich.console import Console
 
 PIPE_WIDTH: Final = 120
+_AS_IN_JSON: Final = "causalcast-json-escape"
 
 
 class _Results(io.FileIO):
@@ -62,8 +65,15 @@ def open_standard_streams() -> None:
         at_once = plain.line_buffering or plain.write_through
         # Quoted logs may have characters that an ASCII terminal lacks.
         is_unicode = plain.encoding.lower().startswith("utf")
-        errors = plain.errors if is_unicode else "backslashreplace"
+        codecs.register_error(_AS_IN_JSON, _escaped)
+        errors = plain.errors if is_unicode else _AS_IN_JSON
         sys.stdout = io.TextIOWrapper(results, plain.encoding, errors, line_buffering=at_once)
+
+
+def _escaped(error: UnicodeError) -> tuple[str, int]:
+    """Escape characters as JSON does. Python's own escapes would make the output of `--json` invalid."""
+    assert isinstance(error, UnicodeEncodeError)
+    return json.dumps(error.object[error.start : error.end])[1:-1], error.end
 
 
 def forget_stdout() -> None:
