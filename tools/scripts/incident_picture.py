@@ -20,7 +20,7 @@ from causalcast.version import __version__
 ROOT: Final = Path(__file__).resolve().parents[2]
 EXAMPLE: Final = ROOT / "examples" / "audit" / "incident"
 PICTURE: Final = ROOT / "docs" / "assets" / "incident.png"
-SIZE: Final = "1100,1095"
+SIZE: Final = "1100,1128"
 ORDERS: Final = 360
 PARTITIONS: Final = 3
 CRASH: Final = 150
