@@ -185,9 +185,71 @@ def test_whatever_follows_the_shared_value_a_loss_is_found(tmp_path, sent, handl
     assert (result.verdict, result.counts, result.deliveries) == ("fail", {"lost": 1}, 39)
 
 
+def weather(n: int) -> dict:
+    return {"heat": 20.5 + n % 7, "damp": 40.25 + n // 7}
+
+
+@pytest.mark.parametrize(
+    ("sent", "handled"),
+    [
+        (lambda n: f"Sent: {NAMES[n]}", lambda n: f"Got on orders: {NAMES[n]}"),
+        (lambda n: f"Sent [{NAMES[n]}] at offset [{n}]", lambda n: f"Got {json.dumps({'name': NAMES[n]})}"),
+        (
+            lambda n: f"Queued https://shop/{NAMES[n].replace(' ', '/')}",
+            lambda n: f"Read https://shop/{NAMES[n].replace(' ', '/')} in 3 ms",
+        ),
+        (lambda n: f"Sent r{n} host=h{n % 2}", lambda n: f"Got r{n} host=h{n % 2}"),
+        (lambda n: f"Sent value {n / 7}", lambda n: f"Got value {n / 7}"),
+        (lambda n: f"Sent {weather(n)}", lambda n: f"Got {json.dumps(weather(n) | {'seen': True})}"),
+        (lambda n: f"Delivered to t [{n % 3}] at offset {n // 3}", lambda n: f"Got partition={n % 3}, offset={n // 3}"),
+        (lambda n: f"Sent {dict.fromkeys(NAMES, 1) | {'ref': f'r{n}'}}", lambda n: f"Scored r{n}"),
+        (lambda n: f"INFO - {json.dumps({'ref': f'r{n}'})}", lambda n: f"INFO - Got {json.dumps({'ref': f'r{n}'})}"),
+        (lambda n: f"start\n [x] Sent 'task {n}'", lambda n: f"start\n   Task: {n}"),
+    ],
+    ids=["text", "quoted", "url", "a host", "measure", "several values", "offset", "long", "no words", "indented"],
+)
+def test_a_saved_proposal_finds_a_loss_whatever_names_the_message(tmp_path, sent, handled) -> None:
+    folder = logs(tmp_path, lambda n: [("producer", sent(n)), *[("consumer", handled(n))] * (n != 20)])
+
+    mapping = tomllib.loads(guess_for([str(folder)]).text)
+
+    result = run_audit(folder, mapping=mapping | {"options": {"grace": 0}})
+    assert (result.messages, result.deliveries, result.counts) == (40, 39, {"lost": 1})
+
+
+def start_up(n: int) -> list[tuple[str, str]]:
+    """What a client library logs on both sides, with more values than a few messages have."""
+    lines = [f"Connecting to node-{n % 3} at 10.0.0.{n % 3}:9092", f"Started {{}} with plugin-{n % 3}.1 in {n}7 ms"]
+    return [(pod, line.format(pod)) for pod in ("producer", "consumer") for line in lines]
+
+
+@pytest.mark.parametrize(("messages", "runs"), [(1, 1), (3, 1), (6, 5)])
+def test_few_messages_and_several_runs_are_found_among_a_clients_lines(tmp_path, messages: int, runs: int) -> None:
+    def life(n):
+        own = [("producer", f"Sent event e{n % messages}"), ("consumer", f"Received event e{n % messages}")]
+        return start_up(n) + own * (n < messages * runs)
+
+    patterns = tomllib.loads(guess_for([str(logs(tmp_path, life))]).text)["patterns"]
+
+    assert patterns == {"published": "Sent event {id}", "acknowledged": "Received event {id}"}
+
+
+@pytest.mark.parametrize("number", [3, 40])
+def test_a_clients_lines_alone_get_no_proposal(tmp_path, number: int) -> None:
+    assert not guess_for([str(logs(tmp_path, start_up, number))]).is_complete
+
+
+def test_the_names_of_the_logs_outweigh_a_wrong_zone(tmp_path) -> None:
+    def life(n):
+        return [("consumer", f"Parcel p{n} weighed")] + [("producer", f"Parcel p{n - 1} wrapped")] * (n > 0)
+
+    assert "wrapped" in guessed(logs(tmp_path, life))[1]["patterns"]["published"]
+
+
 @pytest.mark.parametrize(
     ("life", "doubt"),
     [
+        (lambda n: [("a", f"Sent {n}.25"), ("w", f"Done {n}.25")], "may not be unique"),
         (lambda n: [("w", f"Got j{n}"), *[("w", f"Done j{n}")] * (n != 20)], "these logs show 0"),
         (lambda n: [("a", f"Sent j{n}"), ("w", f"Done j{n}")] * (n < 9), "these logs show 9"),
         (lambda n: [("a", f"Sent j{n % 35}"), ("w", f"Done j{n % 35}")], "5 ids are published more than once"),

@@ -9,19 +9,25 @@ import math
 from collections import Counter
 from typing import TYPE_CHECKING, Final
 
-from causalcast.audit.mapping.guess.lives import ENDINGS
+from causalcast.audit.mapping.guess.lives import ENDINGS, first_lines
+from causalcast.audit.mapping.guess.shared import ValueForm, in_same_order
+from causalcast.audit.mapping.guess.words import event_meant_by, side_named_by
 from causalcast.audit.mapping.patterns import EVENT, VALUE, fields_of
 from causalcast.audit.mapping.promise import QUEUE_EVENTS
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
 
-    from causalcast.audit.mapping.guess.lives import Reading
+    from causalcast.audit.mapping.guess.lives import Reading, Step
     from causalcast.audit.mapping.guess.sample import SampleLine
     from causalcast.audit.mapping.patterns import LinePattern
 
 ENOUGH_IDS: Final = 10
 """The ids that must leave one process and reach another."""
+_FEW_IDS: Final = 3
+_NEARLY_ALL: Final = 0.8
+_TAKING: Final = ("received", "acknowledged")
+_SIDES: Final = (("published",), ENDINGS)
 _FREQUENT: Final = 0.1
 """The share of the ids from which on the skipped lines that carry them are a step that the mapping misses."""
 _LEAST_ROUND: Final = 5
@@ -33,6 +39,57 @@ def crossing_ids(reading: Reading) -> set[str]:
     """Return the ids that one process publishes and another handles."""
     senders = {message: line.process for message, line in reading.lines("published")}
     return {message for message, line in reading.lines(*ENDINGS) if senders.get(message, line.process) != line.process}
+
+
+def is_worth_proposing(reading: Reading, form: ValueForm, sample: Sequence[SampleLine]) -> bool:
+    """Return whether a reading shows more than chance, or than the start-up of a client library.
+
+    The fewer its ids, and the less they look like ids, the more its words must say that they are sent and received.
+    """
+    crossing = crossing_ids(reading)
+    if not crossing:
+        return form >= ValueForm.PAYLOAD and _shows_a_consumer(reading, sample)
+    sent = first_lines(reading.of("published"))
+    # Values that repeat on one side, such as temperatures, are also equal on both by chance.
+    repeats = len(sent) < _NEARLY_ALL * len(reading.lines("published"))
+    if repeats and not (len(crossing) > 1 and in_same_order(sent, first_lines(reading.of(*_TAKING)))):
+        return False
+    is_enough = len(crossing) >= ENOUGH_IDS
+    if is_enough and form >= ValueForm.COMBINED:
+        return True
+    if not _wordings(reading.of("published")).isdisjoint(_wordings(reading.of(*_TAKING))):
+        return False  # both sides use one library
+    return is_enough or _speaks_of_messages(reading, crossing, form)
+
+
+def _speaks_of_messages(reading: Reading, crossing: set[str], form: ValueForm) -> bool:
+    """Return whether the words of a reading make up for its few ids."""
+    sends = any(step.kind.verb == "published" for step in reading.of("published"))
+    takes = any(step.kind.verb in _TAKING for step in reading.of(*_TAKING))
+    fewest = min(max(len(crossing & step.lines.keys()) for step in reading.of(*side)) for side in _SIDES)
+    if form is ValueForm.WORDS:
+        return sends and fewest >= _FEW_IDS
+    if form < ValueForm.COMBINED and fewest < _FEW_IDS:  # what stands before the verb may be the name of a thread
+        heads = ("".join(filter(None, step.kind.beginning[1:])) for step in reading.of("published"))
+        return takes and "published" in map(event_meant_by, heads)
+    looks_like_an_id = not all(map(str.isdecimal, crossing))
+    return (sends and takes) or (fewest >= _FEW_IDS and (sends or takes or looks_like_an_id))
+
+
+def _wordings(steps: Sequence[Step]) -> set[tuple[str, ...]]:
+    """Return the words of each step, without those that name its side."""
+    return {tuple(word for word in step.kind.label.split() if not side_named_by(word)) for step in steps}
+
+
+def _shows_a_consumer(reading: Reading, sample: Sequence[SampleLine]) -> bool:
+    """Return whether a reading in which no id crosses is that of a consumer's log."""
+    events = [step for step in reading.steps if step.event]
+    share = len(reading.lines(*QUEUE_EVENTS)) / len(sample)
+    if len(events) == 1 and not events[0].kind.verb and share < _FREQUENT:
+        return False
+    ends = Counter(message for message, _ in reading.lines(*ENDINGS))
+    once = sum(number == 1 for number in ends.values())
+    return 2 * share > 1 or (once >= ENOUGH_IDS and 2 * once > len(ends))
 
 
 def lacking_evidence(reading: Reading, patterns: Sequence[LinePattern]) -> Iterator[str]:

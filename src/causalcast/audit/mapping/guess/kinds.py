@@ -14,7 +14,7 @@ from functools import cached_property
 from typing import TYPE_CHECKING, Final
 
 from causalcast.audit.mapping.guess.words import LEVELS, event_meant_by, rank_of
-from causalcast.audit.mapping.patterns import compile_pattern, searched_lines
+from causalcast.audit.mapping.patterns import TIMESTAMP, compile_pattern, searched_lines
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -27,6 +27,8 @@ _Rows = list[tuple["SampleLine", str | None]]
 """Lines, each with its id."""
 
 MOST_KINDS: Final = 100
+_MOST_OTHERS: Final = 500
+"""The most kinds of lines without an id, from which patterns must set the events apart."""
 _MOST_SHAPES: Final = 2000
 _MOST_EVENT_FIELDS: Final = 4
 _LONGEST_WORD: Final = 60
@@ -39,6 +41,9 @@ _FREE_TEXT: Final = 5
 """Ways to go on behind the id from which on the rest of a line is free text."""
 _BEFORE_A_NAME: Final = ("from", "to", "on", "for", "by", "of", "topic", "queue", "group")
 _CLOSING: Final = {"{": r"\}", "(": r"\)", "[": r"\]"}
+_A_TIME: Final = r"(?:[\d/-]+[T ])?\d\d:[\d:.,+-]*\d"
+_PLACE_IN_CODE: Final = re.compile(r"(?: [\w.]+)?:\w+:\0 ")
+"""Matches the module or the function in `main:consume:44`, with the token before it."""
 _EXAMPLES: Final = 5
 _WORDS_WITHOUT_A_VERB: Final = 3
 """The words nearest to the id that a pattern has, if none of the line's words is a known verb."""
@@ -64,6 +69,7 @@ class LineKind:
         for at, token in enumerate(self.shape):
             depth = max(0, depth + (token == "[") - (token == "]"))
             is_logger = ("." in token and self.shape[at - 1] != "=") or self.shape[at + 1 : at + 2] == ("/",)
+            is_logger |= _PLACE_IN_CODE.match("".join(self.shape[max(at - 1, 0) : at + 6])) is not None
             is_key = "".join(self.shape[at + 1 : at + 3]).startswith(("=", '":'))
             if token[0].isalpha() and not (
                 depth or is_logger or is_key or token in LEVELS or token in ("info", "debug")
@@ -120,7 +126,7 @@ class ShapeSorter:
     """Sorts the lines of a sample by their shapes, for one candidate for the id after another."""
 
     def __init__(self, sample: Sequence[SampleLine]) -> None:
-        self._plain = {line: _shape_of(line, None) for line in sample if line.tokens.texts}
+        self._plain = {line: _shape_of(line) for line in sample if line.tokens.texts}
 
     def ways(self, mentions: Mapping[SampleLine, Mention]) -> Iterator[list[LineKind]]:
         """Yield the kinds in which what seems a name is a hole, if that makes a difference, and then those without."""
@@ -132,8 +138,8 @@ class ShapeSorter:
             elif isinstance(mention.slot, str):
                 literal.setdefault((mention.slot, plain), []).append((line, mention.value))
             else:
-                literal.setdefault((None, _shape_of(line, mention.slot)), []).append((line, mention.value))
-        without_ids = _commonest(None, others)
+                literal.setdefault((None, _shape_of(line, mention.slot, mention.end)), []).append((line, mention.value))
+        without_ids = _commonest(None, others, _MOST_OTHERS)
         general = {shape: _without_names(shape) for _, shape in literal}
         if any(shape != other for shape, other in general.items()):
             yield _merged((path, general[shape], rows) for (path, shape), rows in literal.items()) + without_ids
@@ -150,18 +156,18 @@ def _merged(shaped: Iterable[tuple[str | None, _Shape, _Rows]]) -> list[LineKind
         shapes = dict(sorted(_without_free_text(whole).items(), key=lambda item: -len(item[1]))[:_MOST_SHAPES])
         while _merge_variants(shapes):
             pass
-        kinds += _commonest(path, shapes)
+        kinds += _commonest(path, shapes, MOST_KINDS)
     return kinds
 
 
-def _commonest(path: str | None, shapes: Mapping[_Shape, _Rows]) -> list[LineKind]:
-    common = sorted(shapes.items(), key=lambda item: -len(item[1]))[:MOST_KINDS]
+def _commonest(path: str | None, shapes: Mapping[_Shape, _Rows], most: int) -> list[LineKind]:
+    common = sorted(shapes.items(), key=lambda item: -len(item[1]))[:most]
     return [LineKind([line for line, _ in rows], [id_ for _, id_ in rows], path, "", shape) for shape, rows in common]
 
 
-def _shape_of(line: SampleLine, id_at: int | None) -> _Shape:
+def _shape_of(line: SampleLine, id_at: int | None = None, id_end: int = 0) -> _Shape:
     """Return the shape of a line. Of a payload with the id, the id's key and quotes remain."""
-    tokens, payloads = line.tokens
+    tokens, payloads, _ = line.tokens
     shape: list[str] = []
     at = 0
     while at < len(tokens):
@@ -169,8 +175,9 @@ def _shape_of(line: SampleLine, id_at: int | None) -> _Shape:
         end = payloads.get(at, at + 1)
         if at == id_at:
             shape.append(_ID)
+            end = id_end
         elif id_at is not None and at < id_at < end:
-            shape += _around_the_id(tokens[at:end], id_at - at)
+            shape += _around_the_id(tokens[at:end], id_at - at, id_end - at)
         elif token.isspace():
             shape.append(" ")
         else:
@@ -178,20 +185,23 @@ def _shape_of(line: SampleLine, id_at: int | None) -> _Shape:
                 at > 1 and tokens[at - 1] == "=" and token[0].isalpha() and rank_of(tokens[at - 2], "event") is None
             )
             varies = len(token) > _LONGEST_WORD or _DIGIT.search(token) or (is_value and not event_meant_by(token))
+            shape += [token] * (at in payloads)
             shape.append(_HOLE if varies or at in payloads or token == _ID else token)
         at = end
     return tuple(shape)
 
 
-def _around_the_id(payload: Sequence[str], at: int) -> list[str]:
+def _around_the_id(payload: Sequence[str], at: int, end: int) -> list[str]:
     """Return the shape of a payload with the id, such as `*'sku': 'ID'*`. In a tuple, its commas stand for the key."""
-    between = list(itertools.takewhile(lambda token: token in ("'", '"', " ", ":", "="), reversed(payload[:at])))[::-1]
+    between = list(itertools.takewhile(lambda token: token in ("'", '"', "\\", " ", ":", "="), reversed(payload[:at])))[
+        ::-1
+    ]
     key = payload[at - len(between) - 1]
     if ":" in between or "=" in between:
-        before = [_HOLE, key, *between]
+        before = [payload[0], _HOLE, key, *between]
     else:
         before = [payload[0], *[_HOLE, ","] * payload[:at].count(","), *between]
-    return [*before, _ID, *(token for token in payload[at + 1 : at + 2] if token in ("'", '"')), _HOLE]
+    return [*before, _ID, *(token for token in payload[end : end + 1] if token in ("'", '"')), _HOLE]
 
 
 def _without_free_text(shapes: Mapping[_Shape, _Rows]) -> dict[_Shape, _Rows]:
@@ -230,6 +240,8 @@ def _without_names(shape: _Shape) -> _Shape:
         seems_a_name = depth or far in _BEFORE_A_NAME or near == after in ('"', "'")
         is_word = token[0].isalpha() and token not in LEVELS and not event_meant_by(token)
         general.append(_HOLE if seems_a_name and is_word else token)
+        if depth and general[-3:] == [_HOLE, " ", _HOLE]:
+            del general[-2:]
     return tuple(general)
 
 
@@ -277,6 +289,10 @@ def pattern_for(kind: LineKind, others: Sequence[LineKind]) -> str | None:
     needed = needed or sorted(kind.sentence, key=lambda at: abs(at - (hole or 0)))[:_WORDS_WITHOUT_A_VERB]
     if hole is not None:
         needed += [hole, *[at for at in kind.sentence if hole - 3 <= at < hole][-1:]]
+    elif needed:  # a lone verb would also be found in lines that the sample lacks
+        needed += [at for at in kind.sentence if at == max(needed) + 2 and shape[at - 1] == " "]
+    else:
+        needed = [at for at, token in enumerate(shape) if token in _CLOSING][-1:]
     if not needed:
         return None
     starts = [min(needed), *(at for at in words if at < min(needed))]
@@ -285,19 +301,32 @@ def pattern_for(kind: LineKind, others: Sequence[LineKind]) -> str | None:
     step = len(kind.lines) // (10 * _EXAMPLES) + 1
     own = searched_lines([line.text for line in kind.lines[::step]])
     foreign = searched_lines([line.text for other in others for line in other.lines[:_EXAMPLES]])
-    if value := _expression_of_id("" if hole is None else kind.ids[0] or ""):
-        texts = (_expression(shape[first : last + 1], value) for first, last in windows)
-    else:
-        texts = (_template(shape[first : last + 1]) for first, last in windows)
-    # Where another kind begins as this one does, only an expression that reaches to the line's end sets it apart.
-    to_the_end = _expression(shape[min(needed) :], value or r"\S+") + (r"(?P<end>\s*)$" if hole is None else r"\s*$")
-    for text in itertools.chain(texts, [to_the_end]):
+    for text in _patterns(shape, windows, [each or "" for each in kind.ids[::step]]):
         pattern = compile_pattern(text, "")
         is_found, fields = pattern.matches(own)
         finds_own = all(is_found.to_pylist()) and (hole is None or fields["id"].to_pylist() == kind.ids[::step])
         if finds_own and not any(pattern.matches(foreign).is_found.to_pylist()):
             return text
     return None
+
+
+def _patterns(shape: _Shape, windows: Sequence[tuple[int, int]], ids: Sequence[str]) -> Iterator[str]:
+    """Yield patterns for some windows of a shape, the plainest first: templates, and then regular expressions."""
+    has_id = _ID in shape
+    if not has_id or not any(" " in each for each in ids):
+        templates = (_template(shape[first : last + 1]) for first, last in windows)
+        yield from (text for text in templates if any(map(str.isalpha, text.replace("{id}", ""))))
+    values = [r"\S+"]
+    if has_id:
+        values = [_A_TIME, r".+?"] if TIMESTAMP.fullmatch(ids[0]) else [r".*\S", r".+?", r"\S+"]
+        values[:0] = [f"{re.escape(ids[0][0])}.*{_CLOSING[ids[0][0]]}"] if ids[0][0] in _CLOSING else []
+    mark = "" if has_id else "(?P<end>)"  # only a named group makes a pattern an expression
+    for (first, last), value in itertools.product(windows, values):
+        yield _expression(shape[first : last + 1], value) + mark
+    # Where another kind begins or ends as this one does, only an expression that reaches that end sets it apart.
+    for value in values:
+        yield _expression(shape[windows[0][0] :], value) + rf"{mark}\s*$"
+        yield "^" + _expression(shape[: windows[0][1] + 1], value) + mark
 
 
 def is_a_case_of(special: LineKind, general: LineKind) -> bool:
@@ -311,13 +340,6 @@ def is_a_case_of(special: LineKind, general: LineKind) -> bool:
 def _template(shape: _Shape) -> str:
     parts = ("{id}" if token == _ID else re.sub(r"[\0{}]", "*", token) for token in shape)
     return re.sub(r"\*(?: ?\*)+", "*", "".join(parts)).replace("(?", "(*")
-
-
-def _expression_of_id(example: str) -> str | None:
-    """Return a regular expression for ids that a template cannot match: payloads, and times with a space."""
-    if example[:1] in _CLOSING:
-        return f"{re.escape(example[0])}.*{_CLOSING[example[0]]}"
-    return r"[\d/-]+ [\d:.,+-]*\d" if " " in example else None
 
 
 def _expression(shape: _Shape, value: str) -> str:

@@ -14,6 +14,7 @@ from functools import cached_property
 from typing import TYPE_CHECKING, Final
 
 from causalcast.audit.mapping.guess.shared import shared_values
+from causalcast.audit.mapping.guess.words import side_named_by
 from causalcast.audit.mapping.patterns import service_of
 
 if TYPE_CHECKING:
@@ -24,11 +25,18 @@ if TYPE_CHECKING:
 
 _MOST_ANCHORS: Final = 3
 """The most sets of kinds that are read, where unrelated ids have one name."""
+_MOST_RUNS: Final = 12
+_IDS_OF_A_RUN: Final = 5
+"""A log may hold several runs of a program that each count from the start, if they have so many ids."""
 _RARE: Final = 0.1
 """The share of a stage's ids below which a kind is an exception, and no usual way for a message to end."""
 _CLOCK_ERROR: Final = 10**9
 """Nanoseconds by which the clocks of two processes may differ."""
 _LAGS_FOR_A_TAIL: Final = 30
+_WITH_A_PUBLISHER: Final = 3.0
+"""The factor by which a reading counts more if it has the lines of a publisher."""
+_SAYS_SENT: Final = 2.0
+"""The further factor if those lines say so. An earlier line of the publisher may have more of the payload."""
 _CLEAR: Final = 1.5
 """The lead in points that a stage needs to be the publisher beyond doubt."""
 _TROUBLE: Final = ("failed", "retried", "dead_lettered", "aborted")
@@ -130,9 +138,16 @@ def readings_of(event_field: str | None, kinds: Sequence[LineKind]) -> Iterator[
 def _add_distant_publisher(reading: Reading, others: Sequence[Step]) -> None:
     """Add the publisher's lines whose ids only have the name of the consumers', as in logs of different hours."""
     consumers = {process for step in reading.steps for process in step.processes}
-    for step in () if reading.of("published") else others:
-        if step.kind.verb == "published" and consumers.isdisjoint(step.processes):
+    had_publisher = bool(reading.of("published"))
+    for step in () if had_publisher else _covering(sorted(others, key=lambda each: each.kind.verb is None)):
+        if _seems_to_publish(step) and consumers.isdisjoint(step.processes):
             reading.steps.append(Step(step.kind, step.lines, event="published"))
+    if reading.of("published") and not had_publisher:
+        reading.score *= _WITH_A_PUBLISHER
+
+
+def _seems_to_publish(step: Step) -> bool:
+    return step.kind.verb == "published" or (step.kind.verb is None and _named_side([step]) > 0)
 
 
 def _step(kind: LineKind) -> Step:
@@ -145,21 +160,27 @@ def _step(kind: LineKind) -> Step:
 
 def _varies(step: Step) -> bool:
     """Return whether a value differs from line to line as an id does. A message may be tried several times."""
-    is_enough = 3 * sum(map(len, step.places.values())) > len(step.kind.lines) or step.kind.verb in _TROUBLE
+    repeats = _MOST_RUNS if len(step.lines) >= _IDS_OF_A_RUN else 3
+    is_enough = repeats * sum(map(len, step.places.values())) > len(step.kind.lines) or step.kind.verb in _TROUBLE
     return is_enough and not step.lines.keys() <= step.processes
 
 
 def _joined(anchor: Step, others: Sequence[Step]) -> list[Step]:
     """Return the steps that are about the anchor's ids, or about ids that those steps have."""
     steps = [anchor]
-    first_lines = anchor.first_lines
+    known = anchor.first_lines
     for step in [*others, *others]:
-        if step not in steps and shared_values(first_lines, step.first_lines):
+        if step not in steps and shared_values(known, step.first_lines):
             steps.append(step)
-            first_lines = step.first_lines | first_lines
+            known = step.first_lines | known
     # Lines that differ only behind the id, as by a job's result, may share no id with any others.
     beginnings = {step.kind.beginning for step in steps if step.kind.verb and not step.kind.path}
-    return steps + [step for step in others if step not in steps and step.kind.beginning in beginnings]
+    # Neither do the same words from another version of a program.
+    labels = {(step.kind.label, step.kind.path) for step in steps if " " in step.kind.label}
+    alike = (
+        step for step in others if step.kind.beginning in beginnings or (step.kind.label, step.kind.path) in labels
+    )
+    return steps + [step for step in alike if step not in steps]
 
 
 def _stages(steps: Sequence[Step]) -> list[list[Step]]:
@@ -202,7 +223,7 @@ def _give_events(reading: Reading) -> None:
             step.event = "received"
 
 
-def _first_lines(steps: Iterable[Step]) -> dict[str, SampleLine]:
+def first_lines(steps: Iterable[Step]) -> dict[str, SampleLine]:
     """Return the earliest line of each id of some steps."""
     earliest: dict[str, SampleLine] = {}
     for step in steps:
@@ -211,14 +232,21 @@ def _first_lines(steps: Iterable[Step]) -> dict[str, SampleLine]:
     return earliest
 
 
+def _named_side(steps: Iterable[Step]) -> int:
+    """Return 1 if all processes of some steps are named like publishers, -1 if like consumers, and else 0."""
+    sides = {side_named_by(process) for step in steps for process in step.processes}
+    return sides.pop() if len(sides) == 1 else 0
+
+
 def _points(stage: list[Step], stages: Sequence[list[Step]]) -> float:
     """Return how much a stage looks like the publisher of the others."""
     others = [step for other in stages if other is not stage for step in other]
-    mine = _first_lines(stage)
-    theirs = _first_lines(others)
+    mine = first_lines(stage)
+    theirs = first_lines(others)
     points = -2.0 * any(step.kind.verb in ("received", "acknowledged", "retried", "dead_lettered") for step in stage)
     if sending := [step for step in stage if step.kind.verb == "published"]:
         points += 1 if any(sending[0].lead_over(other) < 0 for other in stage if other is not sending[0]) else 2
+    points += 4 * _named_side(stage)
     lags: dict[tuple[str, str], list[int]] = {}
     for message in mine.keys() & theirs.keys():
         pair = (mine[message].process, theirs[message].process)
@@ -268,7 +296,7 @@ def _as_publisher(stage: list[Step]) -> None:
 
 def _as_consumer(stage: list[Step]) -> list[str]:
     """Give the steps of a consumer their events. Return the doubts."""
-    ids = len(_first_lines(stage))
+    ids = len(first_lines(stage))
     for step in stage:
         verb = step.kind.verb
         is_followed = any(step.lead_over(other) > 0 for other in stage if other is not step)
@@ -328,15 +356,20 @@ def _score(reading: Reading) -> None:
         sensible = {message for message in sensible if sent[message] <= 1}
     sensible -= {message for (message, _), number in ends.items() if number > 1}
     mapped = [step for step in reading.steps if step.event]
-    if not reading.of("acknowledged"):
+    handles = [step for step in reading.of("received", "acknowledged") if sent or not _seems_to_publish(step)]
+    if not (reading.of("acknowledged") and handles) or _named_side(handles) > 0 >= _named_side(reading.of("published")):
         return
-    lines = sum(len(step.lines[message]) for step in mapped for message in sensible.intersection(step.lines))
+    lines: float = sum(len(step.lines[message]) for step in mapped for message in sensible.intersection(step.lines))
+    # An id that each run uses again is better than none.
+    lines += sum(1 / sent[message] for message in handlers.keys() - sensible if sent[message] > 1)
     has_verbs = any(step.kind.verb for step in mapped)
-    evidence = 3.0 if sent else 1.0
+    evidence = _WITH_A_PUBLISHER if sent else 1.0
     if len({step.event for step in mapped}) == 1:  # one line for each id is sensible under any reading
         evidence = 0.3 if has_verbs else 0.01
         if not has_verbs:
             reading.doubts.append(f"nothing shows that {mapped[0].kind.label!r} is a handling: check acknowledged")
+    if any(step.kind.verb == "published" for step in reading.of("published")):
+        evidence *= _SAYS_SENT
     agreement = sum(step.kind.verb == step.event for step in mapped if step.event not in _TROUBLE)
     reading.score = (lines + 0.5) * evidence * (1 + min(agreement, 3) / 10)
     # The sample of a busy publisher covers less time than those of its consumers.

@@ -14,14 +14,16 @@ import pyarrow as pa
 from causalcast.audit.errors import InputUnusable
 from causalcast.audit.mapping import records
 from causalcast.audit.mapping.enrichment import Enricher
-from causalcast.audit.mapping.file import load_mapping, mapping_in
+from causalcast.audit.mapping.file import PLACEHOLDER, load_mapping, mapping_in
 from causalcast.audit.mapping.files import find_logs
 from causalcast.audit.mapping.guess.choices import open_choices
-from causalcast.audit.mapping.guess.evidence import ENOUGH_IDS, crossing_ids, lacking_evidence
+from causalcast.audit.mapping.guess.combined import add_combined_id
+from causalcast.audit.mapping.guess.evidence import ENOUGH_IDS, crossing_ids, is_worth_proposing, lacking_evidence
 from causalcast.audit.mapping.guess.kinds import ShapeSorter, event_fields, is_a_case_of, kinds_by_word, pattern_for
 from causalcast.audit.mapping.guess.lives import readings_of
 from causalcast.audit.mapping.guess.sample import (
     MOST_RECORDS,
+    PLACE,
     around,
     first_of,
     first_records,
@@ -29,8 +31,8 @@ from causalcast.audit.mapping.guess.sample import (
     records_around,
     sample_lines,
 )
-from causalcast.audit.mapping.guess.shared import id_candidates
-from causalcast.audit.mapping.guess.system import PLACE, add_sentence_fields, name_processes, system_of
+from causalcast.audit.mapping.guess.shared import ValueForm, id_candidates
+from causalcast.audit.mapping.guess.system import add_sentence_fields, name_processes, place_paths, system_of
 from causalcast.audit.mapping.patterns import EVENT, EVERY_LINE, TIME, compile_pattern
 from causalcast.audit.mapping.presets import PRESETS
 from causalcast.audit.mapping.promise import QUEUE_EVENTS
@@ -214,20 +216,25 @@ def _guess_around(samples: Sequence[SampleAround], known: str) -> MappingGuess:
 def _best_readings(sample: Sequence[SampleLine], known: str | None) -> list[Reading]:
     """Return the readings of a sample, with the best first.
 
-    Of nearly equal ones, that is the one whose id is called an id, or is at least one value: no payload, and no offset.
+    Of nearly equal ones, that is the one whose id is called an id, or else looks most like one.
     """
     fields = event_fields(sample)
     sorter = ShapeSorter(sample)
     found = []
-    for mentions, is_called_id, is_whole_payload in id_candidates(sample, known):
+    for mentions, is_called_id, form in id_candidates(sample, known):
         ways: list[tuple[str | None, list[LineKind]]] = [
             (path, kinds_by_word(words, mentions)) for path, words in fields
         ]
         ways += [(None, kinds) for kinds in sorter.ways(mentions)]
         for reading in (each for way in ways for each in readings_of(*way) if each.score):
-            is_place = any(step.kind.path == PLACE for step in reading.steps)
-            if known is None or any(known in step.lines for step in reading.steps):
-                found.append((reading, (is_called_id, not (is_whole_payload or is_place))))
+            has_known = any(known in step.lines for step in reading.steps)
+            if has_known or (known is None and is_worth_proposing(reading, form, sample)):
+                if form < ValueForm.PAYLOAD and known is None:
+                    example = _comment(reading.lines("acknowledged")[0][0])
+                    reading.doubts.append(f"the id {example!r} may not be unique: check that it names one message")
+                found.append((reading, (is_called_id, form)))
+    # However many lines one side has about a value, those that both sides have count first.
+    found = [each for each in found if crossing_ids(each[0])] or found
     enough = _AS_GOOD * max((reading.score for reading, _ in found), default=0)
     found.sort(key=lambda each: (each[0].score >= enough, each[1], each[0].score), reverse=True)
     return [reading for reading, _ in found]
@@ -236,16 +243,18 @@ def _best_readings(sample: Sequence[SampleLine], known: str | None) -> list[Read
 def _guess(chunks: Sequence[tuple[str, RecordChunk]], known: str | None = None) -> MappingGuess:
     if preset := _preset([some for _, some in chunks]):
         return preset
-    sample = [line for path, some in chunks for line in sample_lines(path, some)]
+    size = sum(len(some.lines) for _, some in chunks)
+    sample = [line for path, some in chunks for line in sample_lines(path, some, size)]
     paths = {path for line in sample for path in line.fields}
     if not sample or {"origin", "counter", "seq"} <= set(map(field_named, paths)) or _has_spans(chunks):
         return MappingGuess()
     probes = add_sentence_fields(sample)
     process = name_processes(sample)
+    probes |= add_combined_id(sample)
     readings = _best_readings(sample, known)
     if not readings or len(sample) == 1:  # one line shows no life of a message
         return MappingGuess(_FORM)
-    good = [each for each in readings if each.score >= _AS_GOOD * readings[0].score][:_MOST_ATTEMPTS]
+    good = [each for each in readings if each.score >= _RIVAL * readings[0].score][:_MOST_ATTEMPTS]
     guesses = (_written(_with_rival(each, readings), system_of(each), process, probes) for each in good)
     first = next(guesses)
     return next((each for each in itertools.chain([first], guesses) if each.is_set_apart), first)
@@ -301,13 +310,13 @@ def _written(
     doubts = [*reading.doubts, *open_choices(reading), *system.doubts]
     events = list(_events(reading, is_broadcast=system.promise is None))
     fields = {"process": process, "event": [reading.event_field] if reading.event_field else []}
-    fields |= {"id": _id_selectors(reading, system), **system.fields}
+    fields |= {"id": _id_selectors(reading), **system.fields}
     if reading.event_field is None and fields["time"] == [TIME]:
         del fields["time"]
     lines = ["[fields]", *(f"{name} = {_toml(selectors)}" for name, selectors in fields.items() if selectors)]
-    used = {path for selectors in fields.values() for path in selectors}
+    used = {path for selectors in fields.values() for each in selectors for path in (each, *PLACEHOLDER.findall(each))}
     paths = dict.fromkeys(path for _, line in reading.lines(*QUEUE_EVENTS) for path in line.fields)
-    if others := [path for path in paths if path not in {*used, *probes, PLACE}]:
+    if others := [path for path in paths if path not in {*used, *probes} and "{" not in path]:
         lines.append(f"# other fields: {_toml(others[:12])}")
     lines += ["", "[events]" if reading.event_field else "[patterns]"]
     patterns = []
@@ -351,15 +360,16 @@ def _events(reading: Reading, *, is_broadcast: bool) -> Iterator[tuple[str, list
             yield _OF_BROADCAST[event] if is_broadcast else event, kinds
 
 
-def _id_selectors(reading: Reading, system: GuessedSystem) -> list[str]:
+def _id_selectors(reading: Reading) -> list[str]:
     """Return the selectors of the id, in an order in which each kind of line finds its own first."""
     steps = [step for step in reading.steps if step.event]
     paths = list(dict.fromkeys(step.kind.path or "id" for step in steps))
     if paths == ["id"] and not any(step.kind.path for step in steps):
         return []
     paths.sort(key=lambda path: sum(step.kind.path != path and path in step.kind.lines[0].fields for step in steps))
-    place = "/".join(f"{{{path}}}" for name in ("partition", "offset") for path in system.fields.get(name, ())[:1])
-    return [place or PLACE if path == PLACE else path for path in paths]
+    placed = (step.kind.lines[0] for step in steps if step.kind.path == PLACE)
+    places = dict.fromkeys("/".join(f"{{{path}}}" for path in place_paths(line)) for line in placed)
+    return [selector for path in paths for selector in (places if path == PLACE else [path])]
 
 
 def _promises(system: GuessedSystem) -> Iterator[str]:

@@ -35,6 +35,8 @@ if TYPE_CHECKING:
 _Numbered = tuple[int, "Record", bytes | str | None]
 """A record with its line and its text."""
 
+PLACE: Final = "{partition}/{offset}"
+"""The pseudo-field with both, which names a message where no id does."""
 MOST_FILES: Final = 200
 MOST_RECORDS: Final = 20_000
 """The most records that are looked at, in all files together."""
@@ -44,6 +46,9 @@ _BYTES_OF_A_LINE: Final = 400
 """What is read at the end of a file for each record that is wanted."""
 _BETWEEN_LOOKS: Final = 8
 """Of so many lines, one has its time read in the search for a moment."""
+_TOKENS_OF_A_LINE: Final = 300
+_TOKENS_OF_A_SAMPLE: Final = 2_000_000
+"""In a small sample more tokens of a line are looked at, since a payload may have its id behind many other values."""
 _MOST_PATHS: Final = 200
 """Values that are looked at in one record."""
 _LONGEST_TITLE: Final = 6
@@ -191,9 +196,10 @@ def around(path: str, chunks: Iterable[RecordChunk], message: str, most: int = M
     return SampleAround(path, _chunk_of(near if quoted else first), quoted)
 
 
-def sample_lines(path: str, some: RecordChunk) -> list[SampleLine]:
-    """Return the unwrapped records of one file as lines of the sample."""
+def sample_lines(path: str, some: RecordChunk, size: int) -> list[SampleLine]:
+    """Return the unwrapped records of one file as lines of a sample, which has `size` lines in all."""
     extractor = Extractor(_ANY_LOG, path)
+    most_tokens = max(_TOKENS_OF_A_LINE, _TOKENS_OF_A_SAMPLE // max(size, 1))
     lines: list[SampleLine] = []
     for index, (record, written) in enumerate(zip(some.records, some.texts, strict=True)):
         entry = record.get(ENVELOPE)
@@ -209,9 +215,8 @@ def sample_lines(path: str, some: RecordChunk) -> list[SampleLine]:
             time = time_of(entry.time) or 0
         if not time and lines:  # a line that continues another
             time = lines[-1].time
-        lines.append(
-            SampleLine(extractor.origin_of(entry), text, tokens_of(text), some.text(index), fields, time_path, time)
-        )
+        tokens = tokens_of(text, most_tokens)
+        lines.append(SampleLine(extractor.origin_of(entry), text, tokens, some.text(index), fields, time_path, time))
     times = [line.time for line in lines if line.time]
     balance = sum((later > earlier) - (later < earlier) for earlier, later in itertools.pairwise(times))
     for place, line in enumerate(lines[::-1] if balance < 0 else lines):

@@ -6,11 +6,13 @@ follows a value has a say. Columns that have mostly the same values are one *can
     producer.log   Record 17 produced
     consumer.log   Consumed key 17 with {'name': 'RED MUG', 'quantity': 6}
 
-The columns are `Record`, `key`, `quantity`, and the payload as a whole. The first two are one candidate.
+The columns are `Record`, `key`, `quantity`, and the payload as a whole. The first two are one candidate. Words, phrases
+such as `RED MUG`, and measures such as `21.5` abound in any log, so they count only where two processes share them.
 """
 
 from __future__ import annotations
 
+import enum
 import itertools
 import re
 import statistics
@@ -20,7 +22,8 @@ from dataclasses import dataclass, field
 from functools import cached_property
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from causalcast.audit.mapping.guess.words import rank_of
+from causalcast.audit.mapping.guess.sample import PLACE
+from causalcast.audit.mapping.guess.words import event_meant_by, rank_of
 from causalcast.audit.mapping.patterns import TIMESTAMP
 
 if TYPE_CHECKING:
@@ -32,15 +35,32 @@ Slot = int | str
 """The position of a token, or the path of a field."""
 
 _MOST_CANDIDATES: Final = 8
+_SMALL_SAMPLE: Final = 2000
+"""The lines below which three times as many candidates are tried, since the messages are then few among the rest."""
 _MOST_COLUMNS: Final = 500
 _MOST_STEPS: Final = 12
 """The most lines that a process has about one message, on average."""
+_MOST_USES: Final = 50
+"""The most times that a word occurs if it names a message."""
 _IN_ORDER: Final = 0.9
 """The share of far pairs of numbers that two columns have in the same order, from which on that is no chance."""
 _LEAST_PAIRS: Final = 4
-_PAYLOAD: Final = "{}"
-"""The name of the column of whole payloads."""
+_MINUTE: Final = 60 * 10**9
+_FEW: Final = 3
+"""The fewest values that show more than chance."""
+_HEAD_START: Final = 50
+"""The number of values for which it counts that a line with a shared one speaks of sending."""
+_WITH_THE_VERB: Final = 300
+_SPARSE: Final = 100
+"""The mean distance between numbers from which on they are not equal by chance."""
+_SAME: Final = 0.9
+"""The share of their values that two columns have in common, from which on they are the same."""
+_SMALL_NUMBER: Final = re.compile(r"\d{1,8}(?:\.\d)?", re.ASCII)
 _DIGIT: Final = re.compile(r"\d")
+_SINCE_1970: Final = re.compile(r"1\d{9}(?:\d{3}|\.\d+)?")
+_LONG: Final = 12
+"""The length from which on values other than times are never equal by chance."""
+_UNITS: Final = frozenset({"ms", "seconds", "bytes"})
 _MEASURE: Final = re.compile(r"-?\d+\.\d+\w*|\d+[mµun]?s")
 
 
@@ -49,6 +69,21 @@ class Mention(NamedTuple):
 
     value: str
     slot: Slot
+    end: int = 0
+    """The position behind the last token of a value in the text."""
+
+
+class ValueForm(enum.IntEnum):
+    """What a value looks like. Of two that name the messages equally well, the later one is the better id."""
+
+    MEASURE = enum.auto()
+    WORDS = enum.auto()
+    PHRASE = enum.auto()
+    COMBINED = enum.auto()
+    PAYLOAD = enum.auto()
+    """A whole payload, or a partition with an offset."""
+    NAME = enum.auto()
+    """A token with a digit, or a field without a space."""
 
 
 @dataclass(eq=False)
@@ -57,6 +92,7 @@ class _Column:
 
     name: str
     is_field: bool
+    form: ValueForm
     mentions: dict[SampleLine, Mention] = field(default_factory=dict)
 
     @cached_property
@@ -80,7 +116,7 @@ class IdCandidate(NamedTuple):
 
     mentions: dict[SampleLine, Mention]
     is_called_id: bool
-    is_whole_payload: bool
+    form: ValueForm
 
 
 def id_candidates(sample: Sequence[SampleLine], known: str | None) -> Iterator[IdCandidate]:
@@ -92,47 +128,83 @@ def id_candidates(sample: Sequence[SampleLine], known: str | None) -> Iterator[I
     processes = Counter(value for value, _ in set().union(*(column.uses for column in columns)))
 
     def promise(column: _Column) -> int:
-        return sum(3 if processes[value] > 1 else 1 for value in column.first_lines)
+        shared = {value for value in column.first_lines if processes[value] > 1}
+        # A few messages must not be crowded out by what client libraries log.
+        lines = {line.process: line for line, mention in column.mentions.items() if mention.value in shared}
+        is_sent = column.form is not ValueForm.WORDS and any(map(_says_sent, lines.values()))
+        return len(column.first_lines) + 2 * len(shared) + _HEAD_START * is_sent
 
     if known is None:
         anchors = [column for column in columns if column.varies]
     else:
         anchors = [column for column in columns if known in column.first_lines]
-    anchors.sort(key=lambda column: (-promise(column), not _is_called_id(column), not column.is_field))
+    anchors.sort(key=lambda column: (-promise(column), not _is_called_id(column), -column.form, not column.is_field))
     tried: set[_Column] = set()
-    for anchor in itertools.islice((each for each in anchors if each not in tried), _MOST_CANDIDATES):
+    most = _MOST_CANDIDATES * (3 if len(sample) < _SMALL_SAMPLE else 1)
+    for anchor in itertools.islice((each for each in anchors if each not in tried), most):
         joined = _joined(anchor, columns)
         tried.update(column for column in joined if 2 * len(column.first_lines) > len(anchor.first_lines))
-        yield IdCandidate(_best_mentions(joined), any(map(_is_called_id, joined)), anchor.name == _PAYLOAD)
+        yield IdCandidate(_best_mentions(joined), any(map(_is_called_id, joined)), anchor.form)
+
+
+def _says_sent(line: SampleLine) -> bool:
+    return event_meant_by(line.text[:_WITH_THE_VERB]) == "published"
 
 
 def _is_called_id(column: _Column) -> bool:
-    return rank_of(column.name, "id") is not None
+    return column.form is not ValueForm.PHRASE and rank_of(column.name, "id") is not None
 
 
 def _columns(sample: Sequence[SampleLine], known: str | None) -> list[_Column]:
-    """Return the largest columns. A word without a digit is a value only under a name that the `known` id has."""
-    of_words = (
-        {name for line in sample for name, mention in _in_text(line, (), known) if mention.value == known}
-        if known
-        else ()
-    )
-    columns: dict[tuple[str, int], _Column] = {}
+    """Return the largest columns. One of words, phrases or measures counts only if two processes share its values."""
+    tokens = Counter(itertools.chain.from_iterable(line.tokens.texts for line in sample))
+    frequent = {text for text, number in tokens.items() if number > _MOST_USES and text != known}
+    columns: dict[tuple[str, int, ValueForm], _Column] = {}
     for line in sample:
-        for path, value in line.fields.items():
-            is_value = " " not in value or TIMESTAMP.fullmatch(value)
-            if value == known or (is_value and path != line.time_path and not _MEASURE.fullmatch(value)):
-                columns.setdefault((path, 0), _Column(path, is_field=True)).mentions[line] = Mention(value, path)
-        repeats = Counter[str]()
-        for name, mention in _in_text(line, of_words, known):
-            repeats[name] += 1
-            columns.setdefault((name, repeats[name]), _Column(name, is_field=False)).mentions[line] = mention
-    return sorted(columns.values(), key=lambda column: -len(column.first_lines))[:_MOST_COLUMNS]
+        repeats = Counter[tuple[str, ValueForm]]()
+        for name, form, mention in itertools.chain(_in_fields(line), _in_text(line, frequent)):
+            is_field = isinstance(mention.slot, str)
+            repeats[name, form] += not is_field
+            key = (name, 0 if is_field else repeats[name, form], form)
+            if key not in columns:
+                columns[key] = _Column(name, is_field, form)
+            columns[key].mentions[line] = mention
+    processes = Counter(value for value, _ in set().union(*(column.uses for column in columns.values())))
+
+    shared = {column: sum(processes[value] > 1 for value in column.first_lines) for column in columns.values()}
+
+    def counts(column: _Column) -> bool:
+        if column.form >= ValueForm.PAYLOAD or known in column.first_lines:
+            return True
+        return shared[column] >= (1 if column.form is ValueForm.PHRASE else _FEW) and column.varies
+
+    kept = sorted(filter(counts, shared), key=lambda column: -len(column.first_lines) - _FEW * shared[column])
+    return kept[:_MOST_COLUMNS]
 
 
-def _in_text(line: SampleLine, of_words: Container[str], known: str | None) -> Iterator[tuple[str, Mention]]:
-    """Yield the name and the mention of each value in a line's text. The line's own time is no value."""
-    texts, payloads = line.tokens
+def _in_fields(line: SampleLine) -> Iterator[tuple[str, ValueForm, Mention]]:
+    """Yield the path, the form and the mention of each field but the line's time."""
+    for path, value in line.fields.items():
+        if path != line.time_path:
+            form = ValueForm.NAME
+            if path.startswith("{"):
+                form = ValueForm.PAYLOAD if path == PLACE else ValueForm.COMBINED
+            elif _MEASURE.fullmatch(value):
+                form = ValueForm.MEASURE
+            elif " " in value and not TIMESTAMP.fullmatch(value):
+                form = ValueForm.WORDS
+            yield path, form, Mention(value, path)
+
+
+def _in_text(line: SampleLine, frequent: Container[str]) -> Iterator[tuple[str, ValueForm, Mention]]:
+    """Yield the name, the form and the mention of each value in a line's text.
+
+    The line's own time is no value, and neither is a `frequent` word.
+    """
+    texts, payloads, _ = line.tokens
+    phrases: dict[int, list[int]] = {}
+    for first, end in line.tokens.phrases():
+        phrases.setdefault(first, []).append(end)
     name = ""
     payload_end = 0
     has_own_time = False
@@ -141,20 +213,25 @@ def _in_text(line: SampleLine, of_words: Container[str], known: str | None) -> I
             payload_end = payloads[at]
             name = text
             if texts[payload_end - 1] in "})]":
-                yield _PAYLOAD, Mention("".join(texts[at:payload_end]), at)
+                yield "{}", ValueForm.PAYLOAD, Mention("".join(texts[at:payload_end]), at, payload_end)
+        for end in phrases.get(at, ()):
+            marks = "".join(each for each in texts[max(at - 2, 0) : at] if not each[0].isalnum())
+            yield name + marks, ValueForm.PHRASE, Mention("".join(texts[at:end]), at, end)
         if not (text[0].isalnum() or text[0] == "_"):
             continue
         is_in_payload = at < payload_end
-        if text == known or name in of_words:
-            yield name, Mention(text, at)
-            name = "" if name in of_words else name
-        elif not _DIGIT.search(text):
-            is_key = "".join(texts[at + 1 : at + 3]).lstrip("'\"").startswith((":", "="))
+        if not _DIGIT.search(text):
+            is_key = "".join(texts[at + 1 : at + 3]).lstrip("\\'\"").startswith((":", "="))
+            if text not in frequent:
+                yield name, ValueForm.WORDS, Mention(text, at, at + 1)
             name = text if is_key or not is_in_payload else name
-        elif not (has_own_time or is_in_payload) and TIMESTAMP.fullmatch(text):
+        elif not (has_own_time or is_in_payload) and (
+            TIMESTAMP.fullmatch(text) or (at <= 1 and _SINCE_1970.fullmatch(text))
+        ):
             has_own_time = True
-        elif not _MEASURE.fullmatch(text):
-            yield name, Mention(text, at)
+        else:
+            is_measure = _MEASURE.fullmatch(text) or (at + 2 < len(texts) and texts[at + 2] in _UNITS)
+            yield name, ValueForm.MEASURE if is_measure else ValueForm.NAME, Mention(text, at, at + 1)
 
 
 def _joined(anchor: _Column, columns: Sequence[_Column]) -> list[_Column]:
@@ -178,21 +255,31 @@ def _joined(anchor: _Column, columns: Sequence[_Column]) -> list[_Column]:
 def shared_values(one: dict[str, SampleLine], other: dict[str, SampleLine]) -> int:
     """Return how many values two sets have in common, each given with its first line, or 0 if that is chance.
 
-    Small numbers are equal by chance, but then at any time and in any order.
+    Small numbers are equal by chance, but then only some of them, at any time and in any order.
     """
-    common = sorted(one.keys() & other.keys(), key=lambda value: (one[value].time, one[value].place, value))
+    common = one.keys() & other.keys()
+    long = (value for value in common if len(value) >= _LONG and not TIMESTAMP.fullmatch(value))
+    if len(list(itertools.islice(long, _FEW))) == _FEW:
+        return len(common)  # however few of all, as in logs that hold different runs
     if not common or 3 * len(common) < min(len(one), len(other)):
         return 0
-    if not all(value.isdecimal() and len(value) < 9 for value in common):
+    if not all(map(_SMALL_NUMBER.fullmatch, common)):
+        return len(common)
+    is_sparse = statistics.median_low(b - a for a, b in itertools.pairwise([0, *sorted(map(float, common))])) >= _SPARSE
+    if len(common) >= _FEW and (is_sparse or len(common) >= _SAME * max(len(one), len(other))):
         return len(common)
     times = [line.time for line in one.values()]
-    is_near = 8 * statistics.median(abs(other[each].time - one[each].time) for each in common) <= max(times) - min(
-        times
-    )
+    lag = statistics.median(abs(other[each].time - one[each].time) for each in common)
+    is_near = 8 * lag <= max(times) - min(times) and (len(common) >= _FEW or lag <= _MINUTE)
+    return len(common) if is_near or (len(common) >= 2 * _LEAST_PAIRS and in_same_order(one, other)) else 0
+
+
+def in_same_order(one: dict[str, SampleLine], other: dict[str, SampleLine]) -> bool:
+    """Return whether the common values of two sets, each given with its first line, come in about the same order."""
+    common = sorted(one.keys() & other.keys(), key=lambda value: (one[value].time, one[value].place, value))
     places = [(other[value].time, other[value].place) for value in common]
     pairs = list(zip(places, places[len(places) // 2 :], strict=False))
-    is_in_order = len(pairs) >= _LEAST_PAIRS and sum(a < b for a, b in pairs) >= _IN_ORDER * len(pairs)
-    return len(common) if is_near or is_in_order else 0
+    return sum(a < b for a, b in pairs) >= _IN_ORDER * len(pairs)
 
 
 def _best_mentions(joined: Sequence[_Column]) -> dict[SampleLine, Mention]:

@@ -10,7 +10,8 @@ from typing import TYPE_CHECKING, Any, Final
 
 from causalcast.audit.mapping.file import FILE, SERVICE
 from causalcast.audit.mapping.guess.lives import ENDINGS
-from causalcast.audit.mapping.guess.words import named_like
+from causalcast.audit.mapping.guess.sample import PLACE
+from causalcast.audit.mapping.guess.words import named_like, side_named_by
 from causalcast.audit.mapping.patterns import compile_pattern, searched_lines, service_of
 
 if TYPE_CHECKING:
@@ -25,8 +26,9 @@ _PROBES: Final = tuple(
     compile_pattern(text, "")
     for text in (
         r"(?<![\w.-])(?P<topic>[\w.-]+)-(?P<partition>\d+)@(?P<offset>\d+)",
-        r"\b[Pp]artition:? +\[?(?P<partition>\d+)\b",
-        r"\b[Oo]ffset:? +(?P<offset>\d+)\b",
+        r"(?<![\w.-])(?P<topic>[\w.-]+)'? ?\[(?P<partition>\d+)\] ?(?:@|at) ?(?:offset )?(?P<offset>\d+)\b",
+        r"\b[Pp]artition[ :=(\[']{1,3}(?P<partition>\d+)\b",
+        r"\b[Oo]ffset[ :=(\[']{1,3}(?P<offset>\d+)\b",
         r"\b(?:topic|queue):? +['\[]?(?P<topic>[A-Za-z][\w.-]*\w)",
         r"\bgroup:? +['\[]?(?P<group>[A-Za-z][\w.-]*\w)",
         r"\b(?:to|from|on) (?P<channel>[A-Za-z][\w.-]*\w)",
@@ -34,8 +36,6 @@ _PROBES: Final = tuple(
 )
 """Patterns for the fields that sentences name. What one finds is added to a line's fields."""
 _BRACKETS: Final = compile_pattern(r"\[(?P<process>[A-Za-z][\w.-]*)\]", "")
-PLACE: Final = "{partition}/{offset}"
-"""The pseudo-field with both, which names a message where no id does."""
 _MOST: Final = 0.8
 _SOME: Final = 0.2
 """The shares of messages from which on something is the rule, and below which it is an exception."""
@@ -65,23 +65,35 @@ def add_sentence_fields(sample: Sequence[SampleLine]) -> dict[str, list[str]]:
         lines = nameless if probe is _BRACKETS else sample
         for name, values in probe.matches(searched_lines([line.text for line in lines])).fields.items():
             for line, value in zip(lines, values.to_pylist(), strict=True):
-                if value is not None and name not in line.fields:
+                # In `partition=0, offset=5`, logfmt takes the comma for a part of the value.
+                if value is not None and line.fields.get(name, f"{value},") in (f"{value},", f"{value})"):
                     line.fields[name] = value
                     used.setdefault(name, {})[probe.text] = None
     for line in sample:
-        place = [line.fields[path] for name in ("partition", "offset") for path in named_like(line.fields, name)[:1]]
-        if len(place) == 2:
-            line.fields[PLACE] = "/".join(place)
+        if len(paths := place_paths(line)) == 2:
+            line.fields[PLACE] = "/".join(line.fields[path] for path in paths)
         line.topic = _first(line, named_like(line.fields, "topic")) or ""
     return {name: list(texts) for name, texts in used.items()}
+
+
+def place_paths(line: SampleLine) -> list[str]:
+    """Return the fields of a line's partition and offset, as far as it has them."""
+    named = (named_like(line.fields, name) for name in ("partition", "offset"))
+    return [min(paths, key=len) for paths in named if paths]
 
 
 def name_processes(sample: Sequence[SampleLine]) -> list[str]:
     """Give each line its process, and return the selectors: a field, unless files or envelopes tell more."""
     values: dict[str, set[str]] = {}
+    writers: dict[tuple[str, str], set[str]] = {}
     for line in sample:
         for path in named_like(line.fields, "process"):
             values.setdefault(path, set()).add(line.fields[path])
+            writers.setdefault((path, line.fields[path]), set()).add(line.origin)
+    # What a publisher's and a consumer's log both have is a part of the payload, or the broker.
+    for (path, _), some in writers.items():
+        if {1, -1} <= set(map(side_named_by, some)):
+            values.pop(path, None)
     usable = [path for path in named_like(values, "process") if len(values[path]) <= max(10, len(sample) // 4)]
     paths = _covering(sorted(usable, key=lambda path: len(values[path]) < 2), sample)
     pairs = {(line.origin, _first(line, paths)) for line in sample if _first(line, paths)}
@@ -102,14 +114,17 @@ def system_of(reading: Reading) -> GuessedSystem:
     events = [*consumed, *(line for _, line in sent)]
     ids = {step.kind.path for step in reading.steps if step.event}
     paths = [
-        path for path in dict.fromkeys(p for line in (*events, *subscribing) for p in line.fields) if path != PLACE
+        path for path in dict.fromkeys(p for line in (*events, *subscribing) for p in line.fields) if "{" not in path
     ]
     fields = {
         "topic": _topic(named_like([path for path in paths if path not in ids], "topic"), reading, subscribing),
         "time": list(dict.fromkeys(line.time_path for line in events if line.time_path)),
         "group": _covering(named_like(paths, "group"), consumed),
         "key": _covering(named_like([path for path in paths if path not in ids], "key"), events),
-        **{name: _covering(_numeric(named_like(paths, name), events), events) for name in ("partition", "offset")},
+        **{
+            name: _covering(_numeric(sorted(named_like(paths, name), key=len), events), events)
+            for name in ("partition", "offset")
+        },
     }
     system = GuessedSystem(fields)
     if sent and not (fields["group"] or fields["offset"]) and _is_broadcast(reading, fields["topic"]):

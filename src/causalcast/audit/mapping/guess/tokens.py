@@ -8,15 +8,22 @@ from __future__ import annotations
 
 import itertools
 import re
-from typing import Final, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
 
+from causalcast.audit.mapping.guess.words import event_meant_by
 from causalcast.audit.mapping.patterns import TIMESTAMP, VALUE
 
-_MOST_TOKENS: Final = 300
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
 _TOKEN: Final = re.compile(rf"{TIMESTAMP.pattern}|{VALUE.pattern}|\w(?:[\w.-]*\w)?|\s+|.")
-_DATA: Final = re.compile(r"""[{(\[]['"{]|[{(]\w+=|b['"]\\""")
+_DATA: Final = re.compile(r"""[{(\[]['"{]|[{(\[]\w+=|\{ ?\w+:|b['"]\\""")
 """Matches the start of a dictionary, tuple or list with text in it, of an object as Java prints it, or of bytes."""
-_INDENTED_DATA: Final = re.compile(rf"""\s+(?:['"][\w.-]+['"]:|{TIMESTAMP.pattern})""")
+_OF_A_STACK: Final = re.compile(rf"""(?:\t| {{4}}|  File ")(?!\s*(?:['"]?\w[\w .-]*['"]?: |{TIMESTAMP.pattern}))""")
+"""Matches the start of a line of a stack trace or of a client's settings: it is indented, and is no `key: value`."""
+_QUOTES: Final = {"'": "'", '"': '"', "`": "`", "[": "]"}
+_BEFORE_THE_REST: Final = frozenset({":", ">", "=", "|", "message"})
+_BESIDE_A_NAME: Final = frozenset(""",;'"`()[]{}<>=|\\""")
 _DEPTHS: Final = {"{": 1, "(": 1, "[": 1, "}": -1, ")": -1, "]": -1}
 
 
@@ -26,17 +33,61 @@ class LineTokens(NamedTuple):
     texts: list[str]
     payloads: dict[int, int]
     """From the first token of each payload to the token after it. One that is not closed lasts to the end."""
+    is_whole: bool = True
 
     def in_payloads(self) -> set[str]:
         """Return the tokens of all payloads."""
         return {text for first, end in self.payloads.items() for text in self.texts[first:end]}
 
+    def phrases(self) -> Iterator[tuple[int, int]]:
+        """Yield the first token and the one after the last of each phrase that may be a message, or its name.
 
-def tokens_of(line: str) -> LineTokens:
-    """Take a line apart. An indented line continues another, and has tokens only if it is a part of a payload."""
-    if line[:1].isspace() and not _INDENTED_DATA.match(line):
+        That is what stands in quotes or brackets, a name such as a URL, and the rest behind a colon or verb.
+        """
+        yield from self._quoted()
+        texts = self.texts
+        payload_end = 0
+        for at in range(1, len(texts)):
+            payload_end = max(payload_end, self.payloads.get(at, 0))
+            if at < payload_end or not texts[at - 1].isspace():
+                continue
+            before = texts[at - 2]
+            if (before in _BEFORE_THE_REST or event_meant_by(before)) and self.is_whole:
+                yield at, len(texts)
+            end = at
+            while end < len(texts) and not (texts[end].isspace() or texts[end] in _BESIDE_A_NAME):
+                end += 1
+            end -= texts[end - 1] in (".", ":")
+            if end > at + 1:
+                yield at, end
+
+    def _quoted(self) -> Iterator[tuple[int, int]]:
+        """Yield what stands in quotes or brackets, unless that is a payload. The mark in `it's` is no quote."""
+        texts = ["", *self.texts, ""]
+        closing = None
+        first = 0
+        for at, (before, text, after) in enumerate(zip(texts, texts[1:], texts[2:], strict=False)):
+            if text == closing and not after.isalnum():
+                closing = None
+                if first < (end := at - (before == "\\")):
+                    yield first, end
+            elif text == "{":
+                closing = None
+            elif (
+                closing is None
+                and text in _QUOTES
+                and at not in self.payloads
+                and (text == "[" or not before[1:].isalpha())
+            ):
+                closing = _QUOTES[text]
+                first = at + 1
+
+
+def tokens_of(line: str, most: int) -> LineTokens:
+    """Return the `most` first tokens of a line. A line of a stack trace has no tokens."""
+    if _OF_A_STACK.match(line):
         return LineTokens([], {})
-    found = list(itertools.islice(_TOKEN.finditer(line.rstrip()), _MOST_TOKENS))
+    found = list(itertools.islice(_TOKEN.finditer(line.rstrip()), most))
     texts = [token[0] for token in found]
     payloads = {}
     end = 0
@@ -46,4 +97,4 @@ def tokens_of(line: str) -> LineTokens:
             closings = (after for after, depth in enumerate(depths, start=at + 1) if not depth)
             end = len(texts) if texts[at] == "b" else next(closings, len(texts))
             payloads[at] = end
-    return LineTokens(texts, payloads)
+    return LineTokens(texts, payloads, is_whole=len(texts) < most)

@@ -39,6 +39,7 @@ _NAMES: Final = {
     "offset": r"offset",
 }
 """Words in the name of a field, the most telling first."""
+_SIDES: Final = {1: re.compile(r"produc(er|tor)|publish|sender"), -1: re.compile(r"consum|subscrib|receiver|listener")}
 LEVELS: Final = frozenset(
     {"TRACE", "DEBUG", "INFO", "SUCCESS", "NOTICE", "WARN", "WARNING", "ERROR", "CRITICAL", "FATAL"}
 )
@@ -49,6 +50,11 @@ def event_meant_by(text: str) -> str | None:
     """Return the event that a word or sentence seems to mean."""
     spaced = re.sub(r"(?<=[a-z])(?=[A-Z])|_", " ", text).lower()
     return next((event for event, verbs in _EXPRESSIONS.items() if verbs.search(spaced)), None)
+
+
+def side_named_by(process: str) -> int:
+    """Return 1 if a process is named like a publisher, -1 if like a consumer, and else 0."""
+    return sum(side for side, names in _SIDES.items() if names.search(process.lower()))
 
 
 @lru_cache(maxsize=4096)
