@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final
 import pyarrow as pa
 
 from causalcast.audit.errors import InputUnusable
-from causalcast.audit.queues import checks, stages
+from causalcast.audit.queues import checks, stages, untimed
 from causalcast.audit.queues.dates import dated
 from causalcast.audit.queues.edges import LogDoubt, find_edges, stated_limits
 from causalcast.audit.queues.stages import LogExtent, RowBlock, StagePlan, put_blocks
@@ -84,8 +84,11 @@ def judge(
         SELECT * EXCLUDE (piece, lines_before) REPLACE ({line} AS line, {dated("micros", places.date_shift)} AS micros)
         FROM read JOIN pieces USING (piece)
     """
+    if grace != 0 and topic is None and database.value("SELECT bool_or(earliest IS NULL) FROM writers"):
+        terms = replace(terms, has_untimed=True)
+    most_lines = max(each.lines_before + each.receipt.tally.facts.lines for each in places.pieces)
     plan = StagePlan(terms, extent, grace is not None, buckets.count, logged, (), stages.SLICE_ROWS, buckets.all_cores)
-    plan = replace(plan, tables=(pieces,))
+    plan = replace(plan, tables=(pieces,), most_lines=most_lines)
     longest_attempt = 0
     if topic is not None:
         plan, topic, longest_attempt = _add_records(database, buckets, plan, topic, grace, places.date_shift)
@@ -106,6 +109,8 @@ def judge(
     edges = find_edges(database, terms, extent, grace, longest_attempt)
     database.put("limits", edges.limits)
     plan = replace(plan, tables=(files, RowBlock("limits", edges.limits)))
+    if terms.has_untimed:
+        plan = replace(plan, tables=(*plan.tables, RowBlock("passed", untimed.passed_lines(database))))
     if topic is not None:
         overtaken = {row["partition_id"]: row["log_offset"] for row in database.rows(_OVERTAKEN)}
         positions = topic.positions(overtaken, topic.due(grace, extent.last))

@@ -10,6 +10,7 @@ some slices of lanes. The tables, in the order in which they are made:
 - `routes`: `source`, `forwarder` and `target`, for each hop of a pipeline.
 - `addressed`, `deliveries` and `suspects`: the results of the queries of these names.
 - `limits`: the columns `LIMITS` for each group.
+- `passed`: for logs without times, the lines between which a group has gone past a message. See `untimed`.
 - pairs: `topic`, `grp`, and the items `earlier` and `later`, which are neighbours in one lane.
 
 - A *group* is a consumer group, and a *delivery* is what one group is owed of one message.
@@ -122,6 +123,8 @@ class CheckTerms:
     """The rows of the table `holders`: the workers in which an unfinished task may be waiting for its time."""
     has_aborts: bool = False
     """Whether the mapping has the event `aborted`."""
+    has_untimed: bool = False
+    """Whether the order of lines must tell the edges: some process logs no times, and the run may not be whole."""
     dropped: tuple[tuple[int, int], ...] = ()
     """The first and the last time of each stretch of which a collector says that it has dropped lines."""
 
@@ -382,7 +385,7 @@ def _is_late(terms: CheckTerms) -> str:
 def of_messages(terms: CheckTerms, *, has_grace: bool) -> str:
     """Return the cases `lost`, `overdue`, `aborted`, `duplicate` and `overlap` among `suspects`."""
     placed = _by_commits(terms) if terms.has_record else _by_times(terms, has_grace=has_grace)
-    is_undecided = "ungrouped > 0 OR born < sure_from OR born > sure_until OR fate IN ('held', 'slow')"
+    is_undecided = "ungrouped > 0 OR born < sure_from OR born > sure_until OR fate IN ('held', 'slow', 'untimed')"
     is_undecided += f" OR {_is_dropped(terms, 'born', 'last_seen + coalesce(most_lag, 0)')}"
     if has_grace:  # the limits then compare two clocks
         is_undecided += " OR is_skewed"
@@ -451,7 +454,16 @@ def begun_again(most: int) -> str:
 
 
 def _by_times(terms: CheckTerms, *, has_grace: bool) -> str:
-    """Return `suspects` with `edge`, a reason not to judge a loss, and the `fate`: overdue, held or slow."""
+    """Return `suspects` with `edge`, a reason not to judge a loss, and the `fate`: overdue, held, untimed or slow."""
+    is_at_an_edge = "false"
+    if terms.has_untimed:
+        process, file, line = (
+            f"coalesce(s.published.{name}, s.trail[-1].{name})" for name in ("process", "file", "line")
+        )
+        is_at_an_edge = f"""born = 0 AND NOT EXISTS (
+            FROM passed p WHERE p.grp = s.grp AND p.is_published = (s.published IS NOT NULL)
+                AND p.process = {process} AND p.file = {file} AND p.first_line < {line} AND {line} < p.last_line
+        )"""
     is_held = "false"
     if terms.holders:
         is_held = """last_retry IS NULL AND EXISTS (
@@ -471,7 +483,7 @@ def _by_times(terms: CheckTerms, *, has_grace: bool) -> str:
                 WHEN judged_until IS NULL OR {"last_seen" if has_grace else "born"} > judged_until THEN 'end'
                 WHEN born < judged_from THEN 'start' END AS edge,
             CASE WHEN {_is_late(terms)} AND is_skewed IS NOT true AND (NOT is_missing OR edge = 'end')
-                THEN 'overdue' WHEN {is_held} THEN 'held'
+                THEN 'overdue' WHEN {is_held} THEN 'held' WHEN {is_at_an_edge} THEN 'untimed'
                 WHEN born > judged_until AND edge IS NULL THEN 'slow' END AS fate
         FROM suspects s LEFT JOIN limits USING (grp)
     """

@@ -195,6 +195,14 @@ class Doubts:
                 "set grace in [options] to the longest wait"
             )
 
+    def of_untimed(self, messages: int) -> Iterator[str]:
+        """Yield a sentence on the missing messages at the edges of logs without times, if there are any."""
+        if messages:
+            yield (
+                f"a consumer's log may begin late or end early, which would explain {plural(messages, 'message')} "
+                "without a time and a handling: log times, or set grace = 0 in [options] if the logs hold a whole run"
+            )
+
     def of_repetitions(self) -> Iterator[str]:
         """Yield a sentence for each file in which a block of lines seems to be repeated."""
         for row in self.database.rows(f"""

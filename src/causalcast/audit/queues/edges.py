@@ -195,6 +195,8 @@ class _GroupLogs:
         ends = min(each.latest for each in self.spans if each.latest >= ended - self._near)
         # Without a publisher, the lag is the time that handling takes, by one clock.
         spread = max(each.most_lag - each.least_lag * is_published for each in self.spans)
+        if is_published and not spread:  # as with whole seconds: a message of the same time is not earlier or later
+            return opens + 1, ends - 1
         return opens, ends - 2 * spread
 
     def usually_closes(self, lag_counts: Sequence[tuple[int, int]], *, is_published: bool) -> int:

@@ -163,6 +163,8 @@ def _of_loss(case: Mapping[str, Any], last: LogLine, message: str, on_topic: str
         return f"{last.process} has not finished {message}, which may wait for its ETA or countdown"
     if case["reason"] == "slow":
         return f"{group} has not finished {message}, which is lost or as slow as its slowest messages"
+    if case["reason"] == "untimed":
+        return f"{group} may have handled {message} before its logs begin, or after they end"
     if case["reason"] == "expired":
         return f"the broker deleted {message}, which {group} had not handled"
     if case["other"] is not None:

@@ -15,7 +15,7 @@ import pyarrow as pa
 
 from causalcast.audit.engine.base import Keep
 from causalcast.audit.errors import EnvironmentUnusable
-from causalcast.audit.queues import checks
+from causalcast.audit.queues import checks, untimed
 from causalcast.audit.queues.database import duck_database
 from causalcast.audit.queues.neighbours import neighbours_in
 from causalcast.audit.queues.reading import ROWS, Receipt
@@ -93,6 +93,8 @@ class StagePlan:
     slice_rows: int
     all_cores: bool
     """Whether a task has the machine for itself."""
+    most_lines: int = 0
+    """The lines of the longest file."""
 
     @property
     def lanes(self) -> list[LaneCheck]:
@@ -282,6 +284,8 @@ def deliver(plan: StagePlan, blocks: list[RowBlock]) -> Iterator[RowBlock | Keep
             yield from _scattered(database, check.name, items, one_slice, plan.buckets)
         if terms.has_record:
             yield RowBlock("next_reached", database.table(_NEXT_REACHED))
+        if terms.has_untimed:
+            yield RowBlock("stretches", database.table(untimed.stretches(plan.most_lines)))
         yield RowBlock("beginnings", database.table(_BEGINNINGS))
         yield RowBlock("lags", database.table(_lags(plan.extent)))
         yield RowBlock("periods", database.table(_PERIODS))

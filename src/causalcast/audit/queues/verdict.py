@@ -153,6 +153,7 @@ def judge(
             *account.doubts(),
             *on_logs.values(),
             *doubts.of_held(cases["lost", "undecided", "held"]),
+            *doubts.of_untimed(cases["lost", "undecided", "untimed"]),
             *doubts.of_repetitions(),
             *doubts_on_processes(database, mapping, pieces, logs.spans if has_text else ()),
             *doubts.of_checks(seen, undecided),
