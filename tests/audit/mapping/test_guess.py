@@ -199,6 +199,10 @@ def weather(n: int) -> dict:
             lambda n: f"Read https://shop/{NAMES[n].replace(' ', '/')} in 3 ms",
         ),
         (lambda n: f"Sent r{n} host=h{n % 2}", lambda n: f"Got r{n} host=h{n % 2}"),
+        (lambda n: f"发送第{n}条消息", lambda n: f"收到第{n}条消息"),
+        (lambda n: f"Sent order {n}", lambda n: f"Got order-{n}"),
+        (lambda n: f"Sent 5/22/2021 {8 + n // 4}:{n % 4}0, dry", lambda n: f"Got 5/22/2021 {8 + n // 4}:{n % 4}0 in"),
+        (lambda n: f"Sent r{n}", lambda n: f"Payment {'succeeded' if n % 3 == 0 else 'failed'} for r{n}"),
         (lambda n: f"Sent value {n / 7}", lambda n: f"Got value {n / 7}"),
         (lambda n: f"Sent {weather(n)}", lambda n: f"Got {json.dumps(weather(n) | {'seen': True})}"),
         (lambda n: f"Delivered to t [{n % 3}] at offset {n // 3}", lambda n: f"Got partition={n % 3}, offset={n // 3}"),
@@ -206,7 +210,10 @@ def weather(n: int) -> dict:
         (lambda n: f"INFO - {json.dumps({'ref': f'r{n}'})}", lambda n: f"INFO - Got {json.dumps({'ref': f'r{n}'})}"),
         (lambda n: f"start\n [x] Sent 'task {n}'", lambda n: f"start\n   Task: {n}"),
     ],
-    ids=["text", "quoted", "url", "a host", "measure", "several values", "offset", "long", "no words", "indented"],
+    ids=[
+        *["text", "quoted", "url", "a host", "no spaces", "within a name", "short hours", "refusals", "measure"],
+        *["several values", "offset", "long", "no words", "indented"],
+    ],
 )
 def test_a_saved_proposal_finds_a_loss_whatever_names_the_message(tmp_path, sent, handled) -> None:
     folder = logs(tmp_path, lambda n: [("producer", sent(n)), *[("consumer", handled(n))] * (n != 20)])
@@ -215,6 +222,35 @@ def test_a_saved_proposal_finds_a_loss_whatever_names_the_message(tmp_path, sent
 
     result = run_audit(folder, mapping=mapping | {"options": {"grace": 0}})
     assert (result.messages, result.deliveries, result.counts) == (40, 39, {"lost": 1})
+
+
+@pytest.mark.parametrize("line", ['{{"ref": "r{n}", "level": "{topic}"}}', "hello number {n}"])
+def test_bare_messages_are_told_by_the_names_of_their_files(tmp_path, line: str) -> None:
+    topics = ["info", "error"] * 20
+    for name in ("producer", "info", "error"):
+        own = (n for n in range(40) if name == "producer" or (name == topics[n] and n != 20))
+        (tmp_path / f"{name}.log").write_text("".join(line.format(n=n, topic=topics[n]) + "\n" for n in own))
+
+    result, _ = guessed(tmp_path)
+
+    assert (result.verdict, result.deliveries, result.counts) == ("inconclusive", 39, {"lost": 1})
+
+
+@pytest.mark.parametrize("small", [lambda n: n * 37 % 97, lambda n: f"2026-03-02 08:00:{n:02d}"])
+def test_an_id_that_may_collide_gives_way_to_the_whole_payload(tmp_path, small) -> None:
+    def life(n):
+        return [(pod, f"{verb} { {'heat': n / 7, 'mark': small(n)} }") for pod, verb in (("a", "Sent"), ("w", "Got"))]
+
+    assert "mark" not in tomllib.loads(guess_for([str(logs(tmp_path, life))]).text)["patterns"]["published"]
+
+
+def test_a_consumers_log_may_hold_only_a_part_of_the_last_run(tmp_path) -> None:
+    def life(n):
+        return [("a", f"Sent e{n % 20}"), *[("w", f"Got e{n % 20}")] * (n >= 50)]
+
+    patterns = tomllib.loads(guess_for([str(logs(tmp_path, life, 70))]).text)["patterns"]
+
+    assert patterns == {"published": "Sent {id}", "acknowledged": "Got {id}"}
 
 
 def start_up(n: int) -> list[tuple[str, str]]:
@@ -250,6 +286,10 @@ def test_the_names_of_the_logs_outweigh_a_wrong_zone(tmp_path) -> None:
     ("life", "doubt"),
     [
         (lambda n: [("a", f"Sent {n}.25"), ("w", f"Done {n}.25")], "may not be unique"),
+        (lambda n: [("a", f"Sent {n * 37 % 97}"), ("w", f"Done {n * 37 % 97}")], "may not be unique"),
+        (lambda n: [("a", f"Sent j{n}"), *[("w", f"Done j{n}")] * (1 + (n < 3))], "holds only one run"),
+        (lambda n: [("a", f"Sent j{n}"), ("east", f"Got j{n}"), *[("west", f"Got j{n}")] * (n < 30)], "west lacks"),
+        (lambda n: [("a", f"Sent j{n}"), ("east", f"Got j{n}"), *[("west", f"Got j{n}")] * (n > 9)], "west lacks"),
         (lambda n: [("w", f"Got j{n}"), *[("w", f"Done j{n}")] * (n != 20)], "these logs show 0"),
         (lambda n: [("a", f"Sent j{n}"), ("w", f"Done j{n}")] * (n < 9), "these logs show 9"),
         (lambda n: [("a", f"Sent j{n % 35}"), ("w", f"Done j{n % 35}")], "5 ids are published more than once"),

@@ -5,12 +5,15 @@ The best reading of a sample need not be a true one: any log has some values tha
 
 from __future__ import annotations
 
+import itertools
 import math
 from collections import Counter
 from typing import TYPE_CHECKING, Final
 
+from causalcast.audit.mapping.file import FILE
 from causalcast.audit.mapping.guess.lives import ENDINGS, first_lines
 from causalcast.audit.mapping.guess.shared import ValueForm, in_same_order
+from causalcast.audit.mapping.guess.tokens import ANY_TIME
 from causalcast.audit.mapping.guess.words import event_meant_by, side_named_by
 from causalcast.audit.mapping.patterns import EVENT, VALUE, fields_of
 from causalcast.audit.mapping.promise import QUEUE_EVENTS
@@ -33,12 +36,20 @@ _FREQUENT: Final = 0.1
 _LEAST_ROUND: Final = 5
 """The common factor from which on numbers are taken for a count that is logged now and then."""
 _LONGEST_LABEL: Final = 60
+_UNLIKELY: Final = 0.01
+"""The chance that two messages draw the same number, below which such numbers may be ids."""
 
 
 def crossing_ids(reading: Reading) -> set[str]:
     """Return the ids that one process publishes and another handles."""
     senders = {message: line.process for message, line in reading.lines("published")}
     return {message for message, line in reading.lines(*ENDINGS) if senders.get(message, line.process) != line.process}
+
+
+def says_what_is_sent(reading: Reading) -> bool:
+    """Return whether ids cross, and the words of the publisher's lines say that they are sent."""
+    sends = any(step.kind.verb == "published" for step in reading.of("published"))
+    return sends and reading.event_field != FILE and bool(crossing_ids(reading))
 
 
 def is_worth_proposing(reading: Reading, form: ValueForm, sample: Sequence[SampleLine]) -> bool:
@@ -52,14 +63,53 @@ def is_worth_proposing(reading: Reading, form: ValueForm, sample: Sequence[Sampl
     sent = first_lines(reading.of("published"))
     # Values that repeat on one side, such as temperatures, are also equal on both by chance.
     repeats = len(sent) < _NEARLY_ALL * len(reading.lines("published"))
-    if repeats and not (len(crossing) > 1 and in_same_order(sent, first_lines(reading.of(*_TAKING)))):
+    if repeats and not (len(crossing) > 1 and _keeps_the_order(reading)):
         return False
     is_enough = len(crossing) >= ENOUGH_IDS
     if is_enough and form >= ValueForm.COMBINED:
         return True
+    if reading.event_field == FILE:
+        return len(crossing) >= _FEW_IDS
     if not _wordings(reading.of("published")).isdisjoint(_wordings(reading.of(*_TAKING))):
         return False  # both sides use one library
     return is_enough or _speaks_of_messages(reading, crossing, form)
+
+
+def _keeps_the_order(reading: Reading) -> bool:
+    """Return whether ids arrive as they were sent: in all, or three at a time where the logs hold different runs."""
+    if in_same_order(first_lines(reading.of("published")), first_lines(reading.of(*_TAKING))):
+        return True
+    sent, taken = (
+        {triple for ids in _sequences(reading, *side) for triple in zip(ids, ids[1:], ids[2:], strict=False)}
+        for side in _SIDES
+    )
+    return len(sent & taken) >= _FEW_IDS and 2 * len(sent & taken) > min(len(sent), len(taken))
+
+
+def _sequences(reading: Reading, *events: str) -> list[list[str]]:
+    """Return the ids of some events for each process, in the order of its lines."""
+    by_process: dict[str, list[str]] = {}
+    for message, line in sorted(reading.lines(*events), key=lambda each: (each[1].time, each[1].place)):
+        by_process.setdefault(line.process, []).append(message)
+    return list(by_process.values())
+
+
+def are_drawn_from_few(reading: Reading) -> bool:
+    """Return whether the published ids are numbers that count nothing, and so few that two may well be equal."""
+    sequences = _sequences(reading, "published")
+    ids = [message for some in sequences for message in some]
+    if len(ids) < _FEW_IDS or not all(message.isdecimal() and len(message) < 9 for message in ids):
+        return False
+    rises = [int(earlier) < int(later) for some in sequences for earlier, later in itertools.pairwise(some)]
+    numbers = max(map(int, ids)) - min(map(int, ids)) + 1
+    has_gaps = numbers > len(set(ids))  # threads may log the numbers of one counter in any order
+    return has_gaps and sum(rises) < _NEARLY_ALL * len(rises) and math.comb(len(ids), 2) > _UNLIKELY * numbers
+
+
+def may_collide(reading: Reading) -> bool:
+    """Return whether two messages may have one id by chance: a small number, or a time without fractions."""
+    is_a_second = (ANY_TIME.fullmatch(message) and "." not in message for message, _ in reading.lines("acknowledged"))
+    return all(is_a_second) or are_drawn_from_few(reading)
 
 
 def _speaks_of_messages(reading: Reading, crossing: set[str], form: ValueForm) -> bool:
@@ -73,7 +123,8 @@ def _speaks_of_messages(reading: Reading, crossing: set[str], form: ValueForm) -
         heads = ("".join(filter(None, step.kind.beginning[1:])) for step in reading.of("published"))
         return takes and "published" in map(event_meant_by, heads)
     looks_like_an_id = not all(map(str.isdecimal, crossing))
-    return (sends and takes) or (fewest >= _FEW_IDS and (sends or takes or looks_like_an_id))
+    is_named = all(side_named_by(line.process) > 0 for _, line in reading.lines("published"))
+    return (sends and takes) or (fewest >= _FEW_IDS and (sends or takes or looks_like_an_id or is_named))
 
 
 def _wordings(steps: Sequence[Step]) -> set[tuple[str, ...]]:
@@ -113,6 +164,10 @@ def _of_ids(reading: Reading, crossing: set[str]) -> Iterator[str]:
     publications = Counter((message, line.topic, line.process) for message, line in sent)
     if again := [message for (message, _, _), number in publications.items() if number > 1]:
         yield f"{len(again):,} ids are published more than once, such as {again[0]}: check that an id names one message"
+    first_sent = min(sent, key=lambda each: (each[1].time, each[1].place))[0]
+    starts = Counter((line.process, line.topic) for message, line in reading.lines(*ENDINGS) if message == first_sent)
+    if max(starts.values(), default=0) > 1:
+        yield f"the first id, {first_sent}, is handled again: check that the consumer's log holds only one run"
     is_numeric = all(message.isdecimal() and len(message) < 9 for message in crossing)
     if is_numeric and math.gcd(*map(int, crossing)) >= _LEAST_ROUND:
         yield "the ids are round numbers: check that they are no counts of messages"
@@ -163,7 +218,15 @@ def _echoes(reading: Reading) -> Iterator[tuple[str, str]]:
 
 
 def _of_patterns(reading: Reading, patterns: Sequence[LinePattern]) -> Iterator[str]:
-    """A pattern was chosen on a few lines. Each line that it misreads would be a false finding."""
+    """Each line that a pattern misreads would be a false finding, and so would one with an id of another form."""
+    mapped = {step.kind for step in reading.steps}
+    wordings = {(step.kind.label, process) for step in reading.of("published", *ENDINGS) for process in step.processes}
+    for kind in (each for each in reading.kinds if each not in mapped and not reading.event_field):
+        alike = [line for line in kind.lines if (kind.label, line.process) in wordings]
+        for line, fields in zip(alike, fields_of([line.text for line in alike], patterns), strict=True):
+            if EVENT not in fields:
+                yield f"no pattern finds an id in {line.shown[: 2 * _LONGEST_LABEL]!r}: check whether it is an event"
+                return
     for step in (each for each in reading.steps if each.event and not reading.event_field):
         kind = step.kind
         found = fields_of([line.text for line in kind.lines], patterns)

@@ -13,14 +13,18 @@ from dataclasses import dataclass
 from functools import cached_property
 from typing import TYPE_CHECKING, Final
 
+from causalcast.audit.mapping.guess.tokens import ANY_TIME
 from causalcast.audit.mapping.guess.words import LEVELS, event_meant_by, rank_of
-from causalcast.audit.mapping.patterns import TIMESTAMP, compile_pattern, searched_lines
+from causalcast.audit.mapping.patterns import compile_pattern, searched_lines
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping, Sequence
 
+    import pyarrow as pa
+
     from causalcast.audit.mapping.guess.sample import SampleLine
     from causalcast.audit.mapping.guess.shared import Mention
+    from causalcast.audit.mapping.patterns import LinePattern
 
 _Shape = tuple[str, ...]
 _Rows = list[tuple["SampleLine", str | None]]
@@ -41,7 +45,7 @@ _FREE_TEXT: Final = 5
 """Ways to go on behind the id from which on the rest of a line is free text."""
 _BEFORE_A_NAME: Final = ("from", "to", "on", "for", "by", "of", "topic", "queue", "group")
 _CLOSING: Final = {"{": r"\}", "(": r"\)", "[": r"\]"}
-_A_TIME: Final = r"(?:[\d/-]+[T ])?\d\d:[\d:.,+-]*\d"
+_A_TIME: Final = r"(?:[\d/-]+[T ])?\d?\d:[\d:.,+-]*\d"
 _PLACE_IN_CODE: Final = re.compile(r"(?: [\w.]+)?:\w+:\0 ")
 """Matches the module or the function in `main:consume:44`, with the token before it."""
 _EXAMPLES: Final = 5
@@ -60,6 +64,8 @@ class LineKind:
     """The field with the id, unless the id stands in the text."""
     word: str = ""
     shape: _Shape = ()
+    is_a_file: bool = False
+    """Whether `word` is the name of a file with bare messages."""
 
     @cached_property
     def sentence(self) -> list[int]:
@@ -84,8 +90,9 @@ class LineKind:
 
     @cached_property
     def verb(self) -> str | None:
-        """The event that the kind's words seem to mean."""
-        return event_meant_by(self.label)
+        """The event that the kind's words seem to mean. A file `error.log` may as well hold the topic `error`."""
+        verb = event_meant_by(self.label)
+        return None if self.is_a_file and verb == "failed" else verb
 
     @cached_property
     def beginning(self) -> tuple[str | None, ...]:
@@ -301,13 +308,23 @@ def pattern_for(kind: LineKind, others: Sequence[LineKind]) -> str | None:
     step = len(kind.lines) // (10 * _EXAMPLES) + 1
     own = searched_lines([line.text for line in kind.lines[::step]])
     foreign = searched_lines([line.text for other in others for line in other.lines[:_EXAMPLES]])
-    for text in _patterns(shape, windows, [each or "" for each in kind.ids[::step]]):
+    all_own = searched_lines([line.text for line in kind.lines])
+    nearly: list[str] = []
+    for text in _patterns(shape, windows, [each or "" for each in kind.ids]):
         pattern = compile_pattern(text, "")
-        is_found, fields = pattern.matches(own)
-        finds_own = all(is_found.to_pylist()) and (hole is None or fields["id"].to_pylist() == kind.ids[::step])
-        if finds_own and not any(pattern.matches(foreign).is_found.to_pylist()):
-            return text
-    return None
+        if _finds(pattern, own, kind.ids[::step]) and not any(pattern.matches(foreign).is_found.to_pylist()):
+            if _finds(pattern, all_own, kind.ids):
+                return text
+            nearly.append(text)
+            if len(nearly) == MOST_KINDS:
+                break
+    return next(iter(nearly), None)
+
+
+def _finds(pattern: LinePattern, lines: pa.Array, ids: Sequence[str | None]) -> bool:
+    """Return whether a pattern is found in all of some lines, and gives their ids if it names one."""
+    is_found, fields = pattern.matches(lines)
+    return all(is_found.to_pylist()) and ("id" not in fields or fields["id"].to_pylist() == ids)
 
 
 def _patterns(shape: _Shape, windows: Sequence[tuple[int, int]], ids: Sequence[str]) -> Iterator[str]:
@@ -318,7 +335,7 @@ def _patterns(shape: _Shape, windows: Sequence[tuple[int, int]], ids: Sequence[s
         yield from (text for text in templates if any(map(str.isalpha, text.replace("{id}", ""))))
     values = [r"\S+"]
     if has_id:
-        values = [_A_TIME, r".+?"] if TIMESTAMP.fullmatch(ids[0]) else [r".*\S", r".+?", r"\S+"]
+        values = [_A_TIME, r".+?"] if ANY_TIME.fullmatch(ids[0]) else [r".*\S", r".+?", r"\S+"]
         values[:0] = [f"{re.escape(ids[0][0])}.*{_CLOSING[ids[0][0]]}"] if ids[0][0] in _CLOSING else []
     mark = "" if has_id else "(?P<end>)"  # only a named group makes a pattern an expression
     for (first, last), value in itertools.product(windows, values):

@@ -274,9 +274,18 @@ def _covering(steps: Iterable[Step]) -> list[Step]:
     """Return the steps that are not mostly about what earlier ones are. Two words for one step would count it twice."""
     chosen: list[Step] = []
     for step in steps:
-        if 2 * sum(len(step.meetings(other)) for other in chosen) < sum(map(len, step.places.values())):
+        rivals = (other for other in chosen if not _are_of_two_runs(step, other))
+        if 2 * sum(len(step.meetings(other)) for other in rivals) < sum(map(len, step.places.values())):
             chosen.append(step)
     return chosen
+
+
+def _are_of_two_runs(one: Step, other: Step) -> bool:
+    """Return whether two steps have the same words and do not alternate, as after a change to the program."""
+    if one.kind.label != other.kind.label or min(len(one.lines), len(other.lines)) < _IDS_OF_A_RUN:
+        return False
+    earlier, later = sorted(sorted(line.place for line in step.kind.lines) for step in (one, other))
+    return earlier[-1] < later[0]
 
 
 def _in_order(steps: Sequence[Step]) -> list[Step]:
@@ -319,6 +328,12 @@ def _as_consumer(stage: list[Step]) -> list[str]:
                 f"{len(step.lines):,} messages end with {step.kind.label!r}: "
                 "add these lines as acknowledged, dead_lettered or failed"
             )
+    for step in (each for each in stage if _is_a_refusal(each, stage, ids)):
+        step.event = "acknowledged"
+        doubts.append(
+            f"{len(step.lines):,} messages end with {step.kind.label!r}, and are not tried again: "
+            "if that is no answer to them, move it from acknowledged to failed"
+        )
     ends = [step for step in stage if step.event == "acknowledged"]
     starts = [step for step in common if step.event is None and any(step.lead_over(end) > 0 for end in ends)]
     for step in _covering(sorted(starts, key=lambda step: step.kind.verb != "received")):
@@ -329,6 +344,16 @@ def _as_consumer(stage: list[Step]) -> list[str]:
         if is_open and not has_retries and _is_tried_again(step, stage):
             step.event = "retried"
     return doubts
+
+
+def _is_a_refusal(step: Step, stage: Sequence[Step], ids: int) -> bool:
+    """Return whether a failure is a usual answer to a message, as `Payment failed` is: frequent, final, no error."""
+    if step.event != "failed" or len(step.lines) < max(2, _RARE * ids) or _is_tried_again(step, stage):
+        return False
+    ends = [other for other in stage if other.event in (*ENDINGS, "retried")]
+    is_final = all(step.lines.keys().isdisjoint(end.lines) for end in ends)
+    words = " ".join((step.kind.word, *step.kind.shape)).lower()
+    return bool(ends) and is_final and "error" not in words and "exception" not in words
 
 
 def _is_tried_again(step: Step, stage: Sequence[Step]) -> bool:

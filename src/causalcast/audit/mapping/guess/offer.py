@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import itertools
 import json
+import math
 import re
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any, Final
@@ -14,11 +15,20 @@ import pyarrow as pa
 from causalcast.audit.errors import InputUnusable
 from causalcast.audit.mapping import records
 from causalcast.audit.mapping.enrichment import Enricher
-from causalcast.audit.mapping.file import PLACEHOLDER, load_mapping, mapping_in
+from causalcast.audit.mapping.file import FILE, PLACEHOLDER, load_mapping, mapping_in
 from causalcast.audit.mapping.files import find_logs
+from causalcast.audit.mapping.guess.bare import add_whole_lines, kinds_by_file
 from causalcast.audit.mapping.guess.choices import open_choices
 from causalcast.audit.mapping.guess.combined import add_combined_id
-from causalcast.audit.mapping.guess.evidence import ENOUGH_IDS, crossing_ids, is_worth_proposing, lacking_evidence
+from causalcast.audit.mapping.guess.evidence import (
+    ENOUGH_IDS,
+    are_drawn_from_few,
+    crossing_ids,
+    is_worth_proposing,
+    lacking_evidence,
+    may_collide,
+    says_what_is_sent,
+)
 from causalcast.audit.mapping.guess.kinds import ShapeSorter, event_fields, is_a_case_of, kinds_by_word, pattern_for
 from causalcast.audit.mapping.guess.lives import readings_of
 from causalcast.audit.mapping.guess.sample import (
@@ -31,7 +41,7 @@ from causalcast.audit.mapping.guess.sample import (
     records_around,
     sample_lines,
 )
-from causalcast.audit.mapping.guess.shared import ValueForm, id_candidates
+from causalcast.audit.mapping.guess.shared import ValueForm, id_candidates, says_sent
 from causalcast.audit.mapping.guess.system import add_sentence_fields, name_processes, place_paths, system_of
 from causalcast.audit.mapping.patterns import EVENT, EVERY_LINE, TIME, compile_pattern
 from causalcast.audit.mapping.presets import PRESETS
@@ -213,31 +223,67 @@ def _guess_around(samples: Sequence[SampleAround], known: str) -> MappingGuess:
     return replace(guess, text=f"{head}\n{guess.text or _FORM}")
 
 
-def _best_readings(sample: Sequence[SampleLine], known: str | None) -> list[Reading]:
-    """Return the readings of a sample, with the best first.
-
-    Of nearly equal ones, that is the one whose id is called an id, or else looks most like one.
-    """
+def _readings(sample: Sequence[SampleLine], known: str | None) -> Iterator[tuple[Reading, tuple[int, ...]]]:
+    """Yield each reading that is worth proposing, with its rank among those of nearly the same score."""
     fields = event_fields(sample)
     sorter = ShapeSorter(sample)
-    found = []
     for mentions, is_called_id, form in id_candidates(sample, known):
         ways: list[tuple[str | None, list[LineKind]]] = [
             (path, kinds_by_word(words, mentions)) for path, words in fields
         ]
         ways += [(None, kinds) for kinds in sorter.ways(mentions)]
+        ways.append((FILE, kinds_by_file(sample, mentions)))
         for reading in (each for way in ways for each in readings_of(*way) if each.score):
             has_known = any(known in step.lines for step in reading.steps)
-            if has_known or (known is None and is_worth_proposing(reading, form, sample)):
-                if form < ValueForm.PAYLOAD and known is None:
-                    example = _comment(reading.lines("acknowledged")[0][0])
-                    reading.doubts.append(f"the id {example!r} may not be unique: check that it names one message")
-                found.append((reading, (is_called_id, form)))
+            if not has_known and (known is not None or not is_worth_proposing(reading, form, sample)):
+                continue
+            if known is None and (form < ValueForm.PAYLOAD or (not is_called_id and are_drawn_from_few(reading))):
+                example = _comment(reading.lines("acknowledged")[0][0])
+                reading.doubts.append(f"the id {example!r} may not be unique: check that it names one message")
+            if reading.event_field == FILE:
+                reading.doubts.append("only the names of the files tell the events: check them")
+            is_safe = form >= ValueForm.PHRASE and not may_collide(reading)
+            yield reading, (reading.event_field != FILE, is_safe, is_called_id, form)
+
+
+def _best_readings(sample: Sequence[SampleLine], known: str | None) -> list[Reading]:
+    """Return the readings of a sample, with the best first.
+
+    Of nearly equal ones, that is the one whose id is least likely to collide, is called an id, or looks most like one.
+    """
+    found = list(_readings(sample, known))
     # However many lines one side has about a value, those that both sides have count first.
     found = [each for each in found if crossing_ids(each[0])] or found
-    enough = _AS_GOOD * max((reading.score for reading, _ in found), default=0)
-    found.sort(key=lambda each: (each[0].score >= enough, each[1], each[0].score), reverse=True)
+    if any(says_what_is_sent(reading) for reading, _ in found):
+        found = [each for each in found if each[0].event_field != FILE]
+    if not found:
+        return []
+    best = max((reading for reading, _ in found), key=lambda reading: reading.score)
+    # More lines about a value do not make up for its naming two messages alike.
+    to_beat = len(crossing_ids(best)) if may_collide(best) else math.inf
+
+    def is_good(reading: Reading) -> bool:
+        tells_more_apart = len(crossing_ids(reading)) > to_beat
+        return reading.score >= (_RIVAL if tells_more_apart else _AS_GOOD) * best.score
+
+    found.sort(key=lambda each: (is_good(each[0]), each[1], each[0].score), reverse=True)
     return [reading for reading, _ in found]
+
+
+def _readings_of_numbers(sample: Sequence[SampleLine]) -> list[Reading]:
+    """Return the readings in which one side has `order-17` where the other has `17`. The sample keeps such tokens."""
+    whole = {line: line.tokens.texts for line in sample}
+    for line in sample:
+        line.tokens = line.tokens.with_numbers_apart()
+    readings = [
+        reading
+        for reading in filter(says_what_is_sent, _best_readings(sample, None))
+        # `job-17` and `mail-17` are two counters.
+        if any(message in whole[line] for message, line in reading.lines("published", "acknowledged"))
+    ]
+    for reading in readings:
+        reading.doubts.append("the id is only the number within a name: check that it names one message")
+    return readings
 
 
 def _guess(chunks: Sequence[tuple[str, RecordChunk]], known: str | None = None) -> MappingGuess:
@@ -248,10 +294,14 @@ def _guess(chunks: Sequence[tuple[str, RecordChunk]], known: str | None = None) 
     paths = {path for line in sample for path in line.fields}
     if not sample or {"origin", "counter", "seq"} <= set(map(field_named, paths)) or _has_spans(chunks):
         return MappingGuess()
-    probes = add_sentence_fields(sample)
+    probes = add_whole_lines(sample)
+    probes |= add_sentence_fields(sample)
     process = name_processes(sample)
     probes |= add_combined_id(sample)
     readings = _best_readings(sample, known)
+    has_sender = len({line.process for line in sample}) > 1 and any(map(says_sent, sample))
+    if known is None and has_sender and not any(map(crossing_ids, readings)):
+        readings = _readings_of_numbers(sample) or readings
     if not readings or len(sample) == 1:  # one line shows no life of a message
         return MappingGuess(_FORM)
     good = [each for each in readings if each.score >= _RIVAL * readings[0].score][:_MOST_ATTEMPTS]

@@ -22,7 +22,8 @@ from dataclasses import dataclass, field
 from functools import cached_property
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from causalcast.audit.mapping.guess.sample import PLACE
+from causalcast.audit.mapping.guess.sample import PLACE, WHOLE_LINE
+from causalcast.audit.mapping.guess.tokens import ANY_TIME
 from causalcast.audit.mapping.guess.words import event_meant_by, rank_of
 from causalcast.audit.mapping.patterns import TIMESTAMP
 
@@ -131,7 +132,7 @@ def id_candidates(sample: Sequence[SampleLine], known: str | None) -> Iterator[I
         shared = {value for value in column.first_lines if processes[value] > 1}
         # A few messages must not be crowded out by what client libraries log.
         lines = {line.process: line for line, mention in column.mentions.items() if mention.value in shared}
-        is_sent = column.form is not ValueForm.WORDS and any(map(_says_sent, lines.values()))
+        is_sent = column.form is not ValueForm.WORDS and any(map(says_sent, lines.values()))
         return len(column.first_lines) + 2 * len(shared) + _HEAD_START * is_sent
 
     if known is None:
@@ -147,7 +148,8 @@ def id_candidates(sample: Sequence[SampleLine], known: str | None) -> Iterator[I
         yield IdCandidate(_best_mentions(joined), any(map(_is_called_id, joined)), anchor.form)
 
 
-def _says_sent(line: SampleLine) -> bool:
+def says_sent(line: SampleLine) -> bool:
+    """Return whether the start of a line speaks of publishing."""
     return event_meant_by(line.text[:_WITH_THE_VERB]) == "published"
 
 
@@ -189,6 +191,8 @@ def _in_fields(line: SampleLine) -> Iterator[tuple[str, ValueForm, Mention]]:
             form = ValueForm.NAME
             if path.startswith("{"):
                 form = ValueForm.PAYLOAD if path == PLACE else ValueForm.COMBINED
+            elif path == WHOLE_LINE:
+                form = ValueForm.PAYLOAD
             elif _MEASURE.fullmatch(value):
                 form = ValueForm.MEASURE
             elif " " in value and not TIMESTAMP.fullmatch(value):
@@ -226,7 +230,7 @@ def _in_text(line: SampleLine, frequent: Container[str]) -> Iterator[tuple[str, 
                 yield name, ValueForm.WORDS, Mention(text, at, at + 1)
             name = text if is_key or not is_in_payload else name
         elif not (has_own_time or is_in_payload) and (
-            TIMESTAMP.fullmatch(text) or (at <= 1 and _SINCE_1970.fullmatch(text))
+            (ANY_TIME.fullmatch(text) and TIMESTAMP.search(text)) or (at <= 1 and _SINCE_1970.fullmatch(text))
         ):
             has_own_time = True
         else:
@@ -258,7 +262,7 @@ def shared_values(one: dict[str, SampleLine], other: dict[str, SampleLine]) -> i
     Small numbers are equal by chance, but then only some of them, at any time and in any order.
     """
     common = one.keys() & other.keys()
-    long = (value for value in common if len(value) >= _LONG and not TIMESTAMP.fullmatch(value))
+    long = (value for value in common if len(value) >= _LONG and not ANY_TIME.fullmatch(value))
     if len(list(itertools.islice(long, _FEW))) == _FEW:
         return len(common)  # however few of all, as in logs that hold different runs
     if not common or 3 * len(common) < min(len(one), len(other)):

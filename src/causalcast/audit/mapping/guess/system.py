@@ -15,7 +15,7 @@ from causalcast.audit.mapping.guess.words import named_like, side_named_by
 from causalcast.audit.mapping.patterns import compile_pattern, searched_lines, service_of
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Sequence
+    from collections.abc import Iterable, Iterator, Sequence
 
     from causalcast.audit.mapping.guess.lives import Reading
     from causalcast.audit.mapping.guess.sample import SampleLine
@@ -90,10 +90,16 @@ def name_processes(sample: Sequence[SampleLine]) -> list[str]:
         for path in named_like(line.fields, "process"):
             values.setdefault(path, set()).add(line.fields[path])
             writers.setdefault((path, line.fields[path]), set()).add(line.origin)
-    # What a publisher's and a consumer's log both have is a part of the payload, or the broker.
+    # What a publisher's log and another both have is a part of the payload, or the broker.
     for (path, _), some in writers.items():
-        if {1, -1} <= set(map(side_named_by, some)):
+        if set(map(side_named_by, some)) > {1}:
             values.pop(path, None)
+    # One value in a few lines, as in `connecting to host=broker`, would split a file into two processes.
+    sizes = Counter(line.origin for line in sample)
+    uses = Counter(path for line in sample for path in line.fields if path in values)
+    for (path, value), some in writers.items():
+        if len(sizes) > 1 and values.get(path) == {value} and 2 * uses[path] < sum(sizes[origin] for origin in some):
+            del values[path]
     usable = [path for path in named_like(values, "process") if len(values[path]) <= max(10, len(sample) // 4)]
     paths = _covering(sorted(usable, key=lambda path: len(values[path]) < 2), sample)
     pairs = {(line.origin, _first(line, paths)) for line in sample if _first(line, paths)}
@@ -113,9 +119,8 @@ def system_of(reading: Reading) -> GuessedSystem:
     subscribing = [line for kind in reading.kinds if kind.verb in ("subscribed", "unsubscribed") for line in kind.lines]
     events = [*consumed, *(line for _, line in sent)]
     ids = {step.kind.path for step in reading.steps if step.event}
-    paths = [
-        path for path in dict.fromkeys(p for line in (*events, *subscribing) for p in line.fields) if "{" not in path
-    ]
+    all_paths = dict.fromkeys(path for line in (*events, *subscribing) for path in line.fields)
+    paths = [path for path in all_paths if "{" not in path and "," not in path]  # as logfmt reads `a=[4],key=7`
     fields = {
         "topic": _topic(named_like([path for path in paths if path not in ids], "topic"), reading, subscribing),
         "time": list(dict.fromkeys(line.time_path for line in events if line.time_path)),
@@ -130,6 +135,7 @@ def system_of(reading: Reading) -> GuessedSystem:
     if sent and not (fields["group"] or fields["offset"]) and _is_broadcast(reading, fields["topic"]):
         system.fields = {name: fields[name] for name in ("topic", "time")}
         system.grace = _grace_of_window(sent, handled)
+        system.doubts += itertools.islice(_short_logs(sent, handled, system), 1)
         return system
     _add_groups(system, handled, named_like(paths, "service"))
     system.promise = {"delivery": "exactly-once", "order": "none"}
@@ -217,6 +223,24 @@ def _grace_of_window(sent: _Lines, handled: _Lines) -> int | None:
     if first[0] in born or not first[1].time:
         return None
     return 2 * max((line.time - born[message] for message, line in handled if message in born), default=0) // 10**9 + 1
+
+
+def _short_logs(sent: _Lines, handled: _Lines, system: GuessedSystem) -> Iterator[str]:
+    """Yield a doubt for each member that lacks a publisher's first or last message, but for those within the grace."""
+    times = [line.time for _, line in sent]
+    margin = (system.grace or 0) * 10**9
+    opens = min(times) + margin
+    closes = max(times) - margin
+    streams: dict[tuple[str, str | None], list[str]] = {}
+    for message, line in sorted(sent, key=lambda each: (each[1].time, each[1].place)):
+        if opens <= line.time <= closes:
+            streams.setdefault((line.process, _first(line, system.fields["topic"])), []).append(message)
+    members: dict[str, set[str]] = {}
+    for message, line in handled:
+        members.setdefault(line.process, set()).add(message)
+    for stream, (member, own) in itertools.product(streams.values(), members.items()):
+        if not own.isdisjoint(stream) and not own.issuperset((stream[0], stream[-1])):
+            yield f"{member} lacks the first or the last messages: check that its log covers the whole run"
 
 
 def _add_groups(system: GuessedSystem, handled: _Lines, named_services: Sequence[str]) -> None:

@@ -16,13 +16,21 @@ from causalcast.audit.mapping.patterns import TIMESTAMP, VALUE
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-_TOKEN: Final = re.compile(rf"{TIMESTAMP.pattern}|{VALUE.pattern}|\w(?:[\w.-]*\w)?|\s+|.")
+ANY_TIME: Final = re.compile(
+    rf"{TIMESTAMP.pattern}|\b\d{{1,4}}[/-]\d\d?[/-]\d{{1,4}}[ T]\d?\d:\d\d(?::\d\d(?:\.\d+)?)?\b"
+)
+"""Matches a time that the audit can read, or one such as `5/22/2021 9:08`."""
+_UNSPACED: Final = re.compile("[\u3041-\u30fa\u30fc\u3400-\u9fff\uac00-\ud7a3]")
+"""Matches a letter of Chinese, Japanese or Korean, whose words are written close up to a value."""
+_MASK: Final = "\ue000"
+"""Stands for such a letter while a line is cut, and is no letter itself."""
+_TOKEN: Final = re.compile(rf"{ANY_TIME.pattern}|{VALUE.pattern}|\w(?:[\w.-]*\w)?|\s+|{_MASK}+|.")
+_NUMBERED: Final = re.compile(r"([^\W\d]+)(-?)(\d+)|(\d+(?:\.\d+)?)([^\W\d]+)")
 _DATA: Final = re.compile(r"""[{(\[]['"{]|[{(\[]\w+=|\{ ?\w+:|b['"]\\""")
 """Matches the start of a dictionary, tuple or list with text in it, of an object as Java prints it, or of bytes."""
 _OF_A_STACK: Final = re.compile(rf"""(?:\t| {{4}}|  File ")(?!\s*(?:['"]?\w[\w .-]*['"]?: |{TIMESTAMP.pattern}))""")
 """Matches the start of a line of a stack trace or of a client's settings: it is indented, and is no `key: value`."""
 _QUOTES: Final = {"'": "'", '"': '"', "`": "`", "[": "]"}
-_BEFORE_THE_REST: Final = frozenset({":", ">", "=", "|", "message"})
 _BESIDE_A_NAME: Final = frozenset(""",;'"`()[]{}<>=|\\""")
 _DEPTHS: Final = {"{": 1, "(": 1, "[": 1, "}": -1, ")": -1, "]": -1}
 
@@ -39,20 +47,36 @@ class LineTokens(NamedTuple):
         """Return the tokens of all payloads."""
         return {text for first, end in self.payloads.items() for text in self.texts[first:end]}
 
+    def with_numbers_apart(self) -> LineTokens:
+        """Return the tokens with the number of each such as `order-17` or `21.5C` as a token of its own."""
+        texts: list[str] = []
+        starts = []
+        for text in self.texts:
+            starts.append(len(texts))
+            numbered = _NUMBERED.fullmatch(text)
+            texts += filter(None, numbered.groups()) if numbered else [text]
+        starts.append(len(texts))
+        return LineTokens(texts, {starts[first]: starts[end] for first, end in self.payloads.items()}, self.is_whole)
+
     def phrases(self) -> Iterator[tuple[int, int]]:
         """Yield the first token and the one after the last of each phrase that may be a message, or its name.
 
-        That is what stands in quotes or brackets, a name such as a URL, and the rest behind a colon or verb.
+        That is what stands in quotes or brackets, a name such as a URL, and the rest behind a mark or verb.
         """
         yield from self._quoted()
         texts = self.texts
         payload_end = 0
         for at in range(1, len(texts)):
             payload_end = max(payload_end, self.payloads.get(at, 0))
-            if at < payload_end or not texts[at - 1].isspace():
+            if at < payload_end or texts[at].isspace():
+                continue
+            if not texts[at - 1].isspace():
+                if texts[at - 1] in (":", "\N{FULLWIDTH COLON}") and self.is_whole:
+                    yield at, len(texts)
                 continue
             before = texts[at - 2]
-            if (before in _BEFORE_THE_REST or event_meant_by(before)) and self.is_whole:
+            is_a_mark = before != "," and not before[0].isalnum()
+            if (is_a_mark or before.lower() == "message" or event_meant_by(before)) and self.is_whole:
                 yield at, len(texts)
             end = at
             while end < len(texts) and not (texts[end].isspace() or texts[end] in _BESIDE_A_NAME):
@@ -87,8 +111,9 @@ def tokens_of(line: str, most: int) -> LineTokens:
     """Return the `most` first tokens of a line. A line of a stack trace has no tokens."""
     if _OF_A_STACK.match(line):
         return LineTokens([], {})
-    found = list(itertools.islice(_TOKEN.finditer(line.rstrip()), most))
-    texts = [token[0] for token in found]
+    masked = line if line.isascii() else _UNSPACED.sub(_MASK, line)
+    found = list(itertools.islice(_TOKEN.finditer(masked.rstrip()), most))
+    texts = [line[token.start() : token.end()] for token in found]
     payloads = {}
     end = 0
     for at, token in enumerate(found) if _DATA.search(line) else ():

@@ -52,6 +52,7 @@ def event_meant_by(text: str) -> str | None:
     return next((event for event, verbs in _EXPRESSIONS.items() if verbs.search(spaced)), None)
 
 
+@lru_cache(maxsize=4096)
 def side_named_by(process: str) -> int:
     """Return 1 if a process is named like a publisher, -1 if like a consumer, and else 0."""
     return sum(side for side, names in _SIDES.items() if names.search(process.lower()))
