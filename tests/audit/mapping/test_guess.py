@@ -288,6 +288,7 @@ def test_the_names_of_the_logs_outweigh_a_wrong_zone(tmp_path) -> None:
         (lambda n: [("a", f"Sent {n}.25"), ("w", f"Done {n}.25")], "may not be unique"),
         (lambda n: [("a", f"Sent {n * 37 % 97}"), ("w", f"Done {n * 37 % 97}")], "may not be unique"),
         (lambda n: [("a", f"Sent j{n}"), *[("w", f"Done j{n}")] * (1 + (n < 3))], "holds only one run"),
+        (lambda n: [(pod, f"The {pod} is at epoch e{n}") for pod in ("producer", "consumer")], "the same words"),
         (lambda n: [("a", f"Sent j{n}"), ("east", f"Got j{n}"), *[("west", f"Got j{n}")] * (n < 30)], "west lacks"),
         (lambda n: [("a", f"Sent j{n}"), ("east", f"Got j{n}"), *[("west", f"Got j{n}")] * (n > 9)], "west lacks"),
         (lambda n: [("w", f"Got j{n}"), *[("w", f"Done j{n}")] * (n != 20)], "these logs show 0"),

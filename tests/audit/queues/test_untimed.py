@@ -46,6 +46,14 @@ def test_only_the_middle_of_a_publisher_without_times_is_lost(tmp_path, consumer
     assert ("set grace = 0" in "".join(result.queue.doubts)) == bool(undecided)
 
 
+def test_buckets_and_wide_slices_find_the_same_edges(tmp_path, limits) -> None:
+    limits(BUCKET_ROWS=1, _SLICES=10)
+
+    result = audit(tmp_path, [without(ALL[10:50], 11, 48)])
+
+    assert (result.counts, result.queue.undecided_counts) == ({"lost": 2}, {"lost": 20})
+
+
 @pytest.mark.parametrize(("grace", "counts"), [(0, {"lost": 20}), (5, {})])
 def test_only_a_whole_run_makes_the_edges_lost(tmp_path, grace: int, counts: dict) -> None:
     assert audit(tmp_path, [ALL[10:50]], grace=grace).counts == counts

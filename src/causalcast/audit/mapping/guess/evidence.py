@@ -70,7 +70,7 @@ def is_worth_proposing(reading: Reading, form: ValueForm, sample: Sequence[Sampl
         return True
     if reading.event_field == FILE:
         return len(crossing) >= _FEW_IDS
-    if not _wordings(reading.of("published")).isdisjoint(_wordings(reading.of(*_TAKING))):
+    if _sides_speak_alike(reading):
         return False  # both sides use one library
     return is_enough or _speaks_of_messages(reading, crossing, form)
 
@@ -122,9 +122,15 @@ def _speaks_of_messages(reading: Reading, crossing: set[str], form: ValueForm) -
     if form < ValueForm.COMBINED and fewest < _FEW_IDS:  # what stands before the verb may be the name of a thread
         heads = ("".join(filter(None, step.kind.beginning[1:])) for step in reading.of("published"))
         return takes and "published" in map(event_meant_by, heads)
+    if not (sends or takes) and all("." in step.kind.label for step in reading.of("published")):
+        return False  # only a logger's name is left: the "id" is a whole sentence of a library
     looks_like_an_id = not all(map(str.isdecimal, crossing))
     is_named = all(side_named_by(line.process) > 0 for _, line in reading.lines("published"))
     return (sends and takes) or (fewest >= _FEW_IDS and (sends or takes or looks_like_an_id or is_named))
+
+
+def _sides_speak_alike(reading: Reading) -> bool:
+    return not _wordings(reading.of("published")).isdisjoint(_wordings(reading.of(*_TAKING)))
 
 
 def _wordings(steps: Sequence[Step]) -> set[tuple[str, ...]]:
@@ -153,6 +159,8 @@ def lacking_evidence(reading: Reading, patterns: Sequence[LinePattern]) -> Itera
             "check that these lines are about messages"
         )
         return
+    if not reading.event_field and _sides_speak_alike(reading):
+        yield "both sides log the same words, as a client library does: check that these lines are about messages"
     yield from _of_ids(reading, crossing)
     yield from _of_skipped_lines(reading)
     yield from _of_patterns(reading, patterns)

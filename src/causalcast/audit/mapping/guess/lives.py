@@ -8,6 +8,7 @@ language. Between stages the clocks may differ, so verbs and the shape of the st
 from __future__ import annotations
 
 import itertools
+import statistics
 from collections import Counter
 from dataclasses import dataclass, field
 from functools import cached_property
@@ -32,7 +33,6 @@ _RARE: Final = 0.1
 """The share of a stage's ids below which a kind is an exception, and no usual way for a message to end."""
 _CLOCK_ERROR: Final = 10**9
 """Nanoseconds by which the clocks of two processes may differ."""
-_LAGS_FOR_A_TAIL: Final = 30
 _WITH_A_PUBLISHER: Final = 3.0
 """The factor by which a reading counts more if it has the lines of a publisher."""
 _SAYS_SENT: Final = 2.0
@@ -252,22 +252,11 @@ def _points(stage: list[Step], stages: Sequence[list[Step]]) -> float:
         pair = (mine[message].process, theirs[message].process)
         lags.setdefault(pair, []).append(theirs[message].time - mine[message].time)
     busiest: list[int] = max(lags.values(), key=len, default=[0])
-    points += _points_for_lags(sorted(busiest))
+    lag = statistics.median_high(busiest)
+    points += (3 if abs(lag) > _CLOCK_ERROR else 0.4) * ((lag > 0) - (lag < 0))
     points -= sum(len(step.places) for step in stage) > 1.5 * len(mine)  # a start and an end, or several receivers
     consumers = {process for step in others for process in step.processes}
     return points + 0.75 * (len({process for step in stage for process in step.processes}) < len(consumers))
-
-
-def _points_for_lags(lags: Sequence[int]) -> float:
-    """Return how much the sorted differences between two processes' times look like those from publishing to handling.
-
-    Such lags have a floor and a long tail, which shows even where the clocks differ by more than the lags.
-    """
-    low, median, high = (lags[len(lags) * tenths // 10] for tenths in (1, 5, 9))
-    points = (3 if abs(median) > _CLOCK_ERROR else 0.4) * ((median > 0) - (median < 0))
-    if len(lags) >= _LAGS_FOR_A_TAIL:
-        points += 1.25 * ((high - median > 1.5 * (median - low)) - (median - low > 1.5 * (high - median)))
-    return points
 
 
 def _covering(steps: Iterable[Step]) -> list[Step]:
@@ -395,8 +384,7 @@ def _score(reading: Reading) -> None:
             reading.doubts.append(f"nothing shows that {mapped[0].kind.label!r} is a handling: check acknowledged")
     if any(step.kind.verb == "published" for step in reading.of("published")):
         evidence *= _SAYS_SENT
-    agreement = sum(step.kind.verb == step.event for step in mapped if step.event not in _TROUBLE)
-    reading.score = (lines + 0.5) * evidence * (1 + min(agreement, 3) / 10)
+    reading.score = (lines + 0.5) * evidence
     # The sample of a busy publisher covers less time than those of its consumers.
     times = [line.time for _, line in reading.lines("published")]
     first = min(times, default=0)

@@ -52,8 +52,6 @@ _FEW: Final = 3
 _HEAD_START: Final = 50
 """The number of values for which it counts that a line with a shared one speaks of sending."""
 _WITH_THE_VERB: Final = 300
-_SPARSE: Final = 100
-"""The mean distance between numbers from which on they are not equal by chance."""
 _SAME: Final = 0.9
 """The share of their values that two columns have in common, from which on they are the same."""
 _SMALL_NUMBER: Final = re.compile(r"\d{1,8}(?:\.\d)?", re.ASCII)
@@ -269,8 +267,7 @@ def shared_values(one: dict[str, SampleLine], other: dict[str, SampleLine]) -> i
         return 0
     if not all(map(_SMALL_NUMBER.fullmatch, common)):
         return len(common)
-    is_sparse = statistics.median_low(b - a for a, b in itertools.pairwise([0, *sorted(map(float, common))])) >= _SPARSE
-    if len(common) >= _FEW and (is_sparse or len(common) >= _SAME * max(len(one), len(other))):
+    if len(common) >= _FEW and len(common) >= _SAME * max(len(one), len(other)):
         return len(common)
     times = [line.time for line in one.values()]
     lag = statistics.median(abs(other[each].time - one[each].time) for each in common)
