@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import contextlib
+import os
 import tempfile
+import time
 from typing import TYPE_CHECKING, Any, Final
 
 import numpy as np
@@ -18,6 +20,10 @@ if TYPE_CHECKING:
     import duckdb
 
 _BATCH_ROWS: Final = 1_000_000
+SHORT_TASK_S: Final = 0.25
+"""The CPU time up to which a task leaves its instance of DuckDB to the next. Only closing it frees its memory."""
+_idle_instances: dict[int, list[duckdb.DuckDBPyConnection]] = {}
+"""By process id, the instances of DuckDB that nobody uses now. A forked process must not touch its parent's."""
 
 
 class SqlDatabase:
@@ -45,11 +51,11 @@ class SqlDatabase:
 
     def view(self, name: str, query: str) -> None:
         """Name a query, which runs whenever the name is used."""
-        self._connection.execute(f"CREATE OR REPLACE VIEW {name} AS {query}")
+        self._connection.execute(f"CREATE OR REPLACE TEMP VIEW {name} AS {query}")
 
     def keep(self, name: str, query: str) -> None:
         """Name the result of a query, which runs once."""
-        self._connection.execute(f"CREATE OR REPLACE TABLE {name} AS {query}")
+        self._connection.execute(f"CREATE OR REPLACE TEMP TABLE {name} AS {query}")
 
     def change(self, statement: str) -> None:
         """Run a statement that changes the rows of a table."""
@@ -95,20 +101,43 @@ def duck_database(*, all_cores: bool = False) -> Iterator[SqlDatabase]:
     require("the audit of a queue", "audit", "duckdb")
     import duckdb  # noqa: PLC0415 - only now is it known to be installed
 
-    with tempfile.TemporaryDirectory(prefix="causalcast-queue-") as folder:
-        settings: dict[str, Any] = {
-            "temp_directory": folder,
-            "preserve_insertion_order": False,
-            "autoinstall_known_extensions": False,
-            "python_enable_replacements": False,
-        }
-        if not all_cores:
-            settings["threads"] = 1
-        with duckdb.connect(config=settings) as connection:
-            try:
-                connection.execute("SET enable_progress_bar = false")
-                yield SqlDatabase(connection)
-            except duckdb.OutOfMemoryException as error:
-                raise MemoryError(str(error)) from error
-            except duckdb.IOException as error:
-                raise AuditError(f"{folder}: {str(error).splitlines()[0]}; set TMPDIR to a folder with room") from error
+    with (
+        tempfile.TemporaryDirectory(prefix="causalcast-queue-") as folder,
+        _instance(folder, all_cores=all_cores) as instance,
+        instance.cursor() as connection,
+    ):
+        try:
+            connection.execute("SET enable_progress_bar = false; SET python_enable_replacements = false")
+            yield SqlDatabase(connection)
+        except duckdb.OutOfMemoryException as error:
+            raise MemoryError(str(error)) from error
+        except duckdb.IOException as error:
+            raise AuditError(f"{folder}: {str(error).splitlines()[0]}; set TMPDIR to a folder with room") from error
+
+
+@contextlib.contextmanager
+def _instance(folder: str, *, all_cores: bool) -> Iterator[duckdb.DuckDBPyConnection]:
+    """Yield an instance of DuckDB that spills to `folder`, and that nobody else uses meanwhile.
+
+    Starting one takes about 20 ms, which is more than a small task does. So after a short task, one without threads
+    serves the next task too. It is empty again, since temporary tables and views end with their connection.
+    """
+    import duckdb  # noqa: PLC0415 - optional
+
+    idle = [] if all_cores else _idle_instances.setdefault(os.getpid(), [])
+    try:
+        instance = idle.pop()
+    except IndexError:
+        settings: dict[str, Any] = {"preserve_insertion_order": False, "autoinstall_known_extensions": False}
+        instance = duckdb.connect(config=settings if all_cores else settings | {"threads": 1})
+    with contextlib.ExitStack() as ending:
+        ending.callback(instance.close)
+        quoted = folder.replace("'", "''")  # a parameter would import pandas
+        instance.execute(f"SET temp_directory = '{quoted}'")
+        began = time.thread_time()
+        yield instance
+        if not all_cores and time.thread_time() - began <= SHORT_TASK_S:
+            with contextlib.suppress(duckdb.Error):  # DuckDB refuses this once it has spilled
+                instance.execute("SET temp_directory = ''")
+                ending.pop_all()
+                idle.append(instance)
