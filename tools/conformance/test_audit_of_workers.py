@@ -33,6 +33,8 @@ JOBS = "conformance.programs.worker_jobs"
 RUBY_JOBS = str(Path(__file__).parent / "programs" / "worker_jobs.rb")
 UNUSUAL = ("prints", "long", "flaky", "broken", "scheduled", "unknown", "repeated")
 LATER_JOBS = 8
+CUT_TOGETHER_S = 2
+"""Logs that begin within this time count as cut together, and the audit judges nothing before the later one begins."""
 
 
 def padding(how):
@@ -111,6 +113,7 @@ def test_only_the_killed_job_is_lost(preset, tmp_path):
             for how in ("plain", *UNUSUAL):
                 send(environment, how)
             wait_for("killed.log", 6 + FURTHER_ENDS.get(preset, 0) - (preset == "dramatiq"))
+            time.sleep(CUT_TOGETHER_S)
             send(environment, "endless")
             until((tmp_path / "endless").exists)
         # A job is lost once the logs go on for twice as long as any job took, and retries have random delays.
