@@ -102,7 +102,7 @@ test-quick: $(VENV)/.has-dev ## The tests that start neither a child process nor
 
 # A few tests for each library that users install.
 OLDEST_TESTS := tests/audit/engine/test_engines.py::test_a_violation_is_shown_with_status_1_and_a_report \
-	tests/trace/test_files.py tests/cli/test_commands.py tests/audit/mapping/test_blocks.py tests/audit/mapping/test_patterns.py \
+	tests/audit/queues/test_database.py tests/trace/test_files.py tests/cli/test_commands.py tests/audit/mapping/test_blocks.py tests/audit/mapping/test_patterns.py \
 	tests/audit/reading/test_writers.py::test_libraries tests/audit/reading/test_writers.py::test_columns_of_parquets_type_json \
 	tests/cli/members/test_status.py::test_prometheus_gets_counters_tables_and_links \
 	tests/audit/queues/test_rules.py::test_a_consumer_alone_is_judged_by_its_offsets tests/audit/broadcasts/test_verdicts.py tests/lab/verdicts/test_compare.py
@@ -142,7 +142,7 @@ test-newest: ## The quick tests on the newest Python on the PATH and the newest 
 	@LUPA_WITH_LUA_DLOPEN=true build/newest/bin/python -m pip install --quiet --disable-pip-version-check --upgrade -e '.[dev,speed]'
 	build/newest/bin/python -m pytest --quick -W error $(UNCLOSED) -n auto --dist worksteal $(TESTS)
 
-dist: $(VENV)/.has-dev $(VENV)/.has-redis ## Build the sdist and a compiled, repaired wheel in dist/, and try the README's three installs on each and on a git URL
+dist: $(VENV)/.has-dev $(VENV)/.has-redis $(VENV)/.has-java ## Build the sdist and a compiled, repaired wheel in dist/; try the README's three installs and the demonstration outside the clone
 	@$(BIN)/python -m tests.compat.distribution
 
 java: $(VENV)/.has-audit ## Find or install a Java for Spark

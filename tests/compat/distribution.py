@@ -1,7 +1,8 @@
 """Build the sdist and the wheel of the last commit in `dist`, and try the README's three installs on them: `make dist`.
 
 Each way in gets a new environment outside the clone, from each source: the wheel, the sdist and a git URL. Its install
-command and its example are read from the README.
+command and its example are read from the README. `causalcast demo` runs from the wheel and from the git URL, once the
+command that it prints has installed Spark.
 
 The store's core is compiled once, when pip builds the wheel from the sdist. auditwheel gives that wheel a tag that an
 index takes. The other installs have no compiler. Each must have the wheel's sources byte for byte, so compiling them
@@ -9,6 +10,7 @@ would give the same core.
 """
 
 import argparse
+import contextlib
 import os
 import re
 import resource
@@ -21,12 +23,14 @@ import time
 import zipfile
 from pathlib import Path
 
+from causalcast.audit.engine.javas import find_java
 from causalcast.store import compiled
 from scripts.compile_store import MUST_COMPILE_VARIABLE
 from scripts.package_metadata import REPOSITORY_VARIABLE, repository, version
 from tests.cli.reader import INSTALL, ROOT, carry_out
 
 SOURCES = ("wheel", "sdist", "git")
+SOURCES_OF_DEMO = ("wheel", "git")
 PLAIN = {compiled.PURE_VARIABLE: "1"}
 NO_COMPILER = {"CC": "false"}
 RELEASE_TOOLS = ("auditwheel>=6,<7", "patchelf; sys_platform == 'linux'", "twine>=6")
@@ -126,19 +130,26 @@ class Distribution:
             (self.wheel,) = repaired.glob("*-manylinux*.whl")
         call(tools / "twine", "check", "--strict", self.sdist, self.wheel, folder=self.scratch)
 
-    def try_way_in(self, source, section):
-        """Install as a section of the README says, but from `source`, and run its example. Return what that took."""
-        git_url = self.clone.as_uri().replace("file://", "git+file://localhost")  # older pips want a host
-        urls = {"wheel": self.wheel.as_uri(), "sdist": self.sdist.as_uri(), "git": git_url}
-        variables, extras = install_command(section)
-        variables |= NO_COMPILER
+    @contextlib.contextmanager
+    def _environment(self):
+        """Yield a new folder, and the folder of programs of an empty virtual environment in it."""
         with tempfile.TemporaryDirectory(dir=self.scratch) as name:
             folder = Path(name)
-            environment = folder / "venv"
-            programs = environment / "bin"
-            call(sys.executable, "-m", "venv", environment, folder=folder)
+            call(sys.executable, "-m", "venv", folder / "venv", folder=folder)
+            yield folder, folder / "venv" / "bin"
+
+    def _url(self, source):
+        git_url = self.clone.as_uri().replace("file://", "git+file://localhost")  # older pips want a host
+        return {"wheel": self.wheel.as_uri(), "sdist": self.sdist.as_uri(), "git": git_url}[source]
+
+    def try_way_in(self, source, section):
+        """Install as a section of the README says, but from `source`, and run its example. Return what that took."""
+        variables, extras = install_command(section)
+        variables |= NO_COMPILER
+        with self._environment() as (folder, programs):
+            environment = programs.parent
             empty = megabytes(environment / "lib")
-            requirement = f"causalcast{extras} @ {urls[source]}"
+            requirement = f"causalcast{extras} @ {self._url(source)}"
             took = timed(programs / "pip", "install", requirement, folder=folder, variables=variables)
             size = megabytes(environment / "lib") - empty
 
@@ -149,6 +160,20 @@ class Distribution:
             assert not differing, f"not as in the wheel: {sorted({name for name, _ in differing})}"
             carry_out(section, folder, programs)
         return f"{size:.0f} MB, {took}"
+
+    def try_demo(self, source):
+        """Install without extras, do what `causalcast demo` then asks for, and run it. Return what that run took."""
+        with self._environment() as (folder, programs):
+            requirement = f"causalcast @ {self._url(source)}"
+            call(programs / "pip", "install", requirement, folder=folder, variables=PLAIN | NO_COMPILER)
+            demo = (programs / "causalcast", "demo")
+            refused = subprocess.run(demo, cwd=folder, env=ENVIRONMENT, capture_output=True, text=True, check=False)
+            _, is_advised, advice = refused.stderr.partition(": run ")
+            assert is_advised, f"without Spark, the demonstration said:\n{refused.stdout}{refused.stderr}"
+            call(*shlex.split(advice), folder=folder, variables=NO_COMPILER)
+            took = timed(*demo, folder=folder, variables={"JAVA_HOME": str(find_java().parents[1])})
+            assert (folder / "build" / "demo" / "demo.html").is_file()
+        return took
 
 
 def main():
@@ -168,6 +193,9 @@ def main():
             for title, section in sections.items():
                 print(f"{source}: {title}: ", end="", flush=True)
                 print(f"works; installed {distribution.try_way_in(source, section)}", flush=True)
+            if source in SOURCES_OF_DEMO:
+                print(f"{source}: causalcast demo: ", end="", flush=True)
+                print(f"works; {distribution.try_demo(source)}", flush=True)
         if not (options.plain or options.source):
             (ROOT / "dist").mkdir(exist_ok=True)
             for file in (distribution.sdist, distribution.wheel):
