@@ -7,6 +7,7 @@ import json
 import pickle
 import re
 import tomllib
+from types import SimpleNamespace
 
 import pytest
 from hypothesis import given, settings
@@ -16,6 +17,7 @@ from benchmarks.log_envelopes import ENVELOPES, LoggedLine, plain, write_files
 from benchmarks.log_guesses import KNOWN_WORDINGS, outcome
 from benchmarks.queue_runs import simulate
 from causalcast.audit import InputUnusable
+from causalcast.audit.mapping.guess.kinds import LineKind, pattern_for
 from causalcast.audit.mapping.guess.offer import guess_for, guess_for_rows
 from causalcast.audit.mapping.patterns import service_of
 from tests.audit.internals import run_command
@@ -275,6 +277,43 @@ def test_a_clients_lines_alone_get_no_proposal(tmp_path, number: int) -> None:
     assert not guess_for([str(logs(tmp_path, start_up, number))]).is_complete
 
 
+def test_logs_of_one_name_in_two_folders_are_of_two_processes(tmp_path) -> None:
+    folder = logs(tmp_path, lambda n: [("orders", f"Sent j{n}"), *[("billing", f"Done j{n}")] * (n != 20)])
+    for log in list(folder.glob("*.log")):
+        log.with_suffix("").mkdir()
+        log.rename(log.with_suffix("") / "app.log")
+
+    result, mapping = guessed(folder)
+
+    assert mapping["fields"]["process"] == "{$folder}/{$file}"
+    assert (result.verdict, result.counts) == ("fail", {"lost": 1})
+
+
+def test_the_nuls_that_two_writers_leave_in_one_file_change_no_proposal(tmp_path) -> None:
+    jobs = [f"['{size} {colour} box']" for size in ("small", "large") for colour in ("red", "green", "blue")]
+
+    def run_of(verb, minute):
+        return "".join(f"2026-01-01 10:{minute}:{n:02},599.app.INFO  [x] {verb} {job}\n" for n, job in enumerate(jobs))
+
+    def proposal(nuls):
+        (tmp_path / "emitter.log").write_text(run_of("Sent", 36))
+        (tmp_path / "worker.log").write_text(run_of("Received", 37) + "\0" * nuls + run_of("Received", 38))
+        return tomllib.loads(guess_for([str(tmp_path)]).text)
+
+    assert proposal(46) == proposal(0)
+
+
+@pytest.mark.timeout(60)
+def test_holes_in_a_row_make_no_pattern_that_backtracks_without_end() -> None:
+    def kind(text, shape):
+        return LineKind([SimpleNamespace(text=text)], [None], None, "", shape)
+
+    odd = kind(f"{'7' * 40} Done", (*["\0"] * 40, " ", "Done"))
+    others = [kind("7 Done", ("\0", " ", "Done")), kind(f"{'7' * 40}!", ("\0", "!"))]
+
+    assert pattern_for(odd, others[::-1]) is None
+
+
 def test_the_names_of_the_logs_outweigh_a_wrong_zone(tmp_path) -> None:
     def life(n):
         return [("consumer", f"Parcel p{n} weighed")] + [("producer", f"Parcel p{n - 1} wrapped")] * (n > 0)
@@ -288,6 +327,7 @@ def test_the_names_of_the_logs_outweigh_a_wrong_zone(tmp_path) -> None:
         (lambda n: [("a", f"Sent {n}.25"), ("w", f"Done {n}.25")], "may not be unique"),
         (lambda n: [("a", f"Sent {n * 37 % 97}"), ("w", f"Done {n * 37 % 97}")], "may not be unique"),
         (lambda n: [("a", f"Sent j{n}"), *[("w", f"Done j{n}")] * (1 + (n < 3))], "holds only one run"),
+        (lambda n: [*[("w", "Done j7")] * (n == 0), ("a", f"Sent j{n}"), ("w", f"Done j{n}")], "holds only one run"),
         (lambda n: [(pod, f"The {pod} is at epoch e{n}") for pod in ("producer", "consumer")], "the same words"),
         (lambda n: [("a", f"Sent j{n}"), ("east", f"Got j{n}"), *[("west", f"Got j{n}")] * (n < 30)], "west lacks"),
         (lambda n: [("a", f"Sent j{n}"), ("east", f"Got j{n}"), *[("west", f"Got j{n}")] * (n > 9)], "west lacks"),

@@ -172,10 +172,7 @@ def _of_ids(reading: Reading, crossing: set[str]) -> Iterator[str]:
     publications = Counter((message, line.topic, line.process) for message, line in sent)
     if again := [message for (message, _, _), number in publications.items() if number > 1]:
         yield f"{len(again):,} ids are published more than once, such as {again[0]}: check that an id names one message"
-    first_sent = min(sent, key=lambda each: (each[1].time, each[1].place))[0]
-    starts = Counter((line.process, line.topic) for message, line in reading.lines(*ENDINGS) if message == first_sent)
-    if max(starts.values(), default=0) > 1:
-        yield f"the first id, {first_sent}, is handled again: check that the consumer's log holds only one run"
+    yield from _of_earlier_runs(reading)
     is_numeric = all(message.isdecimal() and len(message) < 9 for message in crossing)
     if is_numeric and math.gcd(*map(int, crossing)) >= _LEAST_ROUND:
         yield "the ids are round numbers: check that they are no counts of messages"
@@ -185,6 +182,20 @@ def _of_ids(reading: Reading, crossing: set[str]) -> Iterator[str]:
     owed = {message for message, line in sent if first <= line.time <= last}
     if 2 * len(crossing) < len(owed):
         yield f"only {len(crossing):,} of {len(owed):,} ids reach a consumer: check that it logs every message"
+
+
+def _of_earlier_runs(reading: Reading) -> Iterator[str]:
+    """A consumer's log may begin with an earlier run of the publisher, which used the same ids."""
+
+    def moment(each: tuple[str, SampleLine]) -> tuple[int, int]:
+        return each[1].time, each[1].place
+
+    first_id, first_sent = min(reading.lines("published"), key=moment)
+    ends = sorted(reading.lines(*ENDINGS), key=moment)
+    early = {first_id, ends[0][0], *(message for message, line in ends if 0 < line.time < first_sent.time)}
+    handlings = Counter((message, line.process, line.topic) for message, line in ends if message in early)
+    if again := next((message for (message, _, _), number in handlings.items() if number > 1), None):
+        yield f"one of the first ids, {again}, is handled again: check that the consumer's log holds only one run"
 
 
 def _of_skipped_lines(reading: Reading) -> Iterator[str]:

@@ -187,7 +187,7 @@ def _shape_of(line: SampleLine, id_at: int | None = None, id_end: int = 0) -> _S
             shape += _around_the_id(tokens[at:end], id_at - at, id_end - at)
         elif token.isspace():
             shape.append(" ")
-        else:
+        elif token != _HOLE:  # two writers of one file leave runs of NULs, which say nothing about a line
             is_value = (
                 at > 1 and tokens[at - 1] == "=" and token[0].isalpha() and rank_of(tokens[at - 2], "event") is None
             )
@@ -362,5 +362,6 @@ def _template(shape: _Shape) -> str:
 def _expression(shape: _Shape, value: str) -> str:
     """Return a regular expression with `value` for the id. Each hole ends where the text behind it is first found."""
     plain = {_ID: f"(?P<id>{value})", " ": " +", _HOLE: _HOLE}
-    first, *rest = "".join(plain.get(token) or re.escape(token) for token in shape).split(_HOLE)
+    # Holes in a row are one: the ways to share a word among them grow exponentially.
+    first, *rest = re.split(f"{_HOLE}+", "".join(plain.get(token) or re.escape(token) for token in shape))
     return first + "".join(f"(?>.*?{text})" if text else r"\S*" for text in rest)

@@ -42,7 +42,13 @@ from causalcast.audit.mapping.guess.sample import (
     sample_lines,
 )
 from causalcast.audit.mapping.guess.shared import ValueForm, id_candidates, says_sent
-from causalcast.audit.mapping.guess.system import add_sentence_fields, name_processes, place_paths, system_of
+from causalcast.audit.mapping.guess.system import (
+    add_sentence_fields,
+    name_origins,
+    name_processes,
+    place_paths,
+    system_of,
+)
 from causalcast.audit.mapping.patterns import EVENT, EVERY_LINE, TIME, compile_pattern
 from causalcast.audit.mapping.presets import PRESETS
 from causalcast.audit.mapping.promise import QUEUE_EVENTS
@@ -290,13 +296,14 @@ def _guess(chunks: Sequence[tuple[str, RecordChunk]], known: str | None = None) 
     if preset := _preset([some for _, some in chunks]):
         return preset
     size = sum(len(some.lines) for _, some in chunks)
-    sample = [line for path, some in chunks for line in sample_lines(path, some, size)]
+    by_file = [(path, sample_lines(path, some, size)) for path, some in chunks]
+    sample = [line for _, lines in by_file for line in lines]
     paths = {path for line in sample for path in line.fields}
     if not sample or {"origin", "counter", "seq"} <= set(map(field_named, paths)) or _has_spans(chunks):
         return MappingGuess()
     probes = add_whole_lines(sample)
     probes |= add_sentence_fields(sample)
-    process = name_processes(sample)
+    process = name_processes(sample, name_origins(by_file))
     probes |= add_combined_id(sample)
     readings = _best_readings(sample, known)
     has_sender = len({line.process for line in sample}) > 1 and any(map(says_sent, sample))

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import itertools
+import os
 import re
 from collections import Counter
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final
 
-from causalcast.audit.mapping.file import FILE, SERVICE
+from causalcast.audit.mapping.file import FILE, FOLDER, SERVICE
 from causalcast.audit.mapping.guess.lives import ENDINGS
 from causalcast.audit.mapping.guess.sample import PLACE
 from causalcast.audit.mapping.guess.words import named_like, side_named_by
@@ -82,7 +83,28 @@ def place_paths(line: SampleLine) -> list[str]:
     return [min(paths, key=len) for paths in named if paths]
 
 
-def name_processes(sample: Sequence[SampleLine]) -> list[str]:
+def name_origins(by_file: Sequence[tuple[str, Sequence[SampleLine]]]) -> str:
+    """Return what tells the writers of some files apart. If that takes the folder, add it to each line's `origin`.
+
+    `orders/app.log` and `billing/app.log` are of two processes if they overlap in time, and are no copies.
+    """
+    folders = {path: os.path.basename(os.path.dirname(path)) for path, _ in by_file}
+    timed = [(folders[path], some) for path, lines in by_file if (some := [line for line in lines if line.time])]
+    if not any(
+        one_folder != other_folder
+        and one[0].origin == other[0].origin
+        and one[0].shown != other[0].shown
+        and max(one[0].time, other[0].time) < min(one[-1].time, other[-1].time)
+        for (one_folder, one), (other_folder, other) in itertools.combinations(timed, 2)
+    ):
+        return FILE
+    for path, lines in by_file:
+        for line in lines:
+            line.origin = f"{folders[path]}/{line.origin}"
+    return f"{{{FOLDER}}}/{{{FILE}}}"
+
+
+def name_processes(sample: Sequence[SampleLine], of_origin: str) -> list[str]:
     """Give each line its process, and return the selectors: a field, unless files or envelopes tell more."""
     values: dict[str, set[str]] = {}
     writers: dict[tuple[str, str], set[str]] = {}
@@ -108,7 +130,7 @@ def name_processes(sample: Sequence[SampleLine]) -> list[str]:
         paths = []
     for line in sample:
         line.process = _first(line, paths) or line.origin
-    return paths if paths and all(_first(line, paths) for line in sample if line.fields) else [*paths, FILE]
+    return paths if paths and all(_first(line, paths) for line in sample if line.fields) else [*paths, of_origin]
 
 
 def system_of(reading: Reading) -> GuessedSystem:
