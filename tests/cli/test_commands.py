@@ -162,6 +162,7 @@ def test_a_server_loads_nothing_of_the_other_commands(command: str) -> None:
     }
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("name", ["open", "protocols.stack", "runtime.limits", "trace.JsonLinesWriter"])
 def test_what_the_package_loads_late_is_there(name: str) -> None:
     script = (

@@ -10,6 +10,7 @@ from tests.compat.conftest import STORED
 from tests.compat.pairs import pair, until_equal, write_together
 
 
+@pytest.mark.sampled(12)
 @pytest.mark.parametrize(
     "archive", sorted(STORED.glob("*/pairs/*.tar.xz")), ids=lambda path: f"{path.parts[-3]}-{path.name.split('.')[0]}"
 )

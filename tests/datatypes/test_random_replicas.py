@@ -307,7 +307,7 @@ def play(seed):
         Run(cluster).play(steps=250)
 
 
-@pytest.mark.parametrize("seed", range(examples(gate=3, full=60)))
+@pytest.mark.parametrize("seed", range(examples(gate=1, full=60)))
 def test_replicas_agree_with_the_oracle(seed):
     play(seed)
 

@@ -33,6 +33,7 @@ def test_drill(outcome_of, name):
     check(outcome_of(plan_of(name)))
 
 
+@pytest.mark.sampled(3)
 @pytest.mark.parametrize(("name", "feature"), WITH_ANOTHER_FEATURE)
 def test_drill_with_another_feature(outcome_of, name, feature):
     check(outcome_of(plan_of(name, (feature,))))

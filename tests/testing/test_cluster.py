@@ -153,6 +153,7 @@ def test_the_fixture_runs_the_example_and_prints_the_seed_of_a_failure(pytester:
     result.stdout.fnmatch_lines(["Repeat this run with CAUSALCAST_SEED=77", "*start a"])
 
 
+@pytest.mark.sampled(3)
 @pytest.mark.parametrize("seed", range(3))
 @pytest.mark.parametrize("catch_up", [0, 10])
 def test_a_restarted_replica_has_caught_up_only_if_it_was_told_to(seed: int, catch_up: int) -> None:

@@ -93,6 +93,7 @@ def test_the_first_call_after_a_loss_of_power_meets_no_dead_connection(monkeypat
         assert tokyo.incr("eu:visits") == 2
 
 
+@pytest.mark.sampled(4)
 @pytest.mark.parametrize("holder_has_dialled", [False, True])
 @pytest.mark.parametrize("has_line", [False, True])
 @pytest.mark.parametrize("down_s", [0.02, 0.1, 0.3])

@@ -24,6 +24,7 @@ from causalcast.trace.importers import (
     tla,
     zipkin,
 )
+from tests.effort import examples
 from tests.trace.inputs import CHILD, LINKED, PARENT, document, mutations
 from tests.trace.public_logs import EXCERPTS
 from tests.trace.spans import CALLS, FORMS
@@ -47,7 +48,7 @@ PARTS = [b'"', b"{", b"}", b"\n", b"-1", b"\\ud800"]
 
 @pytest.mark.parametrize("importer", SEEDS, ids=lambda importer: importer.__name__)
 def test_any_bytes_are_events_rejections_or_a_named_error(importer: Callable[[Path], Iterator[Item]]) -> None:
-    @settings(max_examples=120, deadline=None)
+    @settings(max_examples=examples(gate=40, full=120), deadline=None)
     @given(st.binary(max_size=200) | mutations(SEEDS[importer]))
     def check(text: bytes) -> None:
         with TemporaryDirectory() as folder:

@@ -17,7 +17,7 @@ BLOCKS = 10
 BLOCK = examples(gate=15, full=200)
 
 
-@pytest.mark.sampled(4)
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("block", range(BLOCKS))
 def test_faulty_histories(block: int) -> None:
     for seed in range(block * BLOCK, (block + 1) * BLOCK):

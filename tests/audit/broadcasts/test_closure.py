@@ -49,6 +49,7 @@ def by_sets(rows: np.ndarray, starts: np.ndarray) -> np.ndarray:
     return closed
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("sweeps", [0, 1, 12])
 def test_closing_equals_following_every_path(sweeps: int, limits) -> None:
     limits(closure, MAX_SWEEPS=sweeps)
@@ -113,6 +114,7 @@ def side_by_side(topics: list[tuple[np.ndarray, np.ndarray]]) -> tuple[Messages,
     return messages, *(np.array(column, dtype=np.int64) for column in (target, group, rank))
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("sweeps", [1, 12])
 def test_closing_many_topics_side_by_side_equals_following_every_path(sweeps: int, limits) -> None:
     limits(matrices, MAX_SWEEPS=sweeps)

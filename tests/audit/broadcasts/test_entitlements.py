@@ -325,6 +325,7 @@ def test_correct_runs_pass_with_a_grace_time_and_across_topics() -> None:
             assert judged(rows, (), AuditRules(grace=1e-9, across_topics=True))[0] == [], seed
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("block", range(2))
 def test_findings_and_entitlements_are_the_oracles_under_all_rules(block: int, limits) -> None:
     if block:

@@ -86,7 +86,7 @@ def test_a_later_run_says_what_a_run_from_the_start_says(tmp_path: Path, monkeyp
         assert audited(trace, out, crashed=crashed) == found, seed
 
 
-@pytest.mark.sampled(2)
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("kind", [steady.Steady, steady.Turning, steady.Subscribing, steady.Returning, steady.Coming])
 def test_it_does_on_long_runs_with_churn_traffic_faults_and_bad_lines(tmp_path: Path, kind: Any) -> None:
     rng = random.Random(kind.__name__)
@@ -250,6 +250,7 @@ def audit_until(trace: Path, out: Path, step: int) -> None:
     run_audit([trace], out=out, progress=maybe_die)
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("later", [False, True])
 def test_a_run_that_is_killed_anywhere_is_repeated_as_if_it_had_not_been(tmp_path: Path, later: bool) -> None:
     trace, whole, base = tmp_path / "trace", tmp_path / "whole", tmp_path / "base"

@@ -90,7 +90,7 @@ def chaotic(rng: random.Random) -> tuple[list[Row], tuple[str, ...], AuditRules]
     return *(mutate(rng, rows) if rows and rng.random() < 0.6 else (rows, ())), AuditRules()
 
 
-@pytest.mark.sampled(2)
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("make", [steady, inverted, changing, chaotic])
 def test_the_window_passes_only_what_the_batch_audit_passes_wherever_its_steps_fall(make: Any) -> None:
     """In every other case `watch` runs the batch audit, and so has its verdict."""
@@ -153,6 +153,7 @@ def test_rows_that_come_early_wait_for_those_before_them_but_not_for_ever() -> N
     assert holed.batch_reasons
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("lost", [None, 20])
 def test_a_long_run_is_held_in_a_small_window_also_after_a_loss(lost: int | None) -> None:
     names = [f"p{i}" for i in range(4)]

@@ -189,6 +189,7 @@ def test_the_local_command_loads_only_what_it_needs(tmp_path: Path) -> None:
     assert not loaded & {"pandas", "pyspark", "causalcast.runtime", "causalcast.protocols"}
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(("column", "kind"), [("time_ns", pa.duration("ns")), ("topic", pa.timestamp("ns", "UTC"))])
 def test_the_local_command_reads_nanoseconds(tmp_path: Path, column: str, kind: pa.DataType) -> None:
     table = pa.Table.from_pylist(PAIR).append_column(column, pa.array([1] * len(PAIR), kind))

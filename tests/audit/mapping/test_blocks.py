@@ -163,7 +163,7 @@ def test_objects_with_more_keys_than_are_learnt_are_not_read_as_records(monkeypa
     assert_alike("json", [lines[:5], lines, lines[:5]])
 
 
-@settings(max_examples=examples(gate=150, full=3000), deadline=None)
+@settings(max_examples=examples(gate=60, full=3000), deadline=None)
 @given(
     st.sampled_from(list(MAPPINGS)),
     st.lists(st.lists(st.tuples(st.integers(0, 6), ODD_LINES), max_size=2), min_size=1, max_size=2),

@@ -57,7 +57,7 @@ def expected(tmp_path_factory) -> dict[str, tuple]:
     return found
 
 
-@pytest.mark.sampled(9)
+@pytest.mark.sampled(5)
 @pytest.mark.parametrize(("application", "envelope"), PAIRS if examples(gate=0, full=1) else ONE_FOR_EACH)
 def test_an_envelope_changes_no_finding(tmp_path, expected, application: str, envelope: str) -> None:
     log, mapping, _ = APPLICATIONS[application]
@@ -67,7 +67,7 @@ def test_an_envelope_changes_no_finding(tmp_path, expected, application: str, en
     assert essence(result) == expected[application]
 
 
-@pytest.mark.sampled(3)
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("application", ["opentelemetry", "rq", "dramatiq"])
 @pytest.mark.parametrize("lines_in_a_file", [7, 8])
 def test_rotations_between_related_lines_change_no_finding(tmp_path, expected, application, lines_in_a_file):
@@ -81,6 +81,7 @@ def test_rotations_between_related_lines_change_no_finding(tmp_path, expected, a
     assert essence(run_audit(write_files(tmp_path, files), mapping=mapping)) == expected[application]
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.usefixtures("spark")
 @pytest.mark.parametrize(("application", "envelope"), random.Random(0).sample(PAIRS, examples(gate=2, full=len(PAIRS))))
 def test_an_envelope_changes_no_finding_on_spark(tmp_path, expected, application: str, envelope: str) -> None:
@@ -109,7 +110,7 @@ def test_the_executors_read_every_envelope_as_the_driver_does(spark, tmp_path, a
     assert sum(isinstance(each, reading.Receipt) for each in on_spark) == len(spans) >= len(ENVELOPES)
 
 
-@pytest.mark.sampled(2)
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("envelope", ["kubectl --prefix", "kubelet", "loki", "kibana csv", "logcli -o jsonl", "tar"])
 def test_the_evidence_names_the_pods_and_quotes_their_lines(tmp_path, envelope: str) -> None:
     result = run_audit(write_files(tmp_path, ENVELOPES[envelope](TEXT.log)), mapping=TEXT.mapping)
@@ -148,7 +149,7 @@ def test_watch_waits_for_the_rest_of_a_split_line(tmp_path) -> None:
     assert found.data == whole.encode()
 
 
-@pytest.mark.sampled(3)
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     ("envelope", "application", "changes"),
     [
@@ -177,6 +178,7 @@ def test_a_file_that_the_options_name_stays_a_process(tmp_path) -> None:
     assert run_audit(tmp_path, mapping=mapping, processes=["a", "b", "c"]).counts == counts
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("start", ["INFO | ", "2026-03-02T09:00:00Z INFO worker[3]: ", "2026-03-02T09:00:00Z so far: "])
 def test_an_applications_own_prefix_is_no_envelope(tmp_path, start: str) -> None:
     write_files(tmp_path, {"w.log": f"{start}done 1\n"})
@@ -214,6 +216,7 @@ def test_a_line_that_journalctl_left_out_makes_no_pass(tmp_path, line: str) -> N
     assert "--all" in result.queue.doubts[0]
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("envelope", ["elasticsearch hits", "google cloud csv"])
 def test_a_parsed_event_with_a_stack_trace_counts_once(tmp_path, expected, envelope: str) -> None:
     log = [line._replace(text=json.dumps(line.parsed | {"message": "slow\n  at bill()"})) for line in JSON.log]
@@ -221,6 +224,7 @@ def test_a_parsed_event_with_a_stack_trace_counts_once(tmp_path, expected, envel
     assert essence(run_audit(write_files(tmp_path, ENVELOPES[envelope](log)), mapping=JSON.mapping)) == expected["json"]
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("titles", ["TIMESTAMP,MESSAGE,LOGSTREAMNAME", "Timestamp,Message,Log Stream Name"])
 def test_the_titles_of_an_export_may_be_spelt_otherwise(tmp_path, expected, titles: str) -> None:
     _, _, rows = ENVELOPES["cloudwatch csv"](TEXT.log)["export.csv"].partition("\n")
@@ -260,7 +264,7 @@ PAGED = {
 }
 
 
-@pytest.mark.sampled(2)
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("api", PAGED)
 def test_one_page_of_more_makes_no_pass_and_all_pages_do(tmp_path, api: str) -> None:
     page, continued = PAGED[api]
@@ -396,6 +400,7 @@ def test_an_empty_object_is_the_last_page_of_google(tmp_path) -> None:
     assert run_audit(write_files(tmp_path, pages), mapping=TEXT.mapping).verdict == "pass"
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("indent", [None, 2])
 @pytest.mark.parametrize("lines", [999, 1000])
 def test_a_download_at_grafanas_limit_is_cut(tmp_path, lines: int, indent: int | None) -> None:

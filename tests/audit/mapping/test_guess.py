@@ -42,6 +42,7 @@ def guessed(folder):
     return result, tomllib.loads(texts[0])
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("wording", examples(gate=["spring", "pino"], full=KNOWN_WORDINGS))
 def test_a_simulated_loss_is_found_in_any_words(wording: str) -> None:
     assert outcome(simulate(3, "burst"), KNOWN_WORDINGS[wording]) == "right"
@@ -68,6 +69,7 @@ def test_a_key_is_taken_for_a_promise_of_order(tmp_path) -> None:
     assert guessed(write_files(tmp_path, plain(log)))[0].counts == counts
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     "line", ['{{"msg": "{verb}", "topic": "{topic}", "id": "o{n}"}}', "INFO {verb} order o{n} {way} {topic}"]
 )
@@ -164,6 +166,7 @@ def reading(n: int) -> dict:
 NAMES = [" ".join(words) for words in itertools.permutations(("RED", "MUG", "OLD", "GLASS", "BOX"), 3)]
 
 
+@pytest.mark.sampled(3)
 @pytest.mark.parametrize(
     ("sent", "handled"),
     [
@@ -386,6 +389,7 @@ def test_logs_that_begin_apart_are_guessed_from_their_ends(tmp_path, limits) -> 
     assert (result.verdict, result.deliveries) == ("pass", 49)
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("name", [lambda n: f"m{n}", lambda n: NAMES[n].replace(" ", "_")])
 def test_one_known_id_shows_its_lines_and_chooses_the_mapping(tmp_path, capsys, limits, name) -> None:
     limits(MOST_RECORDS=160)

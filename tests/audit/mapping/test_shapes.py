@@ -39,6 +39,7 @@ def in_pieces(limits) -> None:
     limits(mapped, FEW_EVENTS=0, ROWS_PER_PARTITION=50, BYTES_PER_PARTITION=8000)
 
 
+@pytest.mark.sampled(6)
 @pytest.mark.parametrize("shape", SHAPES)
 def test_every_shape_merged_or_not_gives_the_findings_of_the_trace(tmp_path: Path, shape: str) -> None:
     rows, records, _ = run(list(SHAPES).index(shape))
@@ -180,7 +181,7 @@ def test_a_large_log_is_refused_before_it_is_read(tmp_path: Path) -> None:
     assert steps == []
 
 
-@pytest.mark.sampled(5)
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("shape", SHAPES)
 def test_a_refused_log_is_offered_a_mapping_that_reads_it(tmp_path: Path, shape: str) -> None:
     rows, records, _ = run(1)

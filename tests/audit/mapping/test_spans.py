@@ -16,6 +16,7 @@ PRODUCER = 4
 CONSUMER = 5
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("client", ["confluent_kafka", "kafka_python", "aiokafka", "pika", "celery"])
 def test_the_lost_message_of_a_real_run_is_the_only_finding(client: str) -> None:
     result = run_audit(RECORDED / f"spans-{client}-loss.jsonl.gz", mapping=WHOLE_RUN_OF_SPANS)

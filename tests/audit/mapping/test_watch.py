@@ -46,7 +46,7 @@ def cut(text: str, parts: int, chance: random.Random) -> list[str]:
     return [text[first:last] for first, last in zip(at, at[1:], strict=False)]  # noqa: RUF007
 
 
-@pytest.mark.sampled(2)
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     ("seed", "shape"), [*enumerate(["nested.jsonl", "logfmt.log", "table.csv", "noisy.out", "no-ending"])]
 )

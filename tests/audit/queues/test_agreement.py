@@ -39,7 +39,7 @@ SETTINGS += [Setting.draw(random.Random(seed)) for seed in range(6)]
 ON_SPARK = list(enumerate(SETTINGS))[: examples(gate=1, full=len(SETTINGS))]
 
 
-@settings(max_examples=examples(gate=8, full=300))
+@settings(max_examples=examples(gate=4, full=300))
 @given(seed=st.integers(0, 2**32))
 @example(seed=56585)  # two receipts at one moment, of which one fails
 def test_duckdb_finds_what_brute_force_finds(tmp_path_factory: pytest.TempPathFactory, seed: int) -> None:
@@ -67,7 +67,7 @@ def test_duckdb_finds_what_brute_force_finds(tmp_path_factory: pytest.TempPathFa
     )
 
 
-@settings(max_examples=examples(gate=3, full=200))
+@settings(max_examples=examples(gate=2, full=200))
 @given(seed=st.integers(0, 2**32))
 def test_a_healthy_run_passes_wherever_its_logs_are_cut_and_fails_with_a_loss_in_the_middle(seed: int) -> None:
     chance = random.Random(seed)

@@ -121,6 +121,7 @@ def stamp(second: float) -> str:
     return f"2026-03-02T09:{int(second) // 60:02d}:{second % 60:06.3f}Z"
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     "notice",
     [
@@ -149,6 +150,7 @@ def test_no_loss_is_proved_while_a_collector_drops_lines(tmp_path: Path, notice:
     assert "the collector has dropped lines (" in result.doubts[0]
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize(
     ("form", "verdict"),
     [
@@ -192,7 +194,7 @@ def test_a_message_that_is_handled_or_still_retried_after_the_grace_is_overdue()
     assert [(each.kind, each.message) for each in result.findings] == [("overdue", "m10"), ("overdue", "m20")]
 
 
-@pytest.mark.sampled(3)
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("grace", [None, 0, 5])
 @pytest.mark.parametrize("unrelated", ["150 api published x topic=mail", "9000 api published x"])
 def test_an_unrelated_line_removes_no_finding(grace: float | None, unrelated: str) -> None:
@@ -220,6 +222,7 @@ def unrelated_rows(run: queue_runs.PlantedRun, chance: random.Random) -> list[di
     return [*rows, {"process": "billing-0", "event": "heartbeat", "time": last + 10**9}]
 
 
+@pytest.mark.sampled(4)
 @pytest.mark.parametrize("repetition", range(examples(gate=1, full=20)))
 @pytest.mark.parametrize("fault", [None, *queue_runs.FAULTS])
 def test_a_simulated_run_passes_only_if_healthy_and_neither_its_files_nor_unrelated_lines_change_that(

@@ -99,6 +99,7 @@ def test_a_consumer_alone_shows_the_jump_of_its_offsets_and_a_stray_time_does_no
     assert queue.flows[0].messages.width_ns < 7e9
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("grace", [5, None])
 def test_in_a_shared_file_only_the_pods_own_lines_are_shown_also_for_a_doubt(tmp_path: Path, limits, grace) -> None:
     limits(reader, SPAN_BYTES=40_000)

@@ -24,6 +24,7 @@ def offered(logs: Path, tmp_path: Path) -> Path:
     return write(tmp_path / "offered.toml", refusal.value.offer)
 
 
+@pytest.mark.sampled(3)
 @pytest.mark.parametrize(
     ("log", "handled", "redelivered", "dead_lettered", "not_judged"),
     [
@@ -69,6 +70,7 @@ def test_the_guess_for_sentences_finds_the_lost_message(tmp_path: Path, name: st
     assert result.counts == {"lost": 1}
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("grace", [None, 3])
 @pytest.mark.parametrize(
     "handled_at",

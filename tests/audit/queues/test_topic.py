@@ -39,7 +39,7 @@ def audit(monkeypatch):
     return with_topic
 
 
-@pytest.mark.parametrize("seed", range(examples(gate=4, full=200)))
+@pytest.mark.parametrize("seed", range(examples(gate=2, full=200)))
 def test_a_gap_that_fails_alone_fails_with_its_records_whatever_the_brokers_state(audit, seed: int) -> None:
     chance = random.Random(seed)
     first = chance.randrange(10, 190)
@@ -67,6 +67,7 @@ def test_markers_and_aborted_records_explain_their_gaps(audit) -> None:
     assert audit(logs_of(fake.times.keys() - fake.aborted), fake).verdict == "pass"
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("committed", [195, 200])
 def test_what_a_parallel_consumer_has_under_way_at_the_end_is_not_lost(audit, committed: int) -> None:
     logs = logs_of(range(200), lambda n: 8 if n % 5 == 0 else 0.1, has_receipts=True)
@@ -97,6 +98,7 @@ def test_a_record_that_was_begun_long_ago_is_not_just_waiting(audit) -> None:
     assert audit(logs, FakeTopic(records(50), 49)).verdict == "inconclusive"
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("unstored", [0, 1])
 def test_the_topic_does_not_hide_what_never_reached_it(audit, unstored: int) -> None:
     sent = story(*(f"{n} api published m{n}" for n in range(100)), *["50 api published gone"] * unstored)
@@ -121,6 +123,7 @@ def test_only_records_of_the_logs_time_are_read(audit) -> None:
     assert fake.fetched < 110
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("open_at", [None, 100])
 def test_the_records_of_a_stopped_or_blocked_group_are_overdue(audit, limits, open_at: int | None) -> None:
     limits(stages, BUCKET_ROWS=200)

@@ -136,6 +136,7 @@ def test_a_mistake_is_named_before_anything_starts(command, capsys, source, opti
     assert "secret" not in said
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("later_pod", ["billing-a", pytest.param("billing-b", marks=pytest.mark.thorough)])
 @pytest.mark.parametrize("names", [("all.log.1", "all.log"), ("monday/all.log", "tuesday/all.log")])
 def test_a_backlog_that_takes_several_steps_invents_no_loss(command, tmp_path, limits, names, later_pod) -> None:

@@ -24,6 +24,7 @@ SEEDS = st.integers(0, 2**20)
 UNSHRUNK = (Phase.reuse, Phase.generate)
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("names", NAMES)
 @settings(max_examples=examples(gate=1, full=2), deadline=None, phases=UNSHRUNK)
 @given(seed=SEEDS)
@@ -50,6 +51,7 @@ def test_columns_of_parquets_type_json(tmp_path: Path) -> None:
         assert outcome(tmp_path / "trace.parquet") == outcome(rows), tags
 
 
+@pytest.mark.sampled(5)
 @pytest.mark.parametrize("name", TEXTS)
 @settings(max_examples=examples(gate=1, full=2), deadline=None, phases=UNSHRUNK)
 @given(seed=SEEDS, names=st.sampled_from(list(NAMES)))

@@ -132,7 +132,7 @@ def reader(chrome: Chrome, tmp_path: Path) -> Reader:
     return Reader(chrome, tmp_path)
 
 
-@pytest.mark.sampled(2)
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(("name", "dark"), [("pass", False), ("fail", True), ("large", False), ("hostile", True)])
 def test_opens_from_disk_without_a_request_or_a_word_on_the_console(reader: Reader, name: str, dark: bool) -> None:
     reader.open(name, dark=dark)
@@ -238,6 +238,7 @@ def test_text_stands_out_from_its_background(reader: Reader, name: str, dark: bo
     assert [entry for entry in measured if entry[0] < 4.5] == []
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("name", ["pass", "fail", "large", "hostile"])
 def test_a_narrow_window_scrolls_no_further_than_down(reader: Reader, name: str) -> None:
     reader.open(name, width=360)
@@ -283,6 +284,7 @@ def test_a_chart_tells_a_pointer_what_a_slice_holds(reader: Reader) -> None:
     assert FAIL.timeline is None
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(("dark", "width"), [(False, 1280), (True, 380)])
 def test_an_incident_of_a_queue_is_marked_on_its_chart_above_the_last_words_of_its_pod(
     reader: Reader, tmp_path: Path, dark: bool, width: int

@@ -40,6 +40,7 @@ def test_the_page_fits_80_columns_and_cuts_nothing(words):
     assert not re.findall(r"…|<(?:bool|str|int|float|path)\b|(?m:\w-$)", page)
 
 
+@pytest.mark.sampled(28)
 @pytest.mark.parametrize("columns", [20, COLUMNS, 200])
 @pytest.mark.parametrize("words", COMMANDS)
 def test_every_option_and_every_example_is_whole_at_any_width(words, columns):

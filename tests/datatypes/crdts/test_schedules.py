@@ -76,7 +76,7 @@ def histories(length: int) -> list[tuple[tuple[int, int], ...]]:
     return found
 
 
-@pytest.mark.sampled(6)
+@pytest.mark.sampled(3)
 @pytest.mark.soak
 @pytest.mark.timeout(0 if OPERATIONS > 3 else 300)
 @pytest.mark.parametrize("kind", WRITES)

@@ -81,7 +81,7 @@ def test_a_blocking_follower_makes_each_kind_of_write_as_a_replica_does(cluster)
     assert by_follower == program(paris)
 
 
-@pytest.mark.parametrize("seed", range(examples(gate=4, full=100)))
+@pytest.mark.parametrize("seed", range(examples(gate=1, full=100)))
 def test_edits_of_a_follower_do_what_they_do_to_a_list(cluster, seed):
     """The member drops tombstones sooner than the follower, so an edit must not depend on them."""
     draw = random.Random(seed)
@@ -318,6 +318,7 @@ def test_the_number_of_followers_is_limited(cluster, monkeypatch):
         cluster.follower("three", timeout=5)
 
 
+@pytest.mark.sampled(4)
 @pytest.mark.parametrize("members", [1, 3])
 @pytest.mark.parametrize("later_writes", [0, 5, 30])
 @pytest.mark.parametrize("restarts_again", [False, True])

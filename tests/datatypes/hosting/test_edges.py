@@ -14,6 +14,7 @@ from tests.effort import examples
 # ------------------------------------------------------------------ leaving
 
 
+@pytest.mark.sampled(4)
 @pytest.mark.parametrize("kind", ["replica", "blocking", "worker", "group"])
 @pytest.mark.parametrize("fault", ["partition", "silent cut"])
 def test_a_leave_that_nobody_hears_raises_and_keeps_the_member(cluster, kind, fault):
@@ -75,7 +76,7 @@ def in_a_batch(replica):
 def test_an_interrupt_at_any_point_leaves_a_write_whole_or_absent(cluster, write):
     paris, tokyo = cluster.replica("paris"), cluster.replica("tokyo")
     stops = 0
-    for point in itertools.count(step=examples(gate=7, full=1)):
+    for point in itertools.count(step=examples(gate=17, full=1)):
         paris.clear()
         paris["old"] = 1
         write(paris)

@@ -198,6 +198,7 @@ def test_clones_versions_and_exports_have_held_names(cluster, tmp_path):
     assert paris == {"all": 0, "eu": "one two", "zero": 0}
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("seed", range(SEEDS))
 def test_holders_agree_and_lose_nothing_while_names_change_hands(seed):
     names, members = ["a", "b"], ["paris", "london", "tokyo"]

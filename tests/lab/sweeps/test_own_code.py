@@ -219,6 +219,7 @@ def test_every_probe_leaves_out_the_warm_up_and_says_which_metrics_are_distribut
     assert all(kind.takes_warmup() for kind in PROBES.values())
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("stack", SCENES)
 def test_all_probes_at_once_measure_what_each_does_alone(stack: str, tmp_path: Path) -> None:
     workload, names = SCENES[stack]

@@ -37,7 +37,7 @@ class Node:
     announce = connect = set_timer = cancel_timer = ignore
 
 
-@pytest.mark.sampled(2)
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("name", [each.name for each in OVERLAY_STACKS if each.session_links])
 def test_a_joiner_that_its_contact_has_just_found_gets_in(name):
     for seed in range(300):

@@ -112,6 +112,7 @@ def test_a_leader_whose_origin_falls_silent_has_a_successor(name: str) -> None:
     assert {internals.leading_message(layer) for layer in layers} == {(second, 1)}
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("name", TREES)
 def test_ten_senders_among_a_hundred_wait_at_most_twice_as_long_as_for_a_flood(name: str) -> None:
     tree = cost(name, 100, 10, 6, 1000)

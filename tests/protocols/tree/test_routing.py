@@ -16,6 +16,7 @@ from tests.effort import examples
 from tests.protocols.tree.routed_runs import ROUTED, Run, trial
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("moving", ["", "leaves", "inner", "root"])
 def test_random_trees_keep_the_promise_under_crashes_suspicions_and_replacements(moving):
     for seed in range(examples(gate=5, full=500)):

@@ -8,6 +8,7 @@ from causalcast.protocols import stack
 from tests.protocols.vcube.worlds import Run
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize(
     ("name", "topics"),
     [

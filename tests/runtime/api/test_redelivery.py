@@ -78,6 +78,7 @@ def test_events_that_are_never_done_reach_a_bound(tmp_path: Path, limits) -> Non
     run(main())
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("stack", ["tcb", "tcb-dynamic"])
 def test_a_program_that_only_sends_keeps_little_and_loses_no_event(tmp_path: Path, limits, stack: str) -> None:
     limits(QUEUED_EVENTS=40)

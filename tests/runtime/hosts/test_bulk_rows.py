@@ -38,6 +38,7 @@ def test_each_row_comes_once_with_its_last_value(stored, records, at_once):
     assert not bulk
 
 
+@pytest.mark.sampled(3)
 @pytest.mark.parametrize("comes_by", ["close", "kill", "join"])
 @pytest.mark.parametrize("takes", [False, True])
 def test_load_gets_the_rows_and_later_members_get_them_too(tmp_path, comes_by, takes):

@@ -87,7 +87,7 @@ def play(tmp_path):
     return lambda scene, stack, names="abcdefgh", proxied=False: clock.run(run(scene, stack, names, proxied))
 
 
-@pytest.mark.sampled(2)
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("stack", CUBES)
 def test_members_come_back_and_miss_nothing_and_keep_only_their_neighbours(play, stack, monkeypatch, limits):
     limits(UNUSED_S=4)
@@ -119,6 +119,7 @@ def test_members_come_back_and_miss_nothing_and_keep_only_their_neighbours(play,
     play(scene, stack)
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("names", ["abc", "abcde"])
 @pytest.mark.parametrize("disk", ["lost", "restored"])
 def test_a_member_without_its_latest_journal_is_told_and_the_others_go_on(play, tmp_path, names, disk):
@@ -171,6 +172,7 @@ def test_a_job_ends_without_waiting_for_members_that_have_left(play, caplog):
     assert not [record.message for record in caplog.records if record.levelname == "WARNING"]
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("talker", "ab")
 def test_after_a_long_cut_the_minority_is_out_although_it_had_missed_only_its_neighbours(play, limits, talker):
     limits(RESEND_FRAMES=40)

@@ -85,6 +85,7 @@ COPIES = {"pc": 4, "prc": 4, "flood": 4, "plumtree": 2, "locamu": 2}
 """How often a stack sends a payload to the far member, at most. The other stacks send it once."""
 
 
+@pytest.mark.sampled(6)
 @pytest.mark.parametrize("stack", ["tcb-dynamic", "locamu", *OVERLAYS, *FIXED])
 def test_no_stack_takes_a_member_behind_a_full_link_for_dead(stack, monkeypatch):
     """The burst needs 40 s of the link, and each of its messages 4 s."""
@@ -167,6 +168,7 @@ def test_vcube_ps_sends_a_burst_in_a_few_round_trips(size):
     assert round_trips < 15
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("stack", ["prc", "cptcast"])
 def test_a_member_that_an_overlay_leaves_alone_behind_nat_says_why(stack, caplog):
     names = [f"m{number}" for number in range(12)]

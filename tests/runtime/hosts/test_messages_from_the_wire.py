@@ -12,6 +12,7 @@ from hypothesis import strategies as st
 from causalcast.model import ProtocolViolationError, Roster
 from causalcast.protocols import STACKS, Stack
 from causalcast.protocols.wire import UNDECODABLE
+from tests.effort import examples
 
 VALUES = st.recursive(
     st.none() | st.booleans() | st.integers(-(2**63), 2**64 - 1) | st.sampled_from("abz") | st.binary(max_size=4),
@@ -61,21 +62,21 @@ def feed(stack: Stack, bodies: list[bytes]) -> None:
             process.receive("a", decode(body))
 
 
-@settings(max_examples=150, deadline=None)
+@settings(max_examples=examples(gate=50, full=150), deadline=None)
 @given(bodies=st.lists(st.binary(max_size=30), max_size=5))
 def test_any_bytes(bodies: list[bytes]) -> None:
     for stack in STACKS.values():
         feed(stack, bodies)
 
 
-@settings(max_examples=150, deadline=None)
+@settings(max_examples=examples(gate=50, full=150), deadline=None)
 @given(values=st.lists(st.tuples(st.integers(0, 5), st.lists(VALUES, max_size=5)), max_size=5))
 def test_any_values(values: list[tuple[int, list[object]]]) -> None:
     for stack in STACKS.values():
         feed(stack, [msgspec.msgpack.encode([tag, "a", *rest]) for tag, rest in values])
 
 
-@settings(max_examples=300, deadline=None)
+@settings(max_examples=examples(gate=100, full=300), deadline=None)
 @given(
     messages=st.lists(
         st.tuples(st.just(1), st.just("a"), st.integers(-1, 5), DOTS, st.binary(max_size=2))

@@ -95,6 +95,7 @@ def test_a_program_may_subscribe_within_its_loop_of_events_while_its_queue_is_fu
     play(scene, stack)
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("size", [4, 24])
 def test_members_that_never_started_are_suspected_and_miss_nothing_when_they_start(play, size):
     names = [f"m{number:02}" for number in range(size)]

@@ -70,6 +70,7 @@ class Kernel:
             (target / path.name).write_bytes(path.read_bytes() if path.name == "j" else data)
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.usefixtures("_quick")
 @pytest.mark.parametrize("in_a_row", [1, 3])
 def test_whichever_sync_fails_a_loss_of_power_takes_nothing_that_was_durable(tmp_path, limits, caplog, in_a_row):

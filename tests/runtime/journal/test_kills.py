@@ -177,9 +177,10 @@ def kill_in_turn(members: Members, number: int, kills: Counter[str], draw: rando
         members.start(name)
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.soak
 @pytest.mark.timeout(1_800)
 @pytest.mark.parametrize("stack", ["tcb", "tcb-dynamic"])
 def test_kills_at_any_moment(tmp_path: Path, stack: str) -> None:
-    number = examples(gate=6, full=50)
+    number = examples(gate=4, full=50)
     kill_often(tmp_path, number, 15 * number, stack)

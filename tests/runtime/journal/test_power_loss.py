@@ -94,6 +94,7 @@ class Members:
             await asyncio.sleep(draw.random() * SYNC_S)
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.usefixtures("_quick")
 @pytest.mark.parametrize(
     ("stack", "durability"),

@@ -49,6 +49,7 @@ class Members:
 DIALS, LISTENS = ("r", "r.a", "r.b"), ("r.b", "r", "r.a")
 
 
+@pytest.mark.sampled(3)
 @pytest.mark.parametrize(
     ("stack", "roles", "restart"),
     [

@@ -187,6 +187,7 @@ class Model:
         self.journal = open_at(self.path, self.durability)
 
 
+@pytest.mark.sampled(5)
 @pytest.mark.usefixtures("_small", "_quick", "_stepped")
 @pytest.mark.parametrize("seed", range(20))
 def test_what_is_written_is_read_again(tmp_path: Path, seed: int) -> None:

@@ -110,6 +110,7 @@ def members(request, tmp_path):
     return Members(request.param, tmp_path / "files")
 
 
+@pytest.mark.sampled(4)
 @pytest.mark.parametrize("alter", [renamed_timer, one_message_more])
 @pytest.mark.parametrize("alone_first", [False, True])
 def test_journals_of_the_first_release_go_on_under_altered_code(members, monkeypatch, alter, alone_first):

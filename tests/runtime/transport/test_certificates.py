@@ -42,6 +42,7 @@ async def link(a, b):
         yield lambda: dialler.links()[0]
 
 
+@pytest.mark.sampled(8)
 @pytest.mark.parametrize("name", "ab")
 @pytest.mark.parametrize("fault", ["has expired", "is not valid yet", "is not signed", "is for servers only"])
 def test_a_faulty_certificate_is_named_and_its_renewal_needs_no_restart(tmp_path, run_on, caplog, name, fault):

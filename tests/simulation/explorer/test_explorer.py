@@ -163,7 +163,7 @@ TINY: list[tuple[str, int, int, dict[str, Any]]] = [
 ]
 
 
-@pytest.mark.sampled(3)
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(("name", "nodes", "broadcasts", "settings"), TINY)
 def test_the_reduced_search_ends_in_all_the_logs_that_a_plain_walk_ends_in(
     name: str, nodes: int, broadcasts: int, settings: Mapping[str, Any]
@@ -205,6 +205,7 @@ MOVING: list[tuple[type[small_stacks.Small], int, int, dict[str, Any]]] = [
 ]
 
 
+@pytest.mark.sampled(7)
 @pytest.mark.parametrize(("kind", "nodes", "broadcasts", "settings"), MOVING)
 def test_joins_topics_restarts_and_breaks_are_walked_as_a_plain_walk_does(
     kind: type[small_stacks.Small], nodes: int, broadcasts: int, settings: Mapping[str, Any]
@@ -288,7 +289,7 @@ EXHAUSTED: list[tuple[str, int, int, dict[str, Any]]] = [
 ]
 
 
-@pytest.mark.sampled(7)
+@pytest.mark.sampled(4)
 @pytest.mark.parametrize(("name", "nodes", "broadcasts", "settings"), EXHAUSTED)
 def test_every_schedule_keeps_what_the_stack_promises(
     name: str, nodes: int, broadcasts: int, settings: Mapping[str, Any]

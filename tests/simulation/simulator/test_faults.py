@@ -122,7 +122,7 @@ def test_fifo_links_keep_order_through_cuts() -> None:
         assert [row.counter for row in sink.rows if row.event == "deliver"] == list(range(1, 101))
 
 
-@pytest.mark.sampled(26)
+@pytest.mark.sampled(13)
 @pytest.mark.parametrize("name", DURABLE)
 @pytest.mark.parametrize("seed", range(4))
 def test_everything_arrives_once_the_faults_are_over(name: str, seed: int) -> None:

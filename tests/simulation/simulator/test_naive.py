@@ -30,6 +30,7 @@ from causalcast.simulation import (
     process_names,
     simulate,
 )
+from tests.effort import examples
 from tests.simulation.memory import Memory
 from tests.simulation.simulator.naive import Naive
 
@@ -95,7 +96,7 @@ WORKLOADS = st.one_of(
 )
 
 
-@settings(max_examples=250)
+@settings(max_examples=examples(gate=80, full=250))
 @given(st.sampled_from(DURABLE), CONDITIONS, WORKLOADS, st.integers(0, 1000), st.none() | DELAYS)
 def test_both_simulators_write_the_same_trace(stack_name, conditions, workload, seed, thinking):
     nodes, network, plan = conditions

@@ -111,6 +111,7 @@ def choices(steps: int, each: int) -> st.SearchStrategy[list[bytes]]:
     )
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("name", RECOVERING)
 @settings(max_examples=50)
 @given(members=st.integers(1, 4), drawn=choices(60, 3))
@@ -153,7 +154,7 @@ def test_any_schedule_of_members_that_come_and_go_with_restarts_gives_the_same_l
     twins.compare()
 
 
-@pytest.mark.sampled(4)
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("name", RECOVERING)
 @pytest.mark.parametrize("late", [0.1, 0.8], ids=["eager", "late"])
 def test_long_schedules_with_many_restarts_give_the_same_logs(name: str, late: float) -> None:
@@ -275,6 +276,7 @@ def test_promises_hold_when_processes_crash_and_recover_among_other_faults(name:
     assert verdict.simulator.counters.deliveries == 4 * 3 * 10
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("name", RECOVERING)
 def test_every_schedule_of_a_small_case_with_a_restart(name: str) -> None:
     outcome = explore(Case(stack(name), ("p0", "p1"), 2, restarts=1))

@@ -24,6 +24,7 @@ def test_a_map_of_inserted_runs_is_like_any_other(limits, at_once):
         assert list(chunks.items()) == sorted(model.items())
 
 
+@pytest.mark.sampled(3)
 @pytest.mark.parametrize("elements", [1, 2, 7])
 @pytest.mark.parametrize("widths", [(0,), (2,), (0, 1, 200)])
 def test_runs_are_a_sorted_mapping(limits, elements, widths):

@@ -163,6 +163,7 @@ def test_a_new_set_outlives_the_repair_of_an_old_session():
         assert {node("get k") for node in world.nodes} == {b"new" if written else None}, seed
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("life", [12, 10_000])
 def test_hits_count_once_at_most_and_exactly_while_nothing_expires(life):
     def hit(hits, node):

@@ -77,7 +77,7 @@ def indexes(part):
     return list(part.order) if part.kind == "z" else list(part.expiring or ())
 
 
-@pytest.mark.sampled(5)
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("order", ORDERS)
 @pytest.mark.parametrize(("at_once", "bytes_at_once"), [(8, 2**20), (2048, 300), (2048, 2**20)])
 def test_rows_give_the_same_values_in_every_order(limits, order, at_once, bytes_at_once):

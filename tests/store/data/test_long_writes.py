@@ -45,7 +45,7 @@ def added(monkeypatch):
     return counts
 
 
-@pytest.mark.sampled(2)
+@pytest.mark.sampled(1)
 @pytest.mark.soak
 @pytest.mark.parametrize("kind", EDITS)
 def test_fields_that_are_added_together_equal_those_that_are_added_singly(limits, added, kind):

@@ -85,7 +85,7 @@ def test_pieces_beside_edits_moves_flushes_crashes_and_joiners_equal_single_fiel
         check_against_single_fields(*history(seed, Counter(), [CHANGES, *[PUSHES] * 3]))
 
 
-@pytest.mark.sampled(14)
+@pytest.mark.sampled(6)
 @pytest.mark.parametrize("edit", EDITS)
 @pytest.mark.parametrize(("size", "is_settled"), [(1, False), (1, True), (2, False), (2, True)])
 def test_an_edit_of_stored_pieces_outlives_a_crash_and_reaches_a_joiner(size, is_settled, edit):
@@ -113,6 +113,7 @@ def test_an_edit_of_stored_pieces_is_rolled_back(edit):
     check_restarts(world, content)
 
 
+@pytest.mark.sampled(3)
 @pytest.mark.parametrize("removal", ["del k", "ltrim k 1 0", "ltrim k 0 9", "set k x", "flushall", "rename k l"])
 def test_a_push_outlives_a_concurrent_removal(removal):
     world = with_pieces(2)

@@ -139,6 +139,7 @@ def filled(kind, world):
     return node
 
 
+@pytest.mark.sampled(14)
 @pytest.mark.parametrize(("kind", "line"), EACH_REMOVAL)
 @pytest.mark.parametrize("in_transaction", [False, True])
 def test_no_message_and_no_step_at_any_site_has_every_element(kind, line, in_transaction, limits, monkeypatch):

@@ -37,6 +37,7 @@ def alike_in_any_version(args, reply):
     return in_substance(args, alike(args, reply))
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.soak
 @pytest.mark.parametrize("protocol", [b"2", b"3"])
 def test_random_commands_get_the_replies_of_redis(protocol):

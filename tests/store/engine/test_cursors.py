@@ -21,6 +21,7 @@ def build(node, scan, key, rng):
     node(f"{command} {key}", *(word for each in members for word in (each, *more)[:: -1 if scan == "zscan" else 1]))
 
 
+@pytest.mark.sampled(6)
 @pytest.mark.parametrize("scan", KINDS)
 @pytest.mark.parametrize("event", ["rename", "rebuild", "crowd", "idle", "restart", "other site"])
 def test_a_scan_of_a_key_that_is_rewritten_misses_nothing_and_ends(scan, event, limits):

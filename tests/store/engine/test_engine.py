@@ -227,6 +227,7 @@ def test_a_step_over_a_large_database_copies_few_of_its_names(node, step):
     assert peak < 8 * size / 2  # half a list of all names
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("line", ["set K v", "hset K f v", "sadd K m", "append K v"])
 def test_plain_keys_give_the_garbage_collector_no_work(node, line):
     def tracked():

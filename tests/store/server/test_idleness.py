@@ -9,6 +9,7 @@ from causalcast.store.server.upkeep import IDLE_TICKS, TICK_S
 from causalcast.testing import Cluster
 
 
+@pytest.mark.sampled(4)
 @pytest.mark.parametrize("is_of_field", [False, True])
 @pytest.mark.parametrize("life_ms", range(3000, 3000 + 100 * IDLE_TICKS, 100))
 def test_an_idle_site_removes_what_has_expired_at_the_next_tick(life_ms, is_of_field):

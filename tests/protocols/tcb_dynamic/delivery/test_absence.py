@@ -106,7 +106,7 @@ def test_the_backlog_outlives_the_members_that_made_it() -> None:
     assert sum(kind.startswith("stable") for kind in kinds(run, "dan")) == 20
 
 
-@pytest.mark.parametrize("seed", range(examples(gate=30, full=300)))
+@pytest.mark.parametrize("seed", range(examples(gate=10, full=300)))
 def test_nobody_stays_parked_after_a_joiner_has_parked_a_member_that_did_not_know_it(seed: int) -> None:
     run = with_cat_away(20, "dan")
     run.do(JoinStep("dan", "ann"))

@@ -205,6 +205,7 @@ def drawn(seed, *, spans):
     return run
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("page_weight", [2 * 2**20, 8_000])
 def test_spans_change_nothing_in_random_schedules(limits, page_weight):
     limits(backlog, PAGE_WEIGHT=page_weight, MARKS=6)

@@ -14,6 +14,7 @@ from hypothesis import strategies as st
 from causalcast.model import ProtocolViolationError
 from causalcast.protocols.tcb_dynamic.wire.messages import Transfer
 from causalcast.simulation.world.steps import CrashStep, JoinStep, LeaveStep, Receive, Suspect
+from tests.effort import examples
 from tests.protocols.tcb_dynamic.worlds import STACK, judged, state, world
 
 if TYPE_CHECKING:
@@ -70,7 +71,7 @@ def changed(draw: random.Random, body: list[Any]) -> list[Any]:
     return body
 
 
-@settings(max_examples=300, deadline=None, suppress_health_check=[HealthCheck.too_slow])
+@settings(max_examples=examples(gate=100, full=300), deadline=None, suppress_health_check=[HealthCheck.too_slow])
 @given(seed=st.integers(0, 2**32))
 @example(seed=254200)  # a member without a vector asks for what it lacks
 def test_a_state_that_cannot_be_is_refused_and_the_next_one_is_taken(seed: int) -> None:

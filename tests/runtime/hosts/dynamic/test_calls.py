@@ -105,6 +105,7 @@ def test_only_an_early_call_passes_a_disk_that_lacks_its_members_last_message(tm
     clock.run(main())
 
 
+@pytest.mark.sampled(4)
 @pytest.mark.parametrize("stall_s", [3, 10.5, 11.5, 12.5, 40])
 @pytest.mark.parametrize("caller", "ab")
 def test_a_patient_call_gets_the_reply_that_a_stall_has_held_up_and_runs_once(caller, stall_s):

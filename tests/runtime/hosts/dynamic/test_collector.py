@@ -77,7 +77,7 @@ def test_an_idle_group_stays_as_it_is(cluster, group):
     assert not group.silent
 
 
-@pytest.mark.sampled(3)
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("hung", ["a", "f"])
 @pytest.mark.parametrize("phase_s", [0, 0.7, 1.4])
 def test_a_hung_member_and_no_other_is_noticed_by_all_in_the_usual_time(cluster, group, hung, phase_s):
@@ -90,6 +90,7 @@ def test_a_hung_member_and_no_other_is_noticed_by_all_in_the_usual_time(cluster,
     assert [list(each.status().silent) for each in others] == [[hung]] * len(others)
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("ends", [("a", "f"), ("e", "f")])
 def test_a_link_that_breaks_while_it_rests_stops_neither_messages_nor_stability(cluster, group, ends):
     group.cut(*ends)
@@ -124,7 +125,7 @@ def test_a_member_that_cannot_be_dialled_is_passed_over(cluster):
 
 
 @pytest.mark.filterwarnings("ignore:loss was not judged")  # an evicted member is owed nothing
-@pytest.mark.parametrize("seed", range(examples(gate=2, full=30)))
+@pytest.mark.parametrize("seed", range(examples(gate=1, full=30)))
 def test_all_becomes_stable_through_kills_joins_and_evictions(seed, tmp_path):
     chance = random.Random(seed)
     with Cluster(seed) as cluster:

@@ -15,6 +15,7 @@ from causalcast.runtime.links.dynamic_mesh import DynamicMesh
 from causalcast.runtime.transport.frames import LinkError
 from causalcast.testing import Cluster
 from causalcast.testing.process import VirtualMachine, VirtualProcess
+from tests.effort import examples
 from tests.runtime.internals import RUN_CALLBACK
 
 CALLBACK_S = 150e-6
@@ -74,17 +75,19 @@ class SmallMachine:
 
 
 @pytest.mark.long
-def test_49_join_at_once_and_no_link_breaks(monkeypatch, caplog):
+def test_many_join_at_once_and_no_link_breaks(monkeypatch, caplog):
+    size = examples(gate=25, full=50)
+
     async def main():
         await machine.start("m0")
-        await asyncio.gather(*(machine.start(f"m{number}", join="m0:7000") for number in range(1, 50)))
+        await asyncio.gather(*(machine.start(f"m{number}", join="m0:7000") for number in range(1, size)))
         await machine.until_all_are_linked()
         await machine.switch_off()
 
     with Cluster(seed=1) as cluster:
         machine = SmallMachine(cluster, monkeypatch, slowness=70)
         cluster.run(main(), timeout=120)
-        assert {group.members.names for group in machine.groups} == {tuple(sorted(f"m{each}" for each in range(50)))}
+        assert {group.members.names for group in machine.groups} == {tuple(sorted(f"m{each}" for each in range(size)))}
         assert [record.message for record in caplog.records if "waits to join" not in record.message] == []
 
 

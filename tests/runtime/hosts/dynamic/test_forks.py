@@ -292,6 +292,7 @@ async def evict_each_other(fleet, one, other):
         await fleet.stop(*half)
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("size", [1, 2])
 def test_halves_that_evicted_each_other_serve_and_say_so_until_one_command_settles_it(tmp_path, caplog, size):
     async def main():
@@ -332,6 +333,7 @@ async def evict_while_away(fleet, service):
     await fleet.equal()
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("names", ["ab", "abc"])
 @pytest.mark.parametrize("let_go", [0.01, 3600])
 def test_the_restored_disk_of_a_member_that_has_left_joins_afresh_and_evicts_nobody(tmp_path, limits, names, let_go):
@@ -494,6 +496,7 @@ def test_a_member_that_is_stopped_between_any_two_renames_has_a_whole_state(tmp_
     run(main())
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("seed", range(SEEDS))
 def test_after_random_restores_and_evictions_all_are_equal_and_each_message_is_there_or_listed(tmp_path, seed):
     draw = random.Random(seed)

@@ -529,6 +529,7 @@ def rejoin(site, *topics):
     cluster.advance(5)
 
 
+@pytest.mark.sampled(3)
 @pytest.mark.parametrize("pause", [0, 30])
 @pytest.mark.parametrize(("to", "holds"), [("holders", True), ("holders", False), (("london",), False)])
 def test_an_evicted_sender_is_told_of_a_multicast_that_became_void(cluster, sites, to, holds, pause):
@@ -571,6 +572,7 @@ def test_an_evicted_holder_is_not_told_of_a_multicast_whose_acknowledgement_alon
     assert (paris.told(Lost), paris.has()) == ([], [b"kept"])
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("evicted", [["paris", "london"], ["paris"]])
 def test_an_evicted_holder_keeps_its_topic_unless_the_group_reaches_another_holder(cluster, sites, evicted):
     paris, london, tokyo = sites

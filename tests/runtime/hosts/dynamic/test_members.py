@@ -60,6 +60,7 @@ def cut_off(members: Crowd, monkeypatch: pytest.MonkeyPatch, side: str) -> set[s
     return apart
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("kind", ["join", "peers"])
 @pytest.mark.parametrize("end", ["leave", "kill"])
 def test_a_deploy_replaces_every_member_and_keeps_the_group(

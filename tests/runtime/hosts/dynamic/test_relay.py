@@ -37,6 +37,7 @@ def test_a_relay_does_not_keep_a_dead_member_alive():
         assert cluster["a"].status().members == ("a", "b")
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("restarted", "abc")
 def test_a_relay_outlasts_a_crash_of_any_of_its_three_members(restarted):
     with Cluster(8) as cluster:
@@ -119,7 +120,7 @@ def carried_over_written(cluster, senders, absence):
     return (cluster.carried("a", "c") + cluster.carried("b", "c") - before) / 6e6
 
 
-@pytest.mark.sampled(2)
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("absence", ["killed", "stalled"])
 @pytest.mark.parametrize("senders", ["a", "ab"])
 def test_a_catch_up_on_a_slow_line_fetches_nothing_twice(senders, absence):

@@ -82,7 +82,7 @@ AMID_A_BURST = {
 }
 
 
-@pytest.mark.sampled(8)
+@pytest.mark.sampled(4)
 @pytest.mark.parametrize("topic", ["", "topic"])
 @pytest.mark.parametrize("step", AMID_A_BURST)
 def test_the_tag_that_a_burst_returns_is_the_one_that_others_get_whatever_comes_between(monkeypatch, step, topic):

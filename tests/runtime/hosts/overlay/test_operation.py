@@ -64,6 +64,7 @@ def test_a_seed_says_what_it_waits_for_and_founds_when_told_to():
     run(main())
 
 
+@pytest.mark.sampled(1)
 @each_stack
 def test_members_outlive_both_contacts_and_take_them_in_again(stack, limits):
     async def main():

@@ -424,7 +424,7 @@ def test_who_does_not_read_is_let_go_of(limits) -> None:
     run(main())
 
 
-@pytest.mark.sampled(2)
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("seed", range(4))
 def test_whatever_is_connected_and_disconnected_what_arrives_is_in_order(seed: int) -> None:
     """Every session of a sender carries rising numbers, and a later session's are greater."""

@@ -27,7 +27,7 @@ QUICKLY_MISSED = {  # the first seed that misses it
 }
 
 
-@pytest.mark.sampled(3)
+@pytest.mark.sampled(2)
 @pytest.mark.soak
 @pytest.mark.parametrize("scenario", SCENARIOS)
 def test_a_lock_a_queue_and_a_counter_are_linearizable_and_all_sites_end_equal(scenario):

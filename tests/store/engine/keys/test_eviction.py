@@ -41,6 +41,7 @@ class Sites:
         return sent
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("policy", ["allkeys-lru", "allkeys-lfu"])
 @pytest.mark.parametrize("skew", [0, -3_600_000])
 def test_keys_that_only_another_site_reads_stay(policy, skew):

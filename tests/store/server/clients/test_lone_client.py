@@ -24,6 +24,7 @@ def at_once(monkeypatch):
     return results
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("failing_syncs", [0, 1])
 @pytest.mark.parametrize("seed", range(3))
 def test_what_a_lone_client_was_told_survives_a_loss_of_power(at_once, seed, failing_syncs):

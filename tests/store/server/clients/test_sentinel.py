@@ -75,7 +75,7 @@ def test_a_client_of_sentinel_moves_on_when_its_site_ends(tmp_path, protocol):
     run(tmp_path, scenario, sentinel_masters="shop")
 
 
-@pytest.mark.sampled(2)
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("end", ["stop", "kill"])
 @pytest.mark.parametrize(
     ("master", "visited"), [("mymaster", ["paris", "tokyo"]), ("london", ["london", "paris", "london"])]

@@ -55,6 +55,7 @@ def test_a_site_that_is_connected_and_mute_is_not_waited_for_although_another_wr
     assert [wait.is_over(["paris", "rome"], math.inf, STANDSTILL_S + more) for more in (0, 1)] == [False, True]
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("timeout", [-1, 0])
 def test_a_site_that_is_back_shows_no_deleted_session_unless_it_is_told_not_to_wait(tmp_path, timeout):
     async def scenario(sites):

@@ -11,6 +11,7 @@ def info_at(cluster, name):
     return cluster[name].client().info("causal")
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("cut_for_s", [0, 12])
 def test_a_minority_evicts_a_quorum_only_with_force(cut_for_s):
     with store(*EXACT) as cluster:

@@ -19,6 +19,7 @@ def unready(sites, name):
     return why_not_ready(sites.servers[name].status())
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("catch_up_timeout", [-1, 0])
 def test_disks_that_are_replaced_as_fast_as_readiness_allows_lose_no_key_and_no_majority(tmp_path, catch_up_timeout):
     async def scenario(sites, paris, _london, _tokyo):
@@ -65,6 +66,7 @@ def test_a_full_backlog_takes_no_site_out_of_service(tmp_path, limits):
     run(tmp_path, scenario, backlog="1mb")
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("end_of_london", ["stop", "kill"])
 def test_a_voter_that_is_restored_from_a_snapshot_grants_no_lock_twice(tmp_path, end_of_london):
     async def scenario(sites):

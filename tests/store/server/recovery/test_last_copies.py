@@ -161,6 +161,7 @@ def test_of_two_copies_that_differ_the_later_is_given_back_and_the_other_is_left
     placed(tmp_path, scenario)
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("change", ["eu:* tokyo", 'eu:* ""', "eu:a* tokyo"])
 def test_a_place_that_was_begun_anew_is_no_reason_to_drop_a_copy(tmp_path, change):
     async def scenario(sites, paris, tokyo):
@@ -177,6 +178,7 @@ def test_a_place_that_was_begun_anew_is_no_reason_to_drop_a_copy(tmp_path, chang
     placed(tmp_path, scenario, ("paris", "tokyo"), ONLY_PARIS)
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("places", [(), ONLY_PARIS])
 def test_a_giver_keeps_the_keys_if_their_new_holder_is_lost_as_the_change_ends(tmp_path, places):
     async def scenario(sites, paris, _london, tokyo):

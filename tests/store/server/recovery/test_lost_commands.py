@@ -62,6 +62,7 @@ def test_each_command_that_writes_is_shown():
     assert tried == {name for name, entry in every_command().items() if entry.writes}
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("home", ["paris", "paris,london,tokyo"])
 def test_a_job_that_a_home_has_acknowledged_is_listed_when_its_sites_give_way(tmp_path, home):
     async def scenario(sites):

@@ -46,6 +46,7 @@ READS = {
 }
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(("options", "is_exact"), [(EXACT, True), (("--home", f"*={EXACT[1]}"), False)])
 def test_every_kind_of_read_sees_what_another_site_has_acknowledged(options, is_exact):
     with store(*options) as (cluster, paris, _, tokyo):
@@ -164,6 +165,7 @@ def test_maxmemory_evicts_the_keys_of_the_exact_home():
         assert causal(paris, "DIGEST") == causal(tokyo, "DIGEST")
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("rule", [EXACT, ("--home", "*=paris"), ("--place", "*=paris")])
 def test_a_user_has_the_same_rights_at_every_site(rule):
     requests = [
@@ -212,6 +214,7 @@ def test_the_advice_counts_what_any_site_has_seen():
             causal(paris, "PREFIXES")
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     ("options", "works"),
     [(("--home", f"lock*={EXACT[1]}"), True), (("--home-for", f"python-redis-lock={EXACT[1]}"), True),

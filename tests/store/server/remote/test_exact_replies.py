@@ -96,6 +96,7 @@ def test_a_site_that_is_cut_off_gives_no_reply_from_its_own_data(cluster):
     assert ask(tokyo, "blpop free:empty 0.01") is None
 
 
+@pytest.mark.sampled(3)
 @pytest.mark.parametrize("line", BLOCKING)
 def test_a_blocking_command_at_a_lagging_site_gets_what_was_added_before(cluster, line):
     paris, tokyo = client(cluster, "paris"), client(cluster, "tokyo")
@@ -122,6 +123,7 @@ def test_reads_of_keys_that_are_not_named_are_fresh_at_a_lagging_site(cluster):
 # Time
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("order", examples(gate=[NAMES], full=list(itertools.permutations(NAMES))))
 @pytest.mark.parametrize("end", ["terminate", "kill"])
 def test_with_right_clocks_no_stop_moves_a_deadline(cluster, order, end):
@@ -142,6 +144,7 @@ def test_with_right_clocks_no_stop_moves_a_deadline(cluster, order, end):
         assert [ask(session, "exists code h"), ask(session, "pexpiretime offer")] == [0, 1000 * (START + 86_400)]
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("ahead_s", [0, 100, -100])
 def test_a_failover_keeps_the_time_to_go_and_moves_deadlines_only_between_clocks_that_differ(cluster, ahead_s):
     cluster["paris"].set_clock(ahead_s)
@@ -167,6 +170,7 @@ def commits(session, *between):
     return [ask(session, line) for line in ("multi", "set result 1", "exec")][-1] is not None
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("name", NAMES)
 def test_watch_sees_all_writes_to_its_key_even_undone_ones_and_no_others(cluster, name):
     paris, session = client(cluster, "paris"), client(cluster, name)
@@ -232,7 +236,7 @@ def test_a_change_beside_a_site_that_hangs_is_refused_and_stops_nothing(cluster,
     assert [ask(paris, "set k 1"), ask(paris, "get k")] == [b"OK", b"1"]
 
 
-@pytest.mark.sampled(2)
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(("old", "new"), [("exact", "free"), ("free", "exact")])
 @pytest.mark.parametrize("name", ["paris", "tokyo"])
 def test_a_full_store_evicts_the_idle_keys_whether_exact_or_free(cluster, old, new, name):

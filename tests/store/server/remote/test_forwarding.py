@@ -49,6 +49,7 @@ def test_a_pipeline_without_replies_takes_one_round_trip_too(tmp_path):
         assert time.monotonic() - began < 3 * ROUND_TRIP_S
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("home", ["whole runs", "short runs", "first release"])
 def test_any_pipeline_gives_the_replies_that_it_gives_at_the_home(tmp_path, monkeypatch, limits, home):
     if home == "short runs":

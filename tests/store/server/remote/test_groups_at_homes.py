@@ -37,6 +37,7 @@ def test_each_entry_is_delivered_once_and_idle_consumers_ask_only_for_what_there
         assert await workers["g", 0]("xreadgroup group g 0 block 50 streams q >") is None
 
 
+@pytest.mark.sampled(3)
 @pytest.mark.parametrize("ending", ["del q", "xgroup destroy q g", "rename q q2"])
 def test_a_blocked_consumer_learns_that_its_group_has_gone(at_two_sites, ending):
     @at_two_sites

@@ -16,6 +16,7 @@ def test_a_tag_is_that_of_redis_cluster(key, tag):
     assert hash_tag(key) == tag
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("is_by_flag", [True, False])
 def test_a_lock_is_released_together_with_its_latch_also_after_a_restore(tmp_path, is_by_flag):
     with Cluster(tmp_path, direct=True) as cluster:

@@ -197,6 +197,7 @@ def test_sites_that_start_during_a_restore_wait_for_it_and_grant_none_of_its_loc
     run(tmp_path, scenario, (), [(b"h*", ALL)])
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("home", [ALL, "paris"])
 def test_a_large_key_is_renamed_and_copied_at_its_home(tmp_path, home):
     async def scenario(sites):

@@ -113,6 +113,7 @@ def round_trips_of(cluster, name, kinds):
     return round_trips
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("name", ["paris", "tokyo"])
 def test_each_mixture_takes_at_most_three_times_as_long_as_plain_writes(cluster, name):
     round_trips_of(cluster, name, ["exact read", "exact write"] * 2)  # opens the connections between the sites
@@ -182,6 +183,7 @@ def test_client_commands_within_a_transaction_take_effect_at_the_own_site(cluste
     cluster.run(scenario())
 
 
+@pytest.mark.sampled(3)
 @pytest.mark.parametrize("mode", ["", "OPTOUT NOLOOP", "BCAST"])
 @pytest.mark.parametrize("name", ["paris", "tokyo"])
 def test_what_the_leader_has_read_is_invalidated_when_it_changes_and_not_before(cluster, mode, name):

@@ -97,6 +97,7 @@ def test_any_site_answers_for_any_key_and_only_holders_keep_it(tmp_path):
     placed(tmp_path, scenario)
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize(
     "read", ["XLEN eu:x", "XREAD STREAMS eu:x 0", "XREAD COUNT 1 STREAMS eu:x 0", "XREAD STREAMS eu:x block 0 0"]
 )
@@ -259,7 +260,7 @@ def test_places_move_while_clients_work_and_each_reads_its_writes(tmp_path, seed
     placed(tmp_path, scenario, places=(), compare_interval=1000)
 
 
-@pytest.mark.sampled(2)
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     ("victim", "stage", "evicted"),
     [("paris", 1, False), ("paris", 1, True), ("tokyo", 1, False), ("tokyo", 2, False), ("london", 2, False)],

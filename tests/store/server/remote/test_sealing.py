@@ -70,6 +70,7 @@ def test_a_holder_that_is_still_starting_gives_a_joiner_no_key_of_a_place(tmp_pa
     placed(tmp_path, scenario, ("paris", "london"), [STRICT_EU])
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("end", ["stop", "kill"])
 def test_a_holder_gets_the_last_write_of_a_dead_one_from_a_third_site(tmp_path, end):
     async def scenario(sites, paris, _london, tokyo):
@@ -97,6 +98,7 @@ def test_a_holder_whose_key_is_unknown_or_wrong_gets_the_writes_directly(tmp_pat
     placed(tmp_path, scenario)
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("places", [[STRICT_EU], [EU, Place(b"secret:*", EU.sites, strict=True)]])
 def test_a_strict_place_reaches_no_third_site_and_a_holder_says_whom_it_waits_for(tmp_path, caplog, places):
     async def scenario(sites, paris, london, tokyo):

@@ -63,6 +63,7 @@ def test_every_command_that_takes_something_has_a_rule():
     assert tried == pops.TAKERS - pops.LEFT_WITH_OWNER - pops.DELETIONS
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("rule", RULES)
 def test_what_was_popped_for_a_client_that_has_gone_goes_back(rule):
     async def content(paris, kind):
@@ -88,6 +89,7 @@ def test_what_was_popped_for_a_client_that_has_gone_goes_back(rule):
         assert cluster["tokyo"].client().info("stats")["returned_pops"] == sum(map(len, POPS.values()))
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("rule", RULES)
 def test_the_last_elements_of_a_key_go_back_with_its_deadline(rule):
     async def scenario():
@@ -111,7 +113,7 @@ def test_the_last_elements_of_a_key_go_back_with_its_deadline(rule):
         assert cluster["tokyo"].client().info("stats")["returned_pops"] == len(POPS)
 
 
-@pytest.mark.sampled(3)
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("rule", RULES)
 @pytest.mark.parametrize("trouble", ["load", "stall"])
 def test_workers_that_poll_lose_no_job(rule, trouble):
@@ -151,6 +153,7 @@ def test_a_large_exact_write_travels_once_and_causes_no_failover():
         assert [cluster[name].client().info("stats")["home_failovers"] for name in NAMES] == [0, 0, 0]
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("loader", ["tokyo", "paris"])
 def test_a_bulk_load_delays_no_renewal_of_a_lock_by_long(loader):
     async def scenario():
@@ -206,6 +209,7 @@ def test_an_exact_check_and_set_takes_three_round_trips():
         assert round(cluster.run(scenario()) / 0.22) == 3
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("backlog_bytes", [0, 300_000])
 @pytest.mark.parametrize(
     ("rule", "command"), [("voted", ("incr", "q")), ("placed", ("exists", "q"))], ids=["home", "place"]
@@ -246,7 +250,7 @@ def test_a_restarted_site_is_not_ready_while_one_large_write_is_still_arriving()
         assert cluster.run(session_at("tokyo")) is None
 
 
-@pytest.mark.sampled(2)
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("sites", [ALL, "paris"])
 @pytest.mark.parametrize("stalled_s", [0, 15])
 def test_a_worker_of_celery_can_note_its_job_however_long_the_link_stalls(sites, stalled_s):

@@ -97,7 +97,7 @@ def test_beside_a_site_that_hangs_only_the_changing_keys_wait_until_the_majority
         assert ask(cluster, "tokyo", "causal homes") == before
 
 
-@pytest.mark.sampled(2)
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("hops", examples(gate=range(2, 16, 3), full=range(20)))
 def test_whenever_a_site_hangs_a_change_either_ends_or_can_be_undone(hops):
     _, change, undo, _ = CHANGES["free"]

@@ -32,6 +32,7 @@ def mean_wait(cluster, site, key):
     return (seconds(client) - began) / WRITES
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("durability", ["every-message", "interval"])
 def test_a_write_at_another_site_waits_for_two_syncs_and_never_for_their_pace(durability):
     rules = "--home", f"voted={','.join(NAMES)}", "--home", "single=paris", "--place", "placed=paris,london"
@@ -67,6 +68,7 @@ def test_a_request_waits_for_its_sites_disk_only_after_a_write_that_the_disk_may
     assert early == [True, True, False, True]
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("command", ["incr", "get"])
 def test_no_site_syncs_for_an_acknowledgement_that_the_next_write_would_carry(command):
     syncs = []

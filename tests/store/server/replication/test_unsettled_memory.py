@@ -41,6 +41,7 @@ def test_writes_are_refused_at_the_bound_until_the_site_is_back(causal_cluster):
     assert (paris.info()["unsettled_bytes"], sorted(tokyo.keys())) == (0, [b"back", b"raised"])
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("names", [("paris", "tokyo"), ("paris", "london", "tokyo")])
 def test_the_policy_evict_ends_the_absence_at_the_bound(causal_cluster, names):
     for name in names:
