@@ -39,7 +39,7 @@ def deliveries_first(rng: random.Random, rows: list[Row]) -> list[Row]:
 @pytest.mark.soak
 def test_blocks_of_any_width_give_the_same_clock_and_result(tmp_path: Path) -> None:
     cycles = 0
-    for seed in range(examples(gate=20, full=200)):
+    for seed in range(examples(gate=40, full=200)):
         rng = random.Random(seed)
         rows, crashed = rng.choice((trace, history))(seed)
         rows = (rows, spoil(rng, rows), deliveries_first(rng, rows))[seed % 3]

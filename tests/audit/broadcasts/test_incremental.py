@@ -135,7 +135,7 @@ def test_what_changed_in_a_file_is_read_again_however_it_looks(tmp_path: Path) -
     (trace / "t.jsonl").write_text("\n".join(lines([*PAIR, *right])) + "\n")
     os.utime(trace / "t.jsonl", ns=(times.st_atime_ns, times.st_mtime_ns))
     assert (trace / "t.jsonl").stat().st_size == times.st_size
-    assert audited(trace, out).verdict == "pass"
+    assert audited(trace, out).counts == {}
 
     (trace / "t.jsonl").write_text("\n".join(lines(PAIR)) + "\n")
     pq.write_table(pa.Table.from_pylist(THIRD), trace / "d.parquet")
