@@ -102,6 +102,7 @@ test-quick: $(VENV)/.has-dev ## The tests that start neither a child process nor
 
 # A few tests for each library that users install.
 OLDEST_TESTS := tests/audit/engine/test_engines.py::test_a_violation_is_shown_with_status_1_and_a_report \
+	tests/audit/mapping/test_shapes.py::test_a_dataframe_is_mapped_in_the_order_of_its_rows \
 	tests/audit/queues/test_database.py tests/trace/test_files.py tests/cli/test_commands.py tests/audit/mapping/test_blocks.py tests/audit/mapping/test_patterns.py \
 	tests/audit/reading/test_writers.py::test_libraries tests/audit/reading/test_writers.py::test_columns_of_parquets_type_json \
 	tests/cli/members/test_status.py::test_prometheus_gets_counters_tables_and_links \

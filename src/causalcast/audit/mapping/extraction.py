@@ -231,7 +231,7 @@ class Extractor:
         if mapping.patterns or mapping.preset or TIME in mapping.paths() or not table.num_rows:
             raise columnar.NotPlain
         table = columnar.flattened(table)
-        values = columnar.texts(table, mapping.fields["event"], self._constants)
+        values = columnar.texts(table, mapping.fields["event"], self._constants).combine_chunks()
         if values.null_count:
             raise columnar.NotPlain
         first_line = self.tally.facts.lines + 1
