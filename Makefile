@@ -134,7 +134,8 @@ docs: $(VENV)/.has-docs ## Build the documentation site in site/
 	NO_MKDOCS_2_WARNING=1 $(BIN)/mkdocs build --strict
 	@echo "site/index.html"
 
-NEWEST_PYTHON := $(firstword $(foreach minor,19 18 17 16 15 14 13 12 11,$(shell command -v python3.$(minor))))
+# Each is asked for its path, since pyenv has a command also for a version that it will not run.
+NEWEST_PYTHON = $(firstword $(foreach minor,19 18 17 16 15 14 13 12 11,$(shell python3.$(minor) -c 'import sys; print(sys.executable)' 2>/dev/null)))
 # A member that a test kills within its own process leaves files open, so ResourceWarning is no error.
 # Nor is the exception that asyncio raises when it collects such a connection of a server that has closed.
 UNCLOSED := -W ignore::ResourceWarning -W 'ignore:Exception ignored while calling deallocator <function _SelectorTransport'
