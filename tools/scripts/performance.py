@@ -12,9 +12,16 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
 PAGE = "reference/performance.md"
+OTHER_PAGES = {"demo": "../README.md"}
+"""The results whose tables stand elsewhere."""
 RESULTS = DOCS.parent / "tools" / "benchmarks" / "results"
 
 HEADINGS = {
+    # The demonstration
+    "verdict": "Verdict",
+    "replies_early": "Replies seen too early",
+    "copies": "Copies for a delivery",
+    "metadata_bytes": "Metadata (bytes)",
     # Long links
     "wall_s": "Time (s)",
     "redis_seconds": "Redis (s)",
@@ -129,6 +136,8 @@ class Excerpt(NamedTuple):
     """A pattern for the names of the cases. If it has a group, that labels the row."""
     without: tuple[str, ...] = ()
     """The columns that are left out."""
+    heading: str = "Case"
+    """That of the first column."""
 
 
 FOUR_MEMBERS = "4 members, 8,000 messages: "
@@ -136,6 +145,7 @@ FIVE_SYSTEMS = "(?:tcb-dynamic|pc|cptcast|vcube-ps|locamu)"
 SIMULATOR_DETAILS = ("events", "peak_bytes", "cpu_seconds")
 
 EXCERPTS = {
+    "demo": Excerpt(heading="System"),
     "delivery": Excerpt(
         FOUR_MEMBERS + "(.*batched.*|nats.*|tcb|tcb-dynamic.*)", ("members", "messages", "ratio_to_base")
     ),
@@ -233,7 +243,7 @@ def sections() -> Iterator[tuple[str, str, str]]:
     """The page, the source named in the mark, and the text of each part. A mark without a kept result stays empty."""
     marked = re.findall(r"<!-- from (\S+)\.json: ", (DOCS / PAGE).read_text(encoding="utf-8"))
     for name in sorted({*marked, *(file.stem for file in RESULTS.glob("*.json"))}):
-        yield PAGE, f"{name}.json", _table(name)
+        yield OTHER_PAGES.get(name, PAGE), f"{name}.json", _table(name)
 
 
 def _read(name: str) -> dict[str, Any]:
@@ -260,7 +270,7 @@ def _table(name: str) -> str:
         raise SystemExit(f"{name}.json: add {', '.join(unnamed)} to HEADINGS in {__file__}")
     rows = ([label, *(_figure(case[each]) if each in case else "" for each in columns)] for label, case in shown)
     machine = "{cpus} cores, {processor}, Python {python}.".format(**kept["machine"])
-    text = table(["Case", *(HEADINGS[column] for column in columns)], rows)
+    text = table([excerpt.heading, *(HEADINGS[column] for column in columns)], rows)
     return text if machine.startswith(USUAL_MACHINE) else f"{text}\n{machine}\n"
 
 
@@ -268,5 +278,7 @@ def _rounded(value: float) -> float:
     return round(value) if value >= 100 else float(f"{value:.2g}")
 
 
-def _figure(value: float) -> str:
+def _figure(value: float | str) -> str:
+    if isinstance(value, str):
+        return value
     return f"{value:,.0f}" if abs(value) >= 100 else f"{value:.3g}"

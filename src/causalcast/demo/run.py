@@ -72,6 +72,29 @@ class JudgedRun(NamedTuple):
         )
 
 
+class SystemFigures(NamedTuple):
+    """What the table says of one system."""
+
+    title: str
+    verdict: str
+    replies_early: int
+    median_ms: float
+    copies: float
+    metadata_bytes: float
+    was_overloaded: bool
+
+    def cells(self) -> tuple[str, ...]:
+        """Return the texts under `HEADINGS`. A star marks the latency of an overloaded machine."""
+        return (
+            self.title,
+            self.verdict,
+            f"{self.replies_early:,}",
+            f"{self.median_ms:,.0f}" + "*" * self.was_overloaded,
+            f"{self.copies:.1f}",
+            f"{self.metadata_bytes:.0f}",
+        )
+
+
 def demonstrate(out: Path, plan: TalkPlan, console: Console) -> bool:
     """Run it and show it. Return whether the five systems pass and the control fails.
 
@@ -95,8 +118,8 @@ def demonstrate(out: Path, plan: TalkPlan, console: Console) -> bool:
     # Spark starts only after the runs, which it would slow down.
     runs = asyncio.run(perform(SYSTEMS, out, plan, lambda system: step(f"talking on {system.title}")))
     step("starting Spark")
-    judged, found = _judge_and_measure(runs, step)
-    rows = _rows(judged, found)
+    judged, found = judge_and_measure(runs, step)
+    rows = [each.cells() for each in figures_of(judged, found)]
     notes = _overload(runs)
     page = out / "demo.html"
     html = measure_page.to_html("Five systems, one conversation", found, [setting, *notes], [HEADINGS, *rows])
@@ -115,9 +138,10 @@ def demonstrate(out: Path, plan: TalkPlan, console: Console) -> bool:
     return not unexpected
 
 
-def _judge_and_measure(
+def judge_and_measure(
     runs: Sequence[Performance], step: Callable[[str], None]
 ) -> tuple[list[JudgedRun], measuring.Measurement]:
+    """Audit and measure the runs in one Spark session. `step` is told what begins."""
     judged = []
     with spark_session(None) as spark:
         for run in runs:
@@ -140,16 +164,18 @@ def _judge_and_measure(
     return judged, found
 
 
-def _rows(judged: Sequence[JudgedRun], found: measuring.Measurement) -> list[tuple[str, ...]]:
+def figures_of(judged: Sequence[JudgedRun], found: measuring.Measurement) -> list[SystemFigures]:
+    """Return a row of the table for each run."""
     measured = {(metric.name, row["run"]): row for metric, rows in found.tables.items() for row in rows}
     return [
-        (
+        SystemFigures(
             title := each.run.system.title,
             each.verdict,
-            f"{each.total('replies_early'):,}",
-            f"{measured['latency_ns', title]['median'] / 1e6:,.0f}" + "*" * _was_overloaded(each.run),
-            f"{measured['rmr', title]['mean'] + 1:.1f}",
-            f"{measured['metadata_bytes', title]['mean']:.0f}",
+            each.total("replies_early"),
+            measured["latency_ns", title]["median"] / 1e6,
+            measured["rmr", title]["mean"] + 1,
+            measured["metadata_bytes", title]["mean"],
+            _was_overloaded(each.run),
         )
         for each in judged
     ]
