@@ -139,10 +139,12 @@ NEWEST_PYTHON = $(firstword $(foreach minor,19 18 17 16 15 14 13 12 11,$(shell p
 # A member that a test kills within its own process leaves files open, so ResourceWarning is no error.
 # Nor is the exception that asyncio raises when it collects such a connection of a server that has closed.
 UNCLOSED := -W ignore::ResourceWarning -W 'ignore:Exception ignored while calling deallocator <function _SelectorTransport'
+# Hypothesis warns about its own generator on Python 3.15.
+OF_HYPOTHESIS := -W 'ignore:It looks like `register_random` was passed'
 test-newest: ## The quick tests on the newest Python on the PATH and the newest libraries, with warnings as errors
 	$(NEWEST_PYTHON) -m venv --upgrade build/newest
 	@LUPA_WITH_LUA_DLOPEN=true build/newest/bin/python -m pip install --quiet --disable-pip-version-check --upgrade -e '.[dev,speed]'
-	build/newest/bin/python -m pytest --quick -W error $(UNCLOSED) -n auto --dist worksteal $(TESTS)
+	build/newest/bin/python -m pytest --quick -W error $(UNCLOSED) $(OF_HYPOTHESIS) -n auto --dist worksteal $(TESTS)
 
 dist: $(VENV)/.has-dev $(VENV)/.has-redis $(VENV)/.has-java ## Build the sdist and a compiled, repaired wheel in dist/; try the README's three installs and the demonstration outside the clone
 	@$(BIN)/python -m tests.compat.distribution

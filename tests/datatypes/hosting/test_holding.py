@@ -235,6 +235,7 @@ def test_holders_agree_and_lose_nothing_while_names_change_hands(seed):
             assert not internals.document_of(cluster[member]).root.tagged
 
 
+@pytest.mark.filterwarnings("ignore:this read copies")
 def test_a_copied_name_in_pieces_has_its_versions_clones_and_deadlines(cluster):
     paris, tokyo = cluster["paris"], cluster.replica("rome", history=100, compare_every=1)
     cluster.run(paris.hold("sessions"))

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os.path
 import re
 from difflib import SequenceMatcher
 from itertools import accumulate, pairwise
@@ -37,13 +36,19 @@ def change_text(text: SharedText, old: str, new: str) -> None:
             text.insert(gap, inserted)
 
 
+def _equal_start(one: str, other: str) -> int:
+    """Return the length of the longest text with which both begin."""
+    differing = (at for at, (mine, theirs) in enumerate(zip(one, other, strict=False)) if mine != theirs)
+    return next(differing, min(len(one), len(other)))
+
+
 def _common(old: str, new: str) -> list[tuple[int, int, int]]:
     """Return the passages that both have, in order: index in `old`, index in `new`, and length.
 
     The first is their common beginning and the last their common end, either of which may be empty.
     """
-    head = len(os.path.commonprefix([old, new]))  # noqa: RUF071 - by character is what is wanted
-    tail = len(os.path.commonprefix([old[head:][::-1], new[head:][::-1]]))  # noqa: RUF071
+    head = _equal_start(old, new)
+    tail = _equal_start(old[head:][::-1], new[head:][::-1])
     middles = old[head : len(old) - tail], new[head : len(new) - tail]
     passages = [(0, 0, head)]
     for split in _SPLITS if all(middles) else ():

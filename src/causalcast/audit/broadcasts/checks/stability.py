@@ -127,7 +127,7 @@ def _premature(view: ProcessView, stable: Ints, given: Ints, judged: Ints) -> li
         mine = given[(given >= block.start) & (given < block.stop)]
         least = np.minimum.accumulate(topic.past[a][judged][::-1])[::-1]
         after = np.searchsorted(at, stable[mine], side="right")
-        floor = np.append(least, NEVER)[after]
+        floor = np.append(least, np.int64(NEVER))[after]
         suspects.extend(mine[floor < mine - block.start + 1].tolist())
     found = [(row, _concurrent_after(view, row, int(stable[row]), judged, at)) for row in suspects[:_EXACT_WITNESSES]]
     found.extend((row, -1) for row in suspects[_EXACT_WITNESSES:])
