@@ -72,10 +72,11 @@ class DemoMember:
 
     _group: Group
     _participant: Participant
+    _reserved: socket.socket
+    """Holds the picked port until the member enters, or the kernel might give it to a relay or to another member."""
 
     def __init__(self, name: str) -> None:
         self._name = name
-        self._port = 0
         self._topic = ""
         self._stability = False
         self._late: list[float] = []
@@ -84,13 +85,15 @@ class DemoMember:
         """Carry out an order, and return its answer."""
         match order:
             case PickPort():
-                with socket.create_server((HOST, 0)) as free:
-                    self._port = free.getsockname()[1]
-                return self._port
+                self._reserved = socket.socket()
+                self._reserved.bind((HOST, 0))
+                return self._reserved.getsockname()[1]
             case Enter():
                 self._topic = ""
                 self._stability = "stability" in stack(order.stack).capabilities
-                group = causalcast.open(self._name, listen=f"{HOST}:{self._port}", **msgspec.structs.asdict(order))
+                with self._reserved:
+                    port = self._reserved.getsockname()[1]
+                    group = causalcast.open(self._name, listen=f"{HOST}:{port}", **msgspec.structs.asdict(order))
                 self._group = await group.__aenter__()
             case TakeTopic():
                 self._topic = TOPIC

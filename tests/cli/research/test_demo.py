@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import asyncio
 import importlib.util
 import io
 import shlex
+import socket
 import subprocess
 import sys
 
@@ -12,6 +14,8 @@ import pytest
 from rich.console import Console
 
 from causalcast.demo import run, stage
+from causalcast.demo.member import Close, DemoMember, Enter, PickPort
+from causalcast.demo.network import HOST
 from causalcast.demo.workload import TalkPlan
 from causalcast.extras import install_command
 from tests.audit.conftest import spark
@@ -49,6 +53,19 @@ def test_the_systems_pass_and_the_control_fails(tmp_path, monkeypatch):
 def test_a_system_that_breaks_the_order_fails_the_demonstration(tmp_path, monkeypatch):
     monkeypatch.setattr(run, "SYSTEMS", (stage.System("impostor", "unordered"),))
     assert not demonstrated(tmp_path)[0]
+
+
+def test_nobody_else_gets_a_members_port_before_it_enters(tmp_path):
+    async def main():
+        member = DemoMember("ross")
+        port = await member.obey(PickPort())
+        with pytest.raises(OSError, match="in use"):
+            socket.create_server((HOST, port))
+        await member.obey(Enter("tcb-dynamic", str(tmp_path / "traces"), str(tmp_path / "links")))
+        socket.create_connection((HOST, port)).close()
+        await member.obey(Close())
+
+    asyncio.run(main())
 
 
 def test_without_spark_it_prints_the_command_that_installs_it(monkeypatch):
