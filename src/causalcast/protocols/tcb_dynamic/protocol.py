@@ -379,6 +379,10 @@ class DynamicProtocol:
         """See `DotRepair.answering`."""
         return self._membership.repair.answering
 
+    def askable(self) -> list[ProcessId]:
+        """See `DotRepair.askable`."""
+        return self._membership.repair.askable()
+
     def fetches_from(self, name: ProcessId) -> bool:
         """See `DotRepair.fetches_from`."""
         return self._membership.repair.fetches_from(name)

@@ -4,6 +4,7 @@ import asyncio
 
 import pytest
 
+from causalcast.protocols.tcb_dynamic.delivery.repair import DotRepair
 from causalcast.runtime.hosts.dynamic.repair_pacing import RepairPacing
 from causalcast.testing import Cluster
 from tests.runtime.internals import host_of
@@ -132,6 +133,41 @@ def test_without_pacing_a_catch_up_fetches_much_twice(monkeypatch):
     monkeypatch.setattr(RepairPacing, "delay", lambda _, fire: fire())
     with Cluster(6) as cluster:
         assert carried_over_written(cluster, "ab", "killed") > 1.3
+
+
+@pytest.mark.sampled(6)
+@pytest.mark.parametrize("is_behind_nat", [False, True])
+@pytest.mark.parametrize(("a_stalls_s", "b_stalls_s"), [(20, 20), (18, 24), (24, 18), (20, 6)])
+@pytest.mark.parametrize("b_stalls_after_s", [0.3, 1.5, 2.5])
+def test_a_gap_from_before_an_outage_fetches_nothing_that_links_or_relays_bring(
+    b_stalls_after_s, a_stalls_s, b_stalls_s, is_behind_nat, monkeypatch
+):
+    """Both links of c stall while a message of b waits there for one of a. They return in any order."""
+    fetched_in_vain = []
+    supplied = DotRepair.supplied
+
+    def count(repair, name, supply, catch_up):
+        fetched_in_vain.extend(dot for dot in supply.dots if (dot.origin, dot.counter) in trio.got["c"])
+        supplied(repair, name, supply, catch_up)
+
+    monkeypatch.setattr(DotRepair, "supplied", count)
+    with Cluster(1) as cluster:
+        trio = Takers(cluster, journal=False)
+        cluster.uplink("c", round_trip=0.08, mbit=1)
+        cluster.advance(3)
+        if is_behind_nat:
+            cluster.dial_only("c")
+        before = cluster.carried("a", "c") + cluster.carried("b", "c")
+        cluster.stall("a", "c", a_stalls_s)
+        sent = trio.send("ab", 1, size=12_000, every_s=0.02)
+        sent |= trio.send("ab", 1, size=12_000, every_s=b_stalls_after_s)
+        cluster.stall("b", "c", b_stalls_s)
+        sent |= trio.send("ab", 100, size=12_000, every_s=0.5)
+        cluster.advance(30)
+        assert sent.keys() <= trio.got["c"].keys()
+        assert len(fetched_in_vain) == 0
+        # What a relay brings before a link returns, that link brings again.
+        assert cluster.carried("a", "c") + cluster.carried("b", "c") - before < 1.3 * 12_000 * len(sent)
 
 
 def test_a_small_call_waits_neither_behind_messages_nor_behind_bulk_calls():

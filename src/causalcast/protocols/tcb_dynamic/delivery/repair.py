@@ -207,6 +207,14 @@ class DotRepair:
         """The member whose answer is waited for; empty if there is none."""
         return self._current
 
+    def askable(self) -> list[ProcessId]:
+        """All members that the timer could ask now, the likeliest first. This costs O(members), and a sort.
+
+        Those that were asked in vain are among them, since the timer may `ask_again`.
+        """
+        sources = (name for name in self._sources if name not in self._asked)
+        return list(dict.fromkeys((*sources, *self._candidates(), *sorted(self._askable_origins()))))
+
     def fetch(self, name: ProcessId) -> None:
         """Ask `name` when its turn comes."""
         if name not in self._sources:
@@ -330,14 +338,15 @@ class DotRepair:
         """The origins of the dots and phantoms that wait for a cause."""
         return self._ledger.graph.pending.keys() | self._ledger.phantoms.waiting.keys()
 
+    def _askable_origins(self) -> list[ProcessId]:
+        """The waiting origins that take requests, and owe no answer."""
+        members = self._members
+        names = self._waiting_origins() - self._asked
+        return [name for name in names if members.listens_to(name) and members.others[name].open]
+
     def _candidates(self) -> list[ProcessId]:
         """The waiting origins that have sent something since they were last asked, least recently asked first."""
-        members = self._members
-        names = {
-            name
-            for name in self._waiting_origins() - self._asked
-            if members.listens_to(name) and members.others[name].open and self._tried.get(name) != self._progress(name)
-        }
+        names = {name for name in self._askable_origins() if self._tried.get(name) != self._progress(name)}
         return [*sorted(names - self._tried.keys()), *(name for name in self._tried if name in names)]
 
     def _progress(self, name: ProcessId) -> int:
