@@ -33,7 +33,6 @@ from causalcast.audit.mapping.file import LogMapping, MappingSource, load_mappin
 from causalcast.audit.mapping.files import find_logs
 from causalcast.audit.mapping.guess.offer import (
     GUESS,
-    MappingGuess,
     add_offer,
     fitted_to_spans,
     guess_for,
@@ -52,6 +51,7 @@ if TYPE_CHECKING:
     from pyspark.sql import DataFrame, SparkSession
 
     from causalcast.audit.broadcasts.broadcast import BroadcastAudit
+    from causalcast.audit.mapping.guess.proposal import MappingGuess
     from causalcast.audit.queues.run import QueueAudit
     from causalcast.audit.result import AuditResult
 

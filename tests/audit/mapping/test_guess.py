@@ -229,6 +229,59 @@ def test_a_saved_proposal_finds_a_loss_whatever_names_the_message(tmp_path, sent
     assert (result.messages, result.deliveries, result.counts) == (40, 39, {"lost": 1})
 
 
+def with_many_steps(n: int) -> list[tuple[str, str]]:
+    """The consumer has more to say about an order than that it came, and sends things itself."""
+    later = ["Saved ticket", "Mail sent for", "Breach of"][: n % 4]
+    return [
+        ("orders", f"Order published for: t{n}"),
+        ("notices", f"Received order: t{n}"),
+        *(("notices", f"{words} t{n // (k + 1)}") for k, words in enumerate(later * 2)),
+    ]
+
+
+def with_earlier_traffic(n: int) -> list[tuple[str, str]]:
+    """More requests than messages go from one service to the other."""
+    requests = [f"h{n}x{k}" for k in range(3)]
+    words = (("orders", "Received request"), ("notices", "Stored request"), ("orders", "Returned request"))
+    return [
+        ("orders", f"Order published for: t{n}"),
+        ("notices", f"Received order: t{n}"),
+        *((pod, f"{text} {each}") for each in requests for pod, text in words),
+    ]
+
+
+def with_replies(n: int) -> list[tuple[str, str]]:
+    """The publisher hears of some results, and logs them with the consumer's verb."""
+    return [
+        ("orders", f"Order sent: t{n}"),
+        ("notices", f"Payment success for order: t{n}"),
+        *[("orders", f"Reply says success for order: t{n}")] * (n % 2),
+    ]
+
+
+def with_free_text_before_the_id(n: int) -> list[tuple[str, str]]:
+    words = NAMES[n].title().split()[: 1 + n % 3]
+    return [("orders", f"{' '.join(words)} published as t{n}"), ("notices", f"Got {', '.join(words)}! Order t{n}")]
+
+
+@pytest.mark.parametrize("life", [with_many_steps, with_earlier_traffic, with_replies, with_free_text_before_the_id])
+def test_among_a_busy_services_lines_the_two_that_send_and_get_a_message_are_proposed(tmp_path, life) -> None:
+    folder = logs(tmp_path, lambda n: life(n)[:1] if n == 20 else life(n))
+
+    guess = guess_for([str(folder)])
+
+    assert guess.doubts
+    result = run_audit(folder, mapping=tomllib.loads(guess.text) | {"options": {"grace": 0}})
+    assert (result.messages, result.deliveries, result.counts) == (40, 39, {"lost": 1})
+
+
+def test_values_that_two_runs_share_by_chance_are_no_pair(tmp_path) -> None:
+    def life(n):
+        return [("a", f"Sent heat {20 + n % 7}.5"), ("w", f"Got heat {20 + n * n * 5 % 11 % 7}.5")]
+
+    assert not guess_for([str(logs(tmp_path, life))]).is_complete
+
+
 @pytest.mark.parametrize("line", ['{{"ref": "r{n}", "level": "{topic}"}}', "hello number {n}"])
 def test_bare_messages_are_told_by_the_names_of_their_files(tmp_path, line: str) -> None:
     topics = ["info", "error"] * 20
@@ -314,7 +367,7 @@ def test_holes_in_a_row_make_no_pattern_that_backtracks_without_end() -> None:
     odd = kind(f"{'7' * 40} Done", (*["\0"] * 40, " ", "Done"))
     others = [kind("7 Done", ("\0", " ", "Done")), kind(f"{'7' * 40}!", ("\0", "!"))]
 
-    assert pattern_for(odd, others[::-1]) is None
+    assert not pattern_for(odd, others[::-1]).is_set_apart
 
 
 def test_the_names_of_the_logs_outweigh_a_wrong_zone(tmp_path) -> None:

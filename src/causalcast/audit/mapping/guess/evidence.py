@@ -11,10 +11,11 @@ from collections import Counter
 from typing import TYPE_CHECKING, Final
 
 from causalcast.audit.mapping.file import FILE
-from causalcast.audit.mapping.guess.lives import ENDINGS, first_lines
-from causalcast.audit.mapping.guess.shared import ValueForm, in_same_order
+from causalcast.audit.mapping.guess.lives import ENDINGS
+from causalcast.audit.mapping.guess.pairs import is_no_chance, side_of
+from causalcast.audit.mapping.guess.shared import ValueForm
 from causalcast.audit.mapping.guess.tokens import ANY_TIME
-from causalcast.audit.mapping.guess.words import event_meant_by, side_named_by
+from causalcast.audit.mapping.guess.words import side_named_by
 from causalcast.audit.mapping.patterns import EVENT, VALUE, fields_of
 from causalcast.audit.mapping.promise import QUEUE_EVENTS
 
@@ -30,7 +31,6 @@ ENOUGH_IDS: Final = 10
 _FEW_IDS: Final = 3
 _NEARLY_ALL: Final = 0.8
 _TAKING: Final = ("received", "acknowledged")
-_SIDES: Final = (("published",), ENDINGS)
 _FREQUENT: Final = 0.1
 """The share of the ids from which on the skipped lines that carry them are a step that the mapping misses."""
 _LEAST_ROUND: Final = 5
@@ -60,30 +60,15 @@ def is_worth_proposing(reading: Reading, form: ValueForm, sample: Sequence[Sampl
     crossing = crossing_ids(reading)
     if not crossing:
         return form >= ValueForm.PAYLOAD and _shows_a_consumer(reading, sample)
-    sent = first_lines(reading.of("published"))
-    # Values that repeat on one side, such as temperatures, are also equal on both by chance.
-    repeats = len(sent) < _NEARLY_ALL * len(reading.lines("published"))
-    if repeats and not (len(crossing) > 1 and _keeps_the_order(reading)):
+    if not is_no_chance(side_of(reading, "published"), side_of(reading, *_TAKING)):
         return False
-    is_enough = len(crossing) >= ENOUGH_IDS
-    if is_enough and form >= ValueForm.COMBINED:
+    if len(crossing) >= ENOUGH_IDS and form >= ValueForm.COMBINED:
         return True
     if reading.event_field == FILE:
         return len(crossing) >= _FEW_IDS
     if _sides_speak_alike(reading):
         return False  # both sides use one library
-    return is_enough or _speaks_of_messages(reading, crossing, form)
-
-
-def _keeps_the_order(reading: Reading) -> bool:
-    """Return whether ids arrive as they were sent: in all, or three at a time where the logs hold different runs."""
-    if in_same_order(first_lines(reading.of("published")), first_lines(reading.of(*_TAKING))):
-        return True
-    sent, taken = (
-        {triple for ids in _sequences(reading, *side) for triple in zip(ids, ids[1:], ids[2:], strict=False)}
-        for side in _SIDES
-    )
-    return len(sent & taken) >= _FEW_IDS and 2 * len(sent & taken) > min(len(sent), len(taken))
+    return len(crossing) >= (_FEW_IDS if says_what_is_sent(reading) else ENOUGH_IDS)
 
 
 def _sequences(reading: Reading, *events: str) -> list[list[str]]:
@@ -110,23 +95,6 @@ def may_collide(reading: Reading) -> bool:
     """Return whether two messages may have one id by chance: a small number, or a time without fractions."""
     is_a_second = (ANY_TIME.fullmatch(message) and "." not in message for message, _ in reading.lines("acknowledged"))
     return all(is_a_second) or are_drawn_from_few(reading)
-
-
-def _speaks_of_messages(reading: Reading, crossing: set[str], form: ValueForm) -> bool:
-    """Return whether the words of a reading make up for its few ids."""
-    sends = any(step.kind.verb == "published" for step in reading.of("published"))
-    takes = any(step.kind.verb in _TAKING for step in reading.of(*_TAKING))
-    fewest = min(max(len(crossing & step.lines.keys()) for step in reading.of(*side)) for side in _SIDES)
-    if form is ValueForm.WORDS:
-        return sends and fewest >= _FEW_IDS
-    if form < ValueForm.COMBINED and fewest < _FEW_IDS:  # what stands before the verb may be the name of a thread
-        heads = ("".join(filter(None, step.kind.beginning[1:])) for step in reading.of("published"))
-        return takes and "published" in map(event_meant_by, heads)
-    if not (sends or takes) and all("." in step.kind.label for step in reading.of("published")):
-        return False  # only a logger's name is left: the "id" is a whole sentence of a library
-    looks_like_an_id = not all(map(str.isdecimal, crossing))
-    is_named = all(side_named_by(line.process) > 0 for _, line in reading.lines("published"))
-    return (sends and takes) or (fewest >= _FEW_IDS and (sends or takes or looks_like_an_id or is_named))
 
 
 def _sides_speak_alike(reading: Reading) -> bool:

@@ -6,12 +6,15 @@ Where free text follows the id, the shape ends there.
 
 from __future__ import annotations
 
+import difflib
+import functools
 import itertools
+import operator
 import re
 from collections import Counter
 from dataclasses import dataclass
 from functools import cached_property
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from causalcast.audit.mapping.guess.tokens import ANY_TIME
 from causalcast.audit.mapping.guess.words import LEVELS, event_meant_by, rank_of
@@ -34,6 +37,8 @@ MOST_KINDS: Final = 100
 _MOST_OTHERS: Final = 500
 """The most kinds of lines without an id, from which patterns must set the events apart."""
 _MOST_SHAPES: Final = 2000
+_MOST_ALIGNED: Final = 40
+"""The most shapes that are compared to find what all have in common."""
 _MOST_EVENT_FIELDS: Final = 4
 _LONGEST_WORD: Final = 60
 _HOLE: Final = "\0"
@@ -135,6 +140,14 @@ class ShapeSorter:
     def __init__(self, sample: Sequence[SampleLine]) -> None:
         self._plain = {line: _shape_of(line) for line in sample if line.tokens.texts}
 
+    def around(self, sides: Sequence[Mapping[SampleLine, Mention]]) -> list[LineKind]:
+        """Return one kind for the lines of each side, whatever their shapes, and then the kinds of all other lines."""
+        others: dict[_Shape, _Rows] = {}
+        for line, plain in self._plain.items():
+            if not any(line in side for side in sides):
+                others.setdefault(plain, []).append((line, None))
+        return [*map(_one_kind, sides), *_commonest(None, others, _MOST_OTHERS)]
+
     def ways(self, mentions: Mapping[SampleLine, Mention]) -> Iterator[list[LineKind]]:
         """Yield the kinds in which what seems a name is a hole, if that makes a difference, and then those without."""
         literal: dict[tuple[str | None, _Shape], _Rows] = {}
@@ -151,6 +164,43 @@ class ShapeSorter:
         if any(shape != other for shape, other in general.items()):
             yield _merged((path, general[shape], rows) for (path, shape), rows in literal.items()) + without_ids
         yield _merged((path, shape, rows) for (path, shape), rows in literal.items()) + without_ids
+
+
+def _one_kind(mentions: Mapping[SampleLine, Mention]) -> LineKind:
+    """Return lines as one kind, whose shape is what they have in common."""
+    slot = next(iter(mentions.values())).slot
+    shapes = Counter(
+        _shape_of(line) if isinstance(each.slot, str) else _shape_of(line, each.slot, each.end)
+        for line, each in mentions.items()
+    )
+    ranked = [shape for shape, _ in shapes.most_common()]
+    shape = functools.reduce(_in_common, ranked[:: len(ranked) // _MOST_ALIGNED + 1])
+    ids: list[str | None] = [each.value for each in mentions.values()]
+    return LineKind(list(mentions), ids, slot if isinstance(slot, str) else None, "", shape)
+
+
+def _in_common(one: _Shape, other: _Shape) -> _Shape:
+    """Return the shape with a hole wherever two shapes differ: `Sent * ID` for `Sent red mug ID` and `Sent box ID`."""
+    if _ID not in one or _ID not in other:
+        return _aligned(one, other)
+    mine = one.index(_ID)
+    theirs = other.index(_ID)
+    before = _aligned(one[:mine][::-1], other[:theirs][::-1])[::-1]
+    return (*before, _ID, *_aligned(one[mine + 1 :], other[theirs + 1 :]))
+
+
+def _aligned(one: _Shape, other: _Shape) -> _Shape:
+    """Return how two shapes both begin, and then each common stretch that has a word, with holes between them."""
+    if one == other:
+        return one
+    same = sum(itertools.takewhile(bool, map(operator.eq, one, other)))
+    shape = list(one[:same])
+    matcher = difflib.SequenceMatcher(None, one[same:], other[same:], autojunk=False)
+    for start, _, size in matcher.get_matching_blocks():
+        stretch = one[same + start : same + start + size]
+        if any(token[0].isalpha() for token in stretch):
+            shape += [_HOLE, *stretch]
+    return (*shape, _HOLE)
 
 
 def _merged(shaped: Iterable[tuple[str | None, _Shape, _Rows]]) -> list[LineKind]:
@@ -284,11 +334,20 @@ def _share_messages(variants: Sequence[_Rows]) -> bool:
     )
 
 
-def pattern_for(kind: LineKind, others: Sequence[LineKind]) -> str | None:
-    """Return the shortest telling pattern that finds the id in a kind's lines, and matches no line of `others`.
+class KindPattern(NamedTuple):
+    """The text of a pattern, which is empty if none finds a kind's lines, and whether it finds no others."""
 
-    An id that is a field stays out of the pattern. Returns `None` if no pattern sets the kind apart.
+    text: str
+    is_set_apart: bool
+
+
+def pattern_for(kind: LineKind, others: Sequence[LineKind]) -> KindPattern:
+    """Return the shortest telling pattern that finds the id in a kind's lines, and matches the fewest of `others`.
+
+    An id that is a field stays out of the pattern, and the word of an event field is its own pattern.
     """
+    if kind.word:
+        return KindPattern(kind.word, is_set_apart=True)
     shape = kind.shape
     hole = shape.index(_ID) if _ID in shape else None
     words = [at for at, token in enumerate(shape) if token[0].isalpha()]
@@ -301,7 +360,7 @@ def pattern_for(kind: LineKind, others: Sequence[LineKind]) -> str | None:
     else:
         needed = [at for at, token in enumerate(shape) if token in _CLOSING][-1:]
     if not needed:
-        return None
+        return KindPattern("", is_set_apart=False)
     starts = [min(needed), *(at for at in words if at < min(needed))]
     ends = [max(needed), *(at for at, token in enumerate(shape) if at > max(needed) and token not in (" ", _HOLE))]
     windows = sorted(itertools.product(starts, ends), key=lambda window: window[1] - window[0])[: 2 * MOST_KINDS]
@@ -309,16 +368,19 @@ def pattern_for(kind: LineKind, others: Sequence[LineKind]) -> str | None:
     own = searched_lines([line.text for line in kind.lines[::step]])
     foreign = searched_lines([line.text for other in others for line in other.lines[:_EXAMPLES]])
     all_own = searched_lines([line.text for line in kind.lines])
-    nearly: list[str] = []
+    strays: dict[str, int] = {}
+    nearly = 0
     for text in _patterns(shape, windows, [each or "" for each in kind.ids]):
         pattern = compile_pattern(text, "")
-        if _finds(pattern, own, kind.ids[::step]) and not any(pattern.matches(foreign).is_found.to_pylist()):
-            if _finds(pattern, all_own, kind.ids):
-                return text
-            nearly.append(text)
-            if len(nearly) == MOST_KINDS:
-                break
-    return next(iter(nearly), None)
+        if not _finds(pattern, own, kind.ids[::step]):
+            continue
+        strays[text] = sum(pattern.matches(foreign).is_found.to_pylist())
+        if not strays[text] and _finds(pattern, all_own, kind.ids):
+            return KindPattern(text, is_set_apart=True)
+        nearly += not strays[text]
+        if nearly == MOST_KINDS:
+            break
+    return KindPattern(min(strays, key=strays.__getitem__, default=""), is_set_apart=nearly > 0)
 
 
 def _finds(pattern: LinePattern, lines: pa.Array, ids: Sequence[str | None]) -> bool:

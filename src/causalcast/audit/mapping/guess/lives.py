@@ -26,9 +26,6 @@ if TYPE_CHECKING:
 
 _MOST_ANCHORS: Final = 3
 """The most sets of kinds that are read, where unrelated ids have one name."""
-_MOST_RUNS: Final = 12
-_IDS_OF_A_RUN: Final = 5
-"""A log may hold several runs of a program that each count from the start, if they have so many ids."""
 _RARE: Final = 0.1
 """The share of a stage's ids below which a kind is an exception, and no usual way for a message to end."""
 _CLOCK_ERROR: Final = 10**9
@@ -135,6 +132,16 @@ def readings_of(event_field: str | None, kinds: Sequence[LineKind]) -> Iterator[
         yield reading
 
 
+def reading_with(sent: LineKind, taken: Sequence[LineKind], others: Sequence[LineKind]) -> Reading:
+    """Return the reading in which one kind publishes, and the later of one or two other kinds ends a message."""
+    publishing = _step(sent)
+    publishing.event = "published"
+    steps = _in_order([_step(kind) for kind in taken])
+    for step in steps:
+        step.event = "acknowledged" if step is steps[-1] else "received"
+    return Reading(None, [sent, *taken, *others], [publishing, *steps])
+
+
 def _add_distant_publisher(reading: Reading, others: Sequence[Step]) -> None:
     """Add the publisher's lines whose ids only have the name of the consumers', as in logs of different hours."""
     consumers = {process for step in reading.steps for process in step.processes}
@@ -160,8 +167,7 @@ def _step(kind: LineKind) -> Step:
 
 def _varies(step: Step) -> bool:
     """Return whether a value differs from line to line as an id does. A message may be tried several times."""
-    repeats = _MOST_RUNS if len(step.lines) >= _IDS_OF_A_RUN else 3
-    is_enough = repeats * sum(map(len, step.places.values())) > len(step.kind.lines) or step.kind.verb in _TROUBLE
+    is_enough = 3 * sum(map(len, step.places.values())) > len(step.kind.lines) or step.kind.verb in _TROUBLE
     return is_enough and not step.lines.keys() <= step.processes
 
 
@@ -175,12 +181,7 @@ def _joined(anchor: Step, others: Sequence[Step]) -> list[Step]:
             known = step.first_lines | known
     # Lines that differ only behind the id, as by a job's result, may share no id with any others.
     beginnings = {step.kind.beginning for step in steps if step.kind.verb and not step.kind.path}
-    # Neither do the same words from another version of a program.
-    labels = {(step.kind.label, step.kind.path) for step in steps if " " in step.kind.label}
-    alike = (
-        step for step in others if step.kind.beginning in beginnings or (step.kind.label, step.kind.path) in labels
-    )
-    return steps + [step for step in alike if step not in steps]
+    return steps + [step for step in others if step.kind.beginning in beginnings and step not in steps]
 
 
 def _stages(steps: Sequence[Step]) -> list[list[Step]]:
@@ -263,18 +264,9 @@ def _covering(steps: Iterable[Step]) -> list[Step]:
     """Return the steps that are not mostly about what earlier ones are. Two words for one step would count it twice."""
     chosen: list[Step] = []
     for step in steps:
-        rivals = (other for other in chosen if not _are_of_two_runs(step, other))
-        if 2 * sum(len(step.meetings(other)) for other in rivals) < sum(map(len, step.places.values())):
+        if 2 * sum(len(step.meetings(other)) for other in chosen) < sum(map(len, step.places.values())):
             chosen.append(step)
     return chosen
-
-
-def _are_of_two_runs(one: Step, other: Step) -> bool:
-    """Return whether two steps have the same words and do not alternate, as after a change to the program."""
-    if one.kind.label != other.kind.label or min(len(one.lines), len(other.lines)) < _IDS_OF_A_RUN:
-        return False
-    earlier, later = sorted(sorted(line.place for line in step.kind.lines) for step in (one, other))
-    return earlier[-1] < later[0]
 
 
 def _in_order(steps: Sequence[Step]) -> list[Step]:
@@ -373,9 +365,7 @@ def _score(reading: Reading) -> None:
     handles = [step for step in reading.of("received", "acknowledged") if sent or not _seems_to_publish(step)]
     if not (reading.of("acknowledged") and handles) or _named_side(handles) > 0 >= _named_side(reading.of("published")):
         return
-    lines: float = sum(len(step.lines[message]) for step in mapped for message in sensible.intersection(step.lines))
-    # An id that each run uses again is better than none.
-    lines += sum(1 / sent[message] for message in handlers.keys() - sensible if sent[message] > 1)
+    lines = sum(len(step.lines[message]) for step in mapped for message in sensible.intersection(step.lines))
     has_verbs = any(step.kind.verb for step in mapped)
     evidence = _WITH_A_PUBLISHER if sent else 1.0
     if len({step.event for step in mapped}) == 1:  # one line for each id is sensible under any reading

@@ -8,6 +8,7 @@ import itertools
 import re
 from collections import deque
 from dataclasses import dataclass
+from functools import cached_property
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from causalcast.audit.errors import InputUnusable
@@ -59,7 +60,7 @@ _ANY_LOG: Final = load_mapping({"fields": {"process": FILE}, "patterns": {"ackno
 """A mapping that reads all columns of a table, and names a process as `$file` does."""
 
 
-@dataclass(slots=True, eq=False)
+@dataclass(eq=False)
 class SampleLine:
     """One record of the sample."""
 
@@ -79,6 +80,13 @@ class SampleLine:
     """What may be the topic. Several topics may have the same ids."""
     process: str = ""
     """The process under the guessed mapping."""
+    log: str = ""
+    """The origin, or the process if all lines have one origin."""
+
+    @cached_property
+    def words(self) -> frozenset[str]:
+        """The words of the line's sentence."""
+        return self.tokens.words()
 
 
 def first_records(files: Sequence[File]) -> Iterator[tuple[str, RecordChunk]]:

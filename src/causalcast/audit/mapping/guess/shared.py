@@ -49,8 +49,6 @@ _LEAST_PAIRS: Final = 4
 _MINUTE: Final = 60 * 10**9
 _FEW: Final = 3
 """The fewest values that show more than chance."""
-_HEAD_START: Final = 50
-"""The number of values for which it counts that a line with a shared one speaks of sending."""
 _WITH_THE_VERB: Final = 300
 _SAME: Final = 0.9
 """The share of their values that two columns have in common, from which on they are the same."""
@@ -86,7 +84,7 @@ class ValueForm(enum.IntEnum):
 
 
 @dataclass(eq=False)
-class _Column:
+class Column:
     """The values under one name, in the order of the sample."""
 
     name: str
@@ -109,6 +107,11 @@ class _Column:
         """Whether the values change as ids do, and not as the number of a broker does."""
         return _MOST_STEPS * len(self.uses) > len(self.mentions)
 
+    @property
+    def is_called_id(self) -> bool:
+        """Whether the name is like that of an id."""
+        return self.form is not ValueForm.PHRASE and rank_of(self.name, "id") is not None
+
 
 class IdCandidate(NamedTuple):
     """What may be the id, in each line that carries it."""
@@ -118,32 +121,27 @@ class IdCandidate(NamedTuple):
     form: ValueForm
 
 
-def id_candidates(sample: Sequence[SampleLine], known: str | None) -> Iterator[IdCandidate]:
+def id_candidates(columns: Sequence[Column], sample_size: int, known: str | None) -> Iterator[IdCandidate]:
     """Yield the candidates with the most values, where a value of two processes counts three times.
 
     With the `known` id of one message, yield only candidates that have it.
     """
-    columns = _columns(sample, known)
     processes = Counter(value for value, _ in set().union(*(column.uses for column in columns)))
 
-    def promise(column: _Column) -> int:
-        shared = {value for value in column.first_lines if processes[value] > 1}
-        # A few messages must not be crowded out by what client libraries log.
-        lines = {line.process: line for line, mention in column.mentions.items() if mention.value in shared}
-        is_sent = column.form is not ValueForm.WORDS and any(map(says_sent, lines.values()))
-        return len(column.first_lines) + 2 * len(shared) + _HEAD_START * is_sent
+    def promise(column: Column) -> int:
+        return len(column.first_lines) + 2 * sum(processes[value] > 1 for value in column.first_lines)
 
     if known is None:
         anchors = [column for column in columns if column.varies]
     else:
         anchors = [column for column in columns if known in column.first_lines]
-    anchors.sort(key=lambda column: (-promise(column), not _is_called_id(column), -column.form, not column.is_field))
-    tried: set[_Column] = set()
-    most = _MOST_CANDIDATES * (3 if len(sample) < _SMALL_SAMPLE else 1)
+    anchors.sort(key=lambda column: (-promise(column), not column.is_called_id, -column.form, not column.is_field))
+    tried: set[Column] = set()
+    most = _MOST_CANDIDATES * (3 if sample_size < _SMALL_SAMPLE else 1)
     for anchor in itertools.islice((each for each in anchors if each not in tried), most):
         joined = _joined(anchor, columns)
         tried.update(column for column in joined if 2 * len(column.first_lines) > len(anchor.first_lines))
-        yield IdCandidate(_best_mentions(joined), any(map(_is_called_id, joined)), anchor.form)
+        yield IdCandidate(_best_mentions(joined), any(each.is_called_id for each in joined), anchor.form)
 
 
 def says_sent(line: SampleLine) -> bool:
@@ -151,15 +149,11 @@ def says_sent(line: SampleLine) -> bool:
     return event_meant_by(line.text[:_WITH_THE_VERB]) == "published"
 
 
-def _is_called_id(column: _Column) -> bool:
-    return column.form is not ValueForm.PHRASE and rank_of(column.name, "id") is not None
-
-
-def _columns(sample: Sequence[SampleLine], known: str | None) -> list[_Column]:
+def columns_in(sample: Sequence[SampleLine], known: str | None) -> list[Column]:
     """Return the largest columns. One of words, phrases or measures counts only if two processes share its values."""
     tokens = Counter(itertools.chain.from_iterable(line.tokens.texts for line in sample))
     frequent = {text for text, number in tokens.items() if number > _MOST_USES and text != known}
-    columns: dict[tuple[str, int, ValueForm], _Column] = {}
+    columns: dict[tuple[str, int, ValueForm], Column] = {}
     for line in sample:
         repeats = Counter[tuple[str, ValueForm]]()
         for name, form, mention in itertools.chain(_in_fields(line), _in_text(line, frequent)):
@@ -167,13 +161,13 @@ def _columns(sample: Sequence[SampleLine], known: str | None) -> list[_Column]:
             repeats[name, form] += not is_field
             key = (name, 0 if is_field else repeats[name, form], form)
             if key not in columns:
-                columns[key] = _Column(name, is_field, form)
+                columns[key] = Column(name, is_field, form)
             columns[key].mentions[line] = mention
     processes = Counter(value for value, _ in set().union(*(column.uses for column in columns.values())))
 
     shared = {column: sum(processes[value] > 1 for value in column.first_lines) for column in columns.values()}
 
-    def counts(column: _Column) -> bool:
+    def counts(column: Column) -> bool:
         if column.form >= ValueForm.PAYLOAD or known in column.first_lines:
             return True
         return shared[column] >= (1 if column.form is ValueForm.PHRASE else _FEW) and column.varies
@@ -236,7 +230,7 @@ def _in_text(line: SampleLine, frequent: Container[str]) -> Iterator[tuple[str, 
             yield name, ValueForm.MEASURE if is_measure else ValueForm.NAME, Mention(text, at, at + 1)
 
 
-def _joined(anchor: _Column, columns: Sequence[_Column]) -> list[_Column]:
+def _joined(anchor: Column, columns: Sequence[Column]) -> list[Column]:
     """Return the columns that have the anchor's values, or values of those columns; those with the most come first."""
     joined = {anchor: len(anchor.first_lines)}
     first_lines = dict(anchor.first_lines)
@@ -283,7 +277,7 @@ def in_same_order(one: dict[str, SampleLine], other: dict[str, SampleLine]) -> b
     return sum(a < b for a, b in pairs) >= _IN_ORDER * len(pairs)
 
 
-def _best_mentions(joined: Sequence[_Column]) -> dict[SampleLine, Mention]:
+def _best_mentions(joined: Sequence[Column]) -> dict[SampleLine, Mention]:
     """Return each line's mention in the first column that has one. A field goes before text with the same value."""
     best: dict[SampleLine, Mention] = {}
     for column in joined:

@@ -10,7 +10,7 @@ import itertools
 import re
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from causalcast.audit.mapping.guess.words import event_meant_by
+from causalcast.audit.mapping.guess.words import LEVELS, event_meant_by, side_named_by
 from causalcast.audit.mapping.patterns import TIMESTAMP, VALUE
 
 if TYPE_CHECKING:
@@ -25,6 +25,7 @@ _UNSPACED: Final = re.compile("[\u3041-\u30fa\u30fc\u3400-\u9fff\uac00-\ud7a3]")
 _MASK: Final = "\ue000"
 """Stands for such a letter while a line is cut, and is no letter itself."""
 _TOKEN: Final = re.compile(rf"{ANY_TIME.pattern}|{VALUE.pattern}|\w(?:[\w.-]*\w)?|\s+|{_MASK}+|.")
+_WORD: Final = re.compile(r"[^\W\d_](?:[^\W\d]|-)*")
 _NUMBERED: Final = re.compile(r"([^\W\d]+)(-?)(\d+)|(\d+(?:\.\d+)?)([^\W\d]+)")
 _DATA: Final = re.compile(r"""[{(\[]['"{]|[{(\[]\w+=|\{ ?\w+:|b['"]\\""")
 """Matches the start of a dictionary, tuple or list with text in it, of an object as Java prints it, or of bytes."""
@@ -46,6 +47,28 @@ class LineTokens(NamedTuple):
     def in_payloads(self) -> set[str]:
         """Return the tokens of all payloads."""
         return {text for first, end in self.payloads.items() for text in self.texts[first:end]}
+
+    def words(self) -> frozenset[str]:
+        """Return the words of the sentence itself: no level, logger, name of a side, or part of a payload.
+
+        What stands in brackets, in quotes or behind `=` is taken for a name, unless it is a verb or a key.
+        """
+        texts = self.texts
+        words = set()
+        depth = 0
+        payload_end = 0
+        for at, text in enumerate(texts):
+            payload_end = max(payload_end, self.payloads.get(at, 0))
+            depth = max(0, depth + (text == "[") - (text == "]"))
+            if at < payload_end or not _WORD.fullmatch(text):
+                continue
+            before = texts[at - 1] if at else ""
+            is_a_name = depth or before in ("=", "'", '"') or text.upper() in LEVELS or side_named_by(text)
+            if texts[at + 1 : at + 3] == [before, ":"]:
+                words.add(f"{before}{text}{before}")
+            elif event_meant_by(text) or not is_a_name:
+                words.add(text)
+        return frozenset(words)
 
     def with_numbers_apart(self) -> LineTokens:
         """Return the tokens with the number of each such as `order-17` or `21.5C` as a token of its own."""
