@@ -275,6 +275,16 @@ def test_among_a_busy_services_lines_the_two_that_send_and_get_a_message_are_pro
     assert (result.messages, result.deliveries, result.counts) == (40, 39, {"lost": 1})
 
 
+@pytest.mark.parametrize(
+    ("sender", "sent", "taker", "taken"),
+    [("receiver", "Produced", "storage", "Stored"), ("producer", "Created", "consumer", "Sent mail on")],
+)
+def test_verbs_and_the_names_of_logs_together_tell_who_publishes(tmp_path, sender, sent, taker, taken) -> None:
+    folder = logs(tmp_path, lambda n: [(sender, f"{sent} order o{n}"), (taker, f"{taken} order o{n}")], 6)
+
+    assert sent in tomllib.loads(guess_for([str(folder)]).text)["patterns"]["published"]
+
+
 def test_values_that_two_runs_share_by_chance_are_no_pair(tmp_path) -> None:
     def life(n):
         return [("a", f"Sent heat {20 + n % 7}.5"), ("w", f"Got heat {20 + n * n * 5 % 11 % 7}.5")]
@@ -440,6 +450,18 @@ def test_logs_that_begin_apart_are_guessed_from_their_ends(tmp_path, limits) -> 
     result, _ = guessed(logs(tmp_path, lambda n: [("a", f"Sent j{n}"), *[("w", f"Done j{n}")] * (n > 40)], 90))
 
     assert (result.verdict, result.deliveries) == ("pass", 49)
+
+
+def test_lines_that_only_repeat_do_not_crowd_the_messages_out_of_the_sample(tmp_path, limits) -> None:
+    limits(MOST_RECORDS=120)
+
+    def life(n):
+        is_up = 100 <= n < 130
+        return [("a", f"Sent j{n}"), ("w", f"Done j{n}")] if is_up else [(pod, "No broker yet") for pod in "aw"]
+
+    result, _ = guessed(logs(tmp_path, life, 600))
+
+    assert (result.verdict, result.deliveries) == ("pass", 30)
 
 
 @pytest.mark.sampled(1)

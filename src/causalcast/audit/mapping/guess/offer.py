@@ -102,7 +102,7 @@ def guess_for(sources: Sequence[str], without: str | Path | None = None, known: 
     guess = _guess(first)
     # Logs that begin at different times may share no message at first. But they were collected at one time.
     is_cut = any(len(some.lines) >= MOST_RECORDS // len(first) for _, some in first)
-    if guess.doubts and guess.crossing < ENOUGH_IDS and is_cut:
+    if (guess.doubts or guess.text == EMPTY_FORM) and guess.crossing < ENOUGH_IDS and is_cut:
         with contextlib.suppress(InputUnusable):
             guess = max(guess, _guess(list(last_records(files))), key=lambda each: each.crossing)
     has_plain_logs = any(not TRACE_NAME.fullmatch(file.path) for file in files)

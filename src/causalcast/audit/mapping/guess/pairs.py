@@ -48,8 +48,11 @@ _LEAST_MERIT: Final = 2.5
 """The merit below which two sides may well share their values by chance."""
 _SAYS_SENT: Final = 4
 _SAYS_TAKEN: Final = 2
-_SAYS_OTHERWISE: Final = 1 / 8
-"""The factors by which a side counts if its words, or the name of its log, fit its part or speak against it."""
+_SAYS_OTHERWISE: Final = 1 / 2
+_OF_TROUBLE: Final = 1 / 8
+"""The factors by which a side counts if its verbs fit its part, fit the other part, or speak of failure."""
+_OF_THE_OTHER_NAME: Final = 1 / 4
+"""The factor for a log that is named like the other part. A `receiver` of requests may well publish."""
 _COUNTER: Final = re.compile(r"\d{1,3}")
 _OF_COUNTERS: Final = 1 / 4
 _OF_WORDS: Final = 1 / 2
@@ -100,16 +103,19 @@ class Side:
     @cached_property
     def as_sender(self) -> float:
         """The factor by which the side counts as the publisher's."""
-        if _TROUBLE & self.verbs or all(side_named_by(log) < 0 for log in self.logs):
-            return _SAYS_OTHERWISE
-        return _SAYS_SENT if "published" in self.verbs else 1 / _SAYS_TAKEN if "received" in self.verbs else 1
+        of_verbs = _SAYS_SENT if "published" in self.verbs else _SAYS_OTHERWISE if "received" in self.verbs else 1
+        return self._unless_against(of_verbs, -1)
 
     @cached_property
     def as_taker(self) -> float:
         """The factor by which the side counts as a consumer's."""
-        if _TROUBLE & self.verbs or all(side_named_by(log) > 0 for log in self.logs):
-            return _SAYS_OTHERWISE
-        return _SAYS_TAKEN if _TAKING & self.verbs else 1 / _SAYS_TAKEN if "published" in self.verbs else 1
+        of_verbs = _SAYS_TAKEN if _TAKING & self.verbs else _SAYS_OTHERWISE if "published" in self.verbs else 1
+        return self._unless_against(of_verbs, 1)
+
+    def _unless_against(self, of_verbs: float, other_part: int) -> float:
+        """Return the factor of the verbs, or less for lines of failures and for logs named like the other part."""
+        is_misnamed = all(side_named_by(log) == other_part for log in self.logs)
+        return (_OF_TROUBLE if _TROUBLE & self.verbs else of_verbs) * (_OF_THE_OTHER_NAME if is_misnamed else 1)
 
     def runs(self) -> set[tuple[str, ...]]:
         """Return each `_RUN` values that follow each other in one log."""
@@ -269,7 +275,10 @@ def _may_pair(one: Side, other: Side) -> bool:
 
 
 def _rank(pair: Pair) -> tuple[float, ...]:
-    """Order pairs of nearly the same merit: by their direction in time, their id, and the last line of a publisher."""
+    """Order pairs of nearly the same merit: by their direction, by their id, and by the publisher's line.
+
+    Of a publisher's lines, the best names a topic, is the most specific, and comes last, as a confirmation does.
+    """
     sent, (taken,), _ = pair
     common = sent.first_lines.keys() & taken.first_lines.keys()
     lag = statistics.median(taken.first_lines[value].time - sent.first_lines[value].time for value in common)
@@ -277,8 +286,10 @@ def _rank(pair: Pair) -> tuple[float, ...]:
     first = sent.first_lines[min(common)]
     form = min(sent.form, taken.form)
     is_called_id = sent.is_called_id or taken.is_called_id
+    is_forward = named > 0 or lag >= 0
     of_the_id = (form >= ValueForm.PHRASE, is_called_id, form)
-    return named > 0 or lag >= 0, *of_the_id, pair.merit, bool(first.topic), len(sent.words), first.place
+    of_the_line = (bool(first.topic), len(sent.words), first.place)
+    return is_forward, *of_the_id, pair.merit, *of_the_line
 
 
 def _other_steps(taken: Side, sides: Sequence[Side]) -> Iterator[Side]:
@@ -286,7 +297,7 @@ def _other_steps(taken: Side, sides: Sequence[Side]) -> Iterator[Side]:
     for side in reversed(sides):
         common = side.first_lines.keys() & taken.first_lines.keys()
         is_a_step = 2 * len(common) > max(len(side.first_lines), len(taken.first_lines))
-        says_more = side.as_taker == _SAYS_TAKEN and side.verbs.isdisjoint(taken.verbs)
+        says_more = _TAKING & side.verbs and side.verbs.isdisjoint(taken.verbs | _TROUBLE)
         is_beside = side.logs <= taken.logs and side.mentions.keys().isdisjoint(taken.mentions)
         if is_a_step and says_more and is_beside and all(side.repeats[each] <= taken.repeats[each] for each in common):
             yield side

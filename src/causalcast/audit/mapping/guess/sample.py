@@ -6,7 +6,7 @@ import contextlib
 import csv
 import itertools
 import re
-from collections import deque
+from collections import Counter, deque
 from dataclasses import dataclass
 from functools import cached_property
 from typing import TYPE_CHECKING, Final, NamedTuple
@@ -45,6 +45,10 @@ MOST_RECORDS: Final = 20_000
 """The most records that are looked at, in all files together."""
 MOST_QUOTED: Final = 12
 """The most lines of one file that are shown for a known id."""
+_MOST_REPEATS: Final = 20
+"""How often a full sample has lines that differ only in their time. One that comes more often names no message."""
+_FURTHEST: Final = 10
+"""The further lines that are read for each line of a full sample, at most."""
 _BYTES_OF_A_LINE: Final = 400
 """What is read at the end of a file for each record that is wanted."""
 _BETWEEN_LOOKS: Final = 8
@@ -123,14 +127,30 @@ def last_records(files: Sequence[File]) -> Iterator[tuple[str, RecordChunk]]:
 
 
 def first_of(chunks: Iterable[RecordChunk], most: int = MOST_RECORDS) -> RecordChunk:
-    """Return the first unwrapped records of some chunks."""
-    first = records.RecordChunk()
-    for some in map(Unwrapper().unwrapped, chunks):
-        for row in itertools.islice(zip(some.lines, some.records, some.texts, strict=True), most - len(first.lines)):
-            first.add(*row)
-        if len(first.lines) == most:
-            break
-    return first
+    """Return the first unwrapped records of some chunks.
+
+    If there are too many, lines that only repeat make room for later ones. Else a client's stack traces and attempts to
+    connect would fill the sample before the first message.
+    """
+    rows = (
+        (row, some.text(index))
+        for some in map(Unwrapper().unwrapped, chunks)
+        for index, row in enumerate(zip(some.lines, some.records, some.texts, strict=True))
+    )
+    first = list(itertools.islice(rows, most + 1))
+    if len(first) <= most:
+        return _chunk_of(row for row, _ in first)
+    repeats = Counter[str]()
+    kept = []
+    for row, text in itertools.chain(first, itertools.islice(rows, _FURTHEST * most)):
+        timeless = TIMESTAMP.sub("", text[:SEARCHED], count=1)
+        repeats[timeless] += 1
+        if repeats[timeless] <= _MOST_REPEATS:
+            kept.append(row)
+        if len(kept) == most:
+            return _chunk_of(kept)
+    # A sample that is not full must stand for the whole log.
+    return _chunk_of(kept if next(rows, None) is None else (row for row, _ in first[:most]))
 
 
 class SampleAround(NamedTuple):
