@@ -250,6 +250,7 @@ def test_a_member_does_not_leave_with_what_an_absent_holder_lacks(cluster, sites
         cluster.run(tokyo.group.leave())
     cluster.heal()
     cluster.run(tokyo.group.leave())
+    cluster.advance(5)  # the leave may have reached only london, from which paris then fetches it
     cluster.kill("london")
     with pytest.raises(LastHolderError, match=r"no other member \(london\) has answered"):
         cluster.run(paris.group.leave())
