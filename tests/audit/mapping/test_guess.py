@@ -285,6 +285,15 @@ def test_verbs_and_the_names_of_logs_together_tell_who_publishes(tmp_path, sende
     assert sent in tomllib.loads(guess_for([str(folder)]).text)["patterns"]["published"]
 
 
+def test_without_verbs_or_names_a_clock_that_is_ahead_does_not_make_a_consumer_publish(tmp_path) -> None:
+    def life(n):
+        return [(f"w-{n % 3}", f"Waage p{n}"), (f"w-{n % 3}", f"Lager p{n}"), ("a", f"Paket p{n}")]
+
+    patterns = tomllib.loads(guess_for([str(logs(tmp_path, life))]).text)["patterns"]
+
+    assert patterns == {"published": "Paket {id}", "received": "Waage {id}", "acknowledged": "Lager {id}"}
+
+
 def test_values_that_two_runs_share_by_chance_are_no_pair(tmp_path) -> None:
     def life(n):
         return [("a", f"Sent heat {20 + n % 7}.5"), ("w", f"Got heat {20 + n * n * 5 % 11 % 7}.5")]

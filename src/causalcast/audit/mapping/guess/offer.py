@@ -269,7 +269,7 @@ def _reading_or_pair(
     columns = columns_in(sample, known)
     readings = _best_readings(sample, columns, known)
     guess, reading = _best_written(readings, process, probes)
-    if (pair := best_pair(columns, known)) is None:
+    if (pair := best_pair(columns, known, reading)) is None:
         has_sender = len({line.process for line in sample}) > 1 and any(map(says_sent, sample))
         may_be_numbered = known is None and has_sender and not any(map(crossing_ids, readings))
         if may_be_numbered and (numbered := _readings_of_numbers(sample)):

@@ -133,10 +133,11 @@ class Pair(NamedTuple):
     merit: float
 
 
-def best_pair(columns: Sequence[Column], known: str | None) -> Pair | None:
+def best_pair(columns: Sequence[Column], known: str | None, reading: Reading | None) -> Pair | None:
     """Return the pair with the greatest merit, or `None` if none shows more than chance.
 
-    With the `known` id of one message, both sides have it, and any merit will do.
+    With the `known` id of one message, both sides have it, and any merit will do. Where neither verbs nor names tell
+    who publishes, the best `reading` does, since the clocks of two logs may differ by more than a message takes.
     """
     sides = _sides([column for column in columns if known is None or known in column.first_lines], known)
     found = [
@@ -151,7 +152,8 @@ def best_pair(columns: Sequence[Column], known: str | None) -> Pair | None:
     if (first := next(sound, None)) is None:
         return None
     as_good = itertools.takewhile(lambda pair: pair.merit >= _AS_GOOD * first.merit, sound)
-    best = max([first, *as_good], key=_rank)
+    senders = set() if reading is None else side_of(reading, "published").logs
+    best = max([first, *as_good], key=lambda pair: _rank(pair, senders))
     return best._replace(taken=[*best.taken, *itertools.islice(_other_steps(best.taken[0], sides), 1)])
 
 
@@ -274,7 +276,7 @@ def _may_pair(one: Side, other: Side) -> bool:
     return bool(one.verbs and other.verbs and VALUE.fullmatch(value))
 
 
-def _rank(pair: Pair) -> tuple[float, ...]:
+def _rank(pair: Pair, senders: set[str]) -> tuple[float, ...]:
     """Order pairs of nearly the same merit: by their direction, by their id, and by the publisher's line.
 
     Of a publisher's lines, the best names a topic, is the most specific, and comes last, as a confirmation does.
@@ -282,14 +284,13 @@ def _rank(pair: Pair) -> tuple[float, ...]:
     sent, (taken,), _ = pair
     common = sent.first_lines.keys() & taken.first_lines.keys()
     lag = statistics.median(taken.first_lines[value].time - sent.first_lines[value].time for value in common)
-    named = sum(map(side_named_by, sent.logs)) - sum(map(side_named_by, taken.logs))
     first = sent.first_lines[min(common)]
     form = min(sent.form, taken.form)
     is_called_id = sent.is_called_id or taken.is_called_id
-    is_forward = named > 0 or lag >= 0
+    of_the_direction = (sent.logs <= senders, lag >= 0)
     of_the_id = (form >= ValueForm.PHRASE, is_called_id, form)
     of_the_line = (bool(first.topic), len(sent.words), first.place)
-    return is_forward, *of_the_id, pair.merit, *of_the_line
+    return *of_the_direction, *of_the_id, pair.merit, *of_the_line
 
 
 def _other_steps(taken: Side, sides: Sequence[Side]) -> Iterator[Side]:
