@@ -7,7 +7,8 @@ The lines of a busy service have too many wordings for each to be understood. A 
     billing.log   [pool-1] Got order o17: RED MUG
 
 A *side* is all lines that have one word, and a value in one column: here `published` with the column `Order`, and `Got`
-with `order`. Whatever else those lines hold has no say. The pair is the two sides with the greatest `merit`.
+with `order`. Where the word before the value varies, the column is the first value of each line, or a later one.
+Whatever else those lines hold has no say. The pair is the two sides with the greatest `merit`.
 """
 
 from __future__ import annotations
@@ -59,6 +60,7 @@ _OF_WORDS: Final = 1 / 2
 """The factors by which small numbers count, which any two counters share, and words or measures."""
 _RUN: Final = 3
 """So many values in a row on both sides are no chance."""
+_SECOND: Final = 10**9
 _TROUBLE: Final = frozenset({"failed", "retried", "dead_lettered", "aborted"})
 _TAKING: Final = frozenset({"received", "acknowledged"})
 
@@ -277,7 +279,7 @@ def _may_pair(one: Side, other: Side) -> bool:
 
 
 def _rank(pair: Pair, senders: set[str]) -> tuple[float, ...]:
-    """Order pairs of nearly the same merit: by their direction, by their id, and by the publisher's line.
+    """Order pairs of nearly the same merit: by their direction, their lag, their id, and the publisher's line.
 
     Of a publisher's lines, the best names a topic, is the most specific, and comes last, as a confirmation does.
     """
@@ -288,9 +290,10 @@ def _rank(pair: Pair, senders: set[str]) -> tuple[float, ...]:
     form = min(sent.form, taken.form)
     is_called_id = sent.is_called_id or taken.is_called_id
     of_the_direction = (sent.logs <= senders, lag >= 0)
+    slowness = int(math.log10(1 + abs(lag) / _SECOND))  # a later request may well name the same id
     of_the_id = (form >= ValueForm.PHRASE, is_called_id, form)
     of_the_line = (bool(first.topic), len(sent.words), first.place)
-    return *of_the_direction, *of_the_id, pair.merit, *of_the_line
+    return *of_the_direction, -slowness, *of_the_id, pair.merit, *of_the_line
 
 
 def _other_steps(taken: Side, sides: Sequence[Side]) -> Iterator[Side]:

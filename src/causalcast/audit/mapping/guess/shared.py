@@ -39,6 +39,9 @@ _MOST_CANDIDATES: Final = 8
 _SMALL_SAMPLE: Final = 2000
 """The lines below which three times as many candidates are tried, since the messages are then few among the rest."""
 _MOST_COLUMNS: Final = 500
+_ANY_NAME: Final = " "
+"""The name of the columns with the first, second or a later value of each line, whatever word stands before it."""
+_MOST_POSITIONS: Final = 8
 _MOST_STEPS: Final = 12
 """The most lines that a process has about one message, on average."""
 _MOST_USES: Final = 50
@@ -126,6 +129,7 @@ def id_candidates(columns: Sequence[Column], sample_size: int, known: str | None
 
     With the `known` id of one message, yield only candidates that have it.
     """
+    columns = [column for column in columns if column.name != _ANY_NAME]  # such a column mixes unrelated lines
     processes = Counter(value for value, _ in set().union(*(column.uses for column in columns)))
 
     def promise(column: Column) -> int:
@@ -158,11 +162,14 @@ def columns_in(sample: Sequence[SampleLine], known: str | None) -> list[Column]:
         repeats = Counter[tuple[str, ValueForm]]()
         for name, form, mention in itertools.chain(_in_fields(line), _in_text(line, frequent)):
             is_field = isinstance(mention.slot, str)
-            repeats[name, form] += not is_field
-            key = (name, 0 if is_field else repeats[name, form], form)
-            if key not in columns:
-                columns[key] = Column(name, is_field, form)
-            columns[key].mentions[line] = mention
+            is_a_number = not is_field and form in (ValueForm.NAME, ValueForm.MEASURE)
+            is_early = is_a_number and repeats[_ANY_NAME, form] < _MOST_POSITIONS
+            for each in (name, _ANY_NAME) if is_early else (name,):
+                repeats[each, form] += not is_field
+                key = (each, 0 if is_field else repeats[each, form], form)
+                if key not in columns:
+                    columns[key] = Column(each, is_field, form)
+                columns[key].mentions[line] = mention
     processes = Counter(value for value, _ in set().union(*(column.uses for column in columns.values())))
 
     shared = {column: sum(processes[value] > 1 for value in column.first_lines) for column in columns.values()}
