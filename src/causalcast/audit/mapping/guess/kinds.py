@@ -49,6 +49,8 @@ _VARIANTS: Final = 3
 _FREE_TEXT: Final = 5
 """Ways to go on behind the id from which on the rest of a line is free text."""
 _BEFORE_A_NAME: Final = ("from", "to", "on", "for", "by", "of", "topic", "queue", "group")
+_BEHIND_A_KEY: Final = frozenset("'\"\\ :=/#$")
+"""The marks that may stand between a key and the id, as in `path=/17`."""
 _CLOSING: Final = {"{": r"\}", "(": r"\)", "[": r"\]"}
 _A_TIME: Final = r"(?:[\d/-]+[T ])?\d?\d:[\d:.,+-]*\d"
 _PLACE_IN_CODE: Final = re.compile(r"(?: [\w.]+)?:\w+:\0 ")
@@ -250,9 +252,7 @@ def _shape_of(line: SampleLine, id_at: int | None = None, id_end: int = 0) -> _S
 
 def _around_the_id(payload: Sequence[str], at: int, end: int) -> list[str]:
     """Return the shape of a payload with the id, such as `*'sku': 'ID'*`. In a tuple, its commas stand for the key."""
-    between = list(itertools.takewhile(lambda token: token in ("'", '"', "\\", " ", ":", "="), reversed(payload[:at])))[
-        ::-1
-    ]
+    between = list(itertools.takewhile(_BEHIND_A_KEY.__contains__, reversed(payload[:at])))[::-1]
     key = payload[at - len(between) - 1]
     if ":" in between or "=" in between:
         before = [payload[0], _HOLE, key, *between]

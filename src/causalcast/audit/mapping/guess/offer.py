@@ -28,7 +28,7 @@ from causalcast.audit.mapping.guess.evidence import (
 )
 from causalcast.audit.mapping.guess.kinds import ShapeSorter, event_fields, kinds_by_word
 from causalcast.audit.mapping.guess.lives import readings_of
-from causalcast.audit.mapping.guess.pairs import best_pair, extends, has_the_lines, reading_of_pair
+from causalcast.audit.mapping.guess.pairs import best_pairs, extends, has_the_lines, reading_of_pair
 from causalcast.audit.mapping.guess.proposal import EMPTY_FORM, LONGEST_SAMPLE, MappingGuess, as_comment, proposal_for
 from causalcast.audit.mapping.guess.sample import (
     MOST_RECORDS,
@@ -269,20 +269,24 @@ def _reading_or_pair(
     columns = columns_in(sample, known)
     readings = _best_readings(sample, columns, known)
     guess, reading = _best_written(readings, process, probes)
-    if (pair := best_pair(columns, known, reading)) is None:
+    pairs = list(itertools.islice(best_pairs(columns, known, reading), _MOST_ATTEMPTS))
+    if not pairs:
         has_sender = len({line.process for line in sample}) > 1 and any(map(says_sent, sample))
         may_be_numbered = known is None and has_sender and not any(map(crossing_ids, readings))
         if may_be_numbered and (numbered := _readings_of_numbers(sample)):
             guess, _ = _best_written(numbered, process, probes)
         return guess
     # A reading without doubts that lacks the pair's lines is about something else, and must not earn a verdict.
-    if reading is not None and has_the_lines(reading, pair.taken[0]):
-        is_plain = guess.is_set_apart and extends(reading, pair)
+    if reading is not None and has_the_lines(reading, pairs[0].taken[0]):
+        is_plain = guess.is_set_apart and extends(reading, pairs[0])
         if is_plain or not guess.doubts:
             return guess
     for line in sample:
         line.process = line.log
-    return proposal_for(reading_of_pair(pair, sample), log, probes)
+    good = (pair for pair in pairs if pair.merit >= _RIVAL * pairs[0].merit)
+    written = (proposal_for(reading_of_pair(pair, sample), log, probes) for pair in good)
+    first = next(written)
+    return next((each for each in itertools.chain([first], written) if each.is_complete), first)
 
 
 def _best_written(

@@ -30,7 +30,7 @@ from causalcast.audit.mapping.patterns import VALUE, service_of
 from causalcast.audit.mapping.promise import QUEUE_EVENTS
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Sequence
+    from collections.abc import Iterable, Iterator, KeysView, Sequence
 
     from causalcast.audit.mapping.guess.lives import Reading
     from causalcast.audit.mapping.guess.sample import SampleLine
@@ -39,6 +39,7 @@ if TYPE_CHECKING:
 _MOST_WORDS: Final = 20
 """The most words by which the lines of one column are divided."""
 _MOST_SIDES: Final = 300
+_MOST_PAIRS: Final = 200
 _AS_GOOD: Final = 0.95
 """The share of the best merit from which on the plainer id is chosen."""
 _NEARLY_ALL: Final = 0.9
@@ -134,9 +135,14 @@ class Pair(NamedTuple):
     taken: list[Side]
     merit: float
 
+    @property
+    def lines(self) -> list[KeysView[SampleLine]]:
+        """The lines of each side."""
+        return [side.mentions.keys() for side in (self.sent, *self.taken)]
 
-def best_pair(columns: Sequence[Column], known: str | None, reading: Reading | None) -> Pair | None:
-    """Return the pair with the greatest merit, or `None` if none shows more than chance.
+
+def best_pairs(columns: Sequence[Column], known: str | None, reading: Reading | None) -> Iterator[Pair]:
+    """Yield the pairs that show more than chance, the best first. No two have the same lines.
 
     With the `known` id of one message, both sides have it, and any merit will do. Where neither verbs nor names tell
     who publishes, the best `reading` does, since the clocks of two logs may differ by more than a message takes.
@@ -150,13 +156,13 @@ def best_pair(columns: Sequence[Column], known: str | None, reading: Reading | N
     ]
     found.sort(key=lambda pair: -pair.merit)
     least = _LEAST_MERIT if known is None else 0
-    sound = (pair for pair in found if pair.merit > least and is_no_chance(pair.sent, pair.taken[0]))
-    if (first := next(sound, None)) is None:
-        return None
-    as_good = itertools.takewhile(lambda pair: pair.merit >= _AS_GOOD * first.merit, sound)
+    found = [pair for pair in found[:_MOST_PAIRS] if pair.merit > least and is_no_chance(pair.sent, pair.taken[0])]
     senders = set() if reading is None else side_of(reading, "published").logs
-    best = max([first, *as_good], key=lambda pair: _rank(pair, senders))
-    return best._replace(taken=[*best.taken, *itertools.islice(_other_steps(best.taken[0], sides), 1)])
+    while found:
+        as_good = [pair for pair in found if pair.merit >= _AS_GOOD * found[0].merit]
+        best = max(as_good, key=lambda pair: _rank(pair, senders))
+        yield best._replace(taken=[*best.taken, *itertools.islice(_other_steps(best.taken[0], sides), 1)])
+        found = [pair for pair in found if pair.lines != best.lines]
 
 
 def merit(sent: Side, taken: Side) -> float:

@@ -130,7 +130,8 @@ def name_processes(sample: Sequence[SampleLine], of_origin: str) -> list[str]:
         paths = []
     for line in sample:
         line.process = _first(line, paths) or line.origin
-    return paths if paths and all(_first(line, paths) for line in sample if line.fields) else [*paths, of_origin]
+    is_everywhere = origins == sizes.keys() and all(_first(line, paths) for line in sample if line.fields)
+    return paths if paths and is_everywhere else [*paths, of_origin]
 
 
 def system_of(reading: Reading) -> GuessedSystem:
