@@ -22,6 +22,10 @@ if TYPE_CHECKING:
 
 MOST_DOUBTS: Final = 10
 """The most sentences of one sort."""
+_MOST_LAG_OF_THE_SLOW: Final = """
+    SELECT max(most_lag) FROM limits JOIN case_counts ON grp IS NOT DISTINCT FROM "group"
+    WHERE kind = 'lost' AND status = 'undecided' AND reason = 'slow'
+"""
 _HAS_ONLY_OFFSETS_OF_PARTITIONS: Final = """
     SELECT count(*) > 0 FROM sums WHERE ({} OR unpublished > published)
         AND topic IN (SELECT topic FROM servers GROUP BY topic HAVING count(DISTINCT partition_id) > 1)
@@ -151,7 +155,7 @@ class Doubts:
         if QUEUE_LOSS in not_judged and self.terms.promise.delivery != "at-most-once":
             yield f"nothing was judged for {not_judged[QUEUE_LOSS]}"
         if slow:
-            lag = quantity(self.database.value("SELECT max(most_lag) FROM limits") / 1000, "ms")
+            lag = quantity(self.database.value(_MOST_LAG_OF_THE_SLOW) / 1000, "ms")
             yield (
                 f"{plural(slow, 'message')} stayed unfinished for far longer than most, though the slowest of all took "
                 f"{lag}: set grace in [options] to the longest time that a message may take"
