@@ -10,6 +10,7 @@ import redis.asyncio
 from causalcast.cli.common.errors import CommandError
 from causalcast.runtime.hosts.dynamic.calls import CallLines
 from causalcast.testing import Cluster
+from causalcast.testing.process import VirtualMachine, VirtualProcess
 
 ENDLESS = "while true do end"
 
@@ -58,6 +59,23 @@ def test_a_stopped_site_answers_when_it_goes_on(causal_cluster):
         client.get("a")
     site.resume()
     assert client.get("a") == b"1"
+
+
+def test_the_callbacks_of_a_stopped_process_keep_their_order_when_it_goes_on(causal_cluster):
+    process = VirtualProcess(VirtualMachine("paris", None))
+    ran = []
+
+    async def main():
+        loop = asyncio.get_running_loop()
+        process.withheld = []
+        loop.call_soon(ran.append, "accept", context=process.context())
+        await asyncio.sleep(1)
+        loop.call_soon(ran.append, "read", context=process.context())
+        loop.resume(process)
+        await asyncio.sleep(1)
+
+    causal_cluster.run(main())
+    assert ran == ["accept", "read"]
 
 
 @pytest.mark.parametrize(("durability", "may_lose"), [("every-message", False), ("interval", True)])

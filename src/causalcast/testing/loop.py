@@ -17,6 +17,7 @@ from causalcast.testing.network import VirtualNetwork
 from causalcast.testing.process import CURRENT, VirtualProcess
 
 if TYPE_CHECKING:
+    import contextvars
     from collections import deque
     from collections.abc import Callable, Coroutine, Iterator
 
@@ -101,8 +102,13 @@ class VirtualLoop(asyncio.BaseEventLoop):
         return sorted(tasks, key=lambda task: task.number)
 
     def resume(self, process: VirtualProcess) -> None:
-        """Let the callbacks of a stopped process run again."""
-        self._ready.extend(process.withheld or ())
+        """Let the callbacks of a stopped process run again, before its later ones that are due in this turn."""
+        ready = self._ready
+        later = (at for at, handle in enumerate(ready) if _process_of(handle) is process)
+        first = next(later, len(ready))
+        ready.rotate(-first)
+        ready.extendleft(reversed(process.withheld or ()))
+        ready.rotate(first)
         process.withheld = None
 
     # ------------------------------------------------------------------ turns
@@ -162,7 +168,7 @@ class VirtualLoop(asyncio.BaseEventLoop):
             handle = ready.popleft()
             if handle.cancelled():
                 continue
-            process = handle._context.get(CURRENT)  # type: ignore[attr-defined]
+            process = _process_of(handle)
             self.process = process
             if process is None or process.withheld is None:
                 handle._run()
@@ -234,6 +240,11 @@ class VirtualLoop(asyncio.BaseEventLoop):
             )
         protocol = protocol_factory()
         return self.network.connect(protocol, address), protocol
+
+
+def _process_of(handle: asyncio.Handle) -> VirtualProcess | None:
+    context: contextvars.Context = handle._context  # type: ignore[attr-defined]
+    return context.get(CURRENT)
 
 
 def _run_job(job: Callable[[], object], done: asyncio.Future[Any]) -> None:
