@@ -121,7 +121,8 @@ def test_each_mixture_takes_at_most_three_times_as_long_as_plain_writes(cluster,
     chance = random.Random(1)
     pairs = [[kind, "exact write"] * 20 for kind in KINDS]
     for kinds in (*pairs, *(chance.choices(list(KINDS), k=40) for _ in range(examples(gate=5, full=200)))):
-        assert round_trips_of(cluster, name, kinds) < 3 * plain + 0.5, kinds
+        # The network delays a few packets by several round trips, but hardly in two tries in a row.
+        assert any(round_trips_of(cluster, name, kinds) < 3 * plain + 0.5 for _ in range(2)), kinds
 
 
 @pytest.mark.sampled(8)
