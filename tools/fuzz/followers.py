@@ -16,6 +16,7 @@ import asyncio
 import struct
 import zlib
 from contextlib import ExitStack, suppress
+from pprint import pformat
 from typing import TYPE_CHECKING, Final
 
 import msgspec
@@ -70,6 +71,13 @@ def seeds() -> list[bytes]:
     return found
 
 
+def _look_alike(one: object, other: object) -> bool:
+    """Compare values as text, which tells 1 from True and takes NaN for NaN. Only the slower form sorts a set."""
+    return repr(one) == repr(other) or pformat(one, width=1, sort_dicts=False) == pformat(
+        other, width=1, sort_dicts=False
+    )
+
+
 class Target:
     """Two replicas and a right follower, which must all stay well."""
 
@@ -96,7 +104,7 @@ class Target:
         copies = [cluster[name] for name in ("paris", "tokyo", "web")]
         for copy in copies[1:]:
             cluster.run(copy.wait_for(copies[0].token(), timeout=1))
-        if any(copy.why_not_ready() or repr(copy.value) != repr(copies[0].value) for copy in copies):
+        if any(copy.why_not_ready() or not _look_alike(copy.value, copies[0].value) for copy in copies):
             raise FaultError(f"after {data!r} the copies are not ready, or differ")
 
     async def _send(self, kind: int, rest: bytes) -> None:
