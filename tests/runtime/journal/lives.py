@@ -71,6 +71,7 @@ async def main(life: Lifecycle) -> None:
                     counter = tag.counter
                 os.write(notes, f"B {tag.roster.topic or '-'} {tag.counter} {text}\n".encode())
                 await asyncio.sleep(random.expovariate(200))
+            print("has said all", flush=True)
 
         print("open", flush=True)
         tasks = [asyncio.create_task(take()), asyncio.create_task(speak())]

@@ -68,6 +68,13 @@ class Members:
             process.stdout.readline()
             self.opened.add(process)
 
+    def wait_until_all_is_said(self) -> None:
+        """Each life broadcasts at least once, even if the traces of the earlier lives are complete."""
+        for name, process in self.processes.items():
+            self.wait(name)
+            assert process.stdout is not None
+            assert process.stdout.readline(), process.communicate()[1].decode()
+
     def kill(self, name: str) -> None:
         process = self.processes[name]
         assert process.poll() is None, process.communicate()[1].decode()
@@ -75,8 +82,6 @@ class Members:
         process.communicate()
 
     def end(self) -> None:
-        for name in NAMES:
-            self.wait(name)
         for process in self.processes.values():
             process.send_signal(signal.SIGTERM)
         for process in self.processes.values():
@@ -148,6 +153,7 @@ def kill_often(folder: Path, number: int, messages: int, stack: str) -> None:
     kills: Counter[str] = Counter()
     try:
         kill_in_turn(members, number, kills, draw)
+        members.wait_until_all_is_said()
         deadline = time.monotonic() + PATIENCE_S
         while not members.complete(messages):
             assert time.monotonic() < deadline, "not everything has arrived"
