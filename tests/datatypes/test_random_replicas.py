@@ -146,7 +146,7 @@ class Run:
     # ------------------------------------------------------------------ faults
 
     def interrupt(self, name):
-        """Ctrl-C hits a write, and the program is started again."""
+        """Ctrl-C hits a write. The program goes on, as in a notebook, unless its member has stopped."""
         self.cluster.advance(0.001)
         if name in self.without_journal or name not in self.alive():
             return
@@ -155,7 +155,8 @@ class Run:
         self.may_be_lost.add(write.number)
         with suppress(KeyboardInterrupt, NoRoomError), interrupted_at(self.draw.randrange(150)):
             write_at(self.cluster[name], write, self.draw)
-        self.restart(name)
+        if name not in self.alive():
+            self.restart(name)
 
     def set_wrong_clock(self, name):
         if name not in CORE and not self.wrong_clock:
