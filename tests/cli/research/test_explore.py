@@ -120,7 +120,7 @@ def test_a_schedule_that_breaks_nothing_is_status_0(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     "name",
     [
-        pytest.param(name, marks=() if name in {"pc", "cptcast", "vcube-ps", "locamu"} else pytest.mark.thorough)
+        pytest.param(name, marks=() if name in {"tcb", "pc", "cptcast", "vcube-ps", "locamu"} else pytest.mark.thorough)
         for name, each in STACKS.items()
         if each.sockets != "experiment"
     ],

@@ -223,11 +223,22 @@ def _search_what_ends(case: Case) -> tuple[Case, Outcome]:
     ended: tuple[Case, Outcome] | None = None
     for form in forms:
         outcome = _search(form, QUICK_LIMIT)
+        if form is not forms[-1] and _has_too_few_timers(form, outcome):
+            continue
         if outcome.limited or outcome.found is not None:
             return ended if ended and outcome.limited else (form, outcome)
         ended = (form, outcome)
     assert ended is not None
     return ended
+
+
+def _has_too_few_timers(case: Case, outcome: Outcome) -> bool:
+    """Return whether a search has found a violation that a further timer would mend."""
+    try:
+        _smallest(case, outcome)
+    except CommandError:
+        return True
+    return False
 
 
 def _check_faults(faults: dict[str, int], stack: Stack) -> None:
