@@ -217,11 +217,13 @@ def weather(n: int) -> dict:
         (lambda n: f"Published {NAMES[n][-3:]}: {n / 7}", lambda n: f"Got price of {NAMES[n][-3:]} = {n / 7} from 1"),
         (lambda n: f"Order by {NAMES[n]} #{1000 + n} queued", lambda n: f"Handling order {1000 + n} for {NAMES[n]}"),
         (lambda n: f"Sending Put(host=h, path=/{1000 + n}, size={n % 3})", lambda n: f"Processing {1000 + n}"),
+        (lambda n: f"Sent {('job', 'the mail')[n % 2]} j{n}", lambda n: f"Done {('job', 'with mail')[n % 2]} j{n} ok"),
     ],
     ids=[
         *["text", "quoted", "url", "a host", "no spaces", "within a name", "short hours", "refusals", "measure"],
         *["several values", "offset", "long", "no words", "indented", "by position", "behind a name"],
         "a path",
+        "two wordings",
     ],
 )
 def test_a_saved_proposal_finds_a_loss_whatever_names_the_message(tmp_path, sent, handled) -> None:

@@ -53,6 +53,7 @@ _BEHIND_A_KEY: Final = frozenset("'\"\\ :=/#$")
 """The marks that may stand between a key and the id, as in `path=/17`."""
 _CLOSING: Final = {"{": r"\}", "(": r"\)", "[": r"\]"}
 _A_TIME: Final = r"(?:[\d/-]+[T ])?\d?\d:[\d:.,+-]*\d"
+_WITH_A_DIGIT: Final = r"\b[\w-]*\d[\w-]*"
 _PLACE_IN_CODE: Final = re.compile(r"(?: [\w.]+)?:\w+:\0 ")
 """Matches the module or the function in `main:consume:44`, with the token before it."""
 _EXAMPLES: Final = 5
@@ -397,7 +398,7 @@ def _patterns(shape: _Shape, windows: Sequence[tuple[int, int]], ids: Sequence[s
         yield from (text for text in templates if any(map(str.isalpha, text.replace("{id}", ""))))
     values = [r"\S+"]
     if has_id:
-        values = [_A_TIME, r".+?"] if ANY_TIME.fullmatch(ids[0]) else [r".*\S", r".+?", r"\S+"]
+        values = [_A_TIME, r".+?"] if ANY_TIME.fullmatch(ids[0]) else [r".*\S", r".+?", r"\S+", _WITH_A_DIGIT]
         values[:0] = [f"{re.escape(ids[0][0])}.*{_CLOSING[ids[0][0]]}"] if ids[0][0] in _CLOSING else []
     mark = "" if has_id else "(?P<end>)"  # only a named group makes a pattern an expression
     for (first, last), value in itertools.product(windows, values):

@@ -163,7 +163,8 @@ def columns_in(sample: Sequence[SampleLine], known: str | None) -> list[Column]:
         for name, form, mention in itertools.chain(_in_fields(line), _in_text(line, frequent)):
             is_field = isinstance(mention.slot, str)
             is_a_number = not is_field and form in (ValueForm.NAME, ValueForm.MEASURE)
-            is_early = is_a_number and repeats[_ANY_NAME, form] < _MOST_POSITIONS
+            # A known id tells which lines are meant, and a column by position would add others.
+            is_early = is_a_number and known is None and repeats[_ANY_NAME, form] < _MOST_POSITIONS
             for each in (name, _ANY_NAME) if is_early else (name,):
                 repeats[each, form] += not is_field
                 key = (each, 0 if is_field else repeats[each, form], form)
