@@ -199,7 +199,9 @@ def extends(reading: Reading, pair: Pair) -> bool:
     """Return whether a reading ends most of the messages that a pair has, with few kinds of lines for each event."""
     sent = side_of(reading, "published")
     ended = side_of(reading, *ENDINGS)
-    if any(len(reading.of(event)) > _MOST_KINDS for event in QUEUE_EVENTS) or not ended.logs.isdisjoint(pair.sent.logs):
+    # What a publisher logs of its own messages is a reply, unless all are peers of a broadcast.
+    has_replies = not ended.logs.isdisjoint(pair.sent.logs) and not ended.logs <= sent.logs
+    if has_replies or any(len(reading.of(event)) > _MOST_KINDS for event in QUEUE_EVENTS):
         return False
     mine = _shared_once(sent, ended) * sent.as_sender
     return mine >= _MOST * _shared_once(pair.sent, pair.taken[0]) * pair.sent.as_sender
