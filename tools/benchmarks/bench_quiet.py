@@ -27,7 +27,7 @@ import nats
 import causalcast
 from benchmarks.delivery_peers import PAYLOAD, SUBJECT, nats_server
 from benchmarks.report import Case, write
-from harness.releases import FORMAT_3_RELEASE, environment_of
+from harness.releases import LAST_RELEASE, environment_of
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
@@ -138,7 +138,7 @@ def _run_member(index: int, size: int, address: str, control: Connection) -> Non
 def _measured(system: str, size: int) -> Any:
     """Run `_measure` in a process of its own, which may import another release."""
     line = [sys.executable, "-m", __spec__.name, f"--members={size}", f"--only={system}"]
-    environment = environment_of(FORMAT_3_RELEASE) if system == "last" else None
+    environment = environment_of(LAST_RELEASE) if system == "last" else None
     return json.loads(subprocess.run(line, env=environment, stdout=subprocess.PIPE, check=True).stdout)
 
 
