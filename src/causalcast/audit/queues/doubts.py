@@ -23,9 +23,11 @@ if TYPE_CHECKING:
 MOST_DOUBTS: Final = 10
 """The most sentences of one sort."""
 _MOST_LAG_OF_THE_SLOW: Final = """
-    SELECT max(most_lag) FROM limits JOIN case_counts ON grp IS NOT DISTINCT FROM "group"
+    SELECT coalesce(max(most_lag), (SELECT max(most_lag) FROM limits))
+    FROM limits JOIN case_counts ON grp IS NOT DISTINCT FROM "group"
     WHERE kind = 'lost' AND status = 'undecided' AND reason = 'slow'
 """
+"""The longest lag of the groups with slow messages, or of all groups if those have no lag of their own."""
 _HAS_ONLY_OFFSETS_OF_PARTITIONS: Final = """
     SELECT count(*) > 0 FROM sums WHERE ({} OR unpublished > published)
         AND topic IN (SELECT topic FROM servers GROUP BY topic HAVING count(DISTINCT partition_id) > 1)

@@ -305,7 +305,7 @@ def _rank(pair: Pair, senders: set[str]) -> tuple[float, ...]:
 
 
 def _other_steps(taken: Side, sides: Sequence[Side]) -> Iterator[Side]:
-    """Yield the sides that say `received` of most ids that a consumer's side calls handled, or the other way round."""
+    """Yield the sides of the same consumer that have most of its ids and another verb, as `Got` beside `Done`."""
     for side in reversed(sides):
         common = side.first_lines.keys() & taken.first_lines.keys()
         is_a_step = 2 * len(common) > max(len(side.first_lines), len(taken.first_lines))

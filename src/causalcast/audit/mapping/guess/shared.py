@@ -8,6 +8,7 @@ follows a value has a say. Columns that have mostly the same values are one *can
 
 The columns are `Record`, `key`, `quantity`, and the payload as a whole. The first two are one candidate. Words, phrases
 such as `RED MUG`, and measures such as `21.5` abound in any log, so they count only where two processes share them.
+The first values of each line are also columns by their position. Only `pairs` uses those.
 """
 
 from __future__ import annotations
