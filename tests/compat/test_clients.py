@@ -1,4 +1,4 @@
-"""Followers and records work in a group that still has a member of the last release."""
+"""Followers and records work in a group that still has a member of 0.3.0."""
 
 import subprocess
 import sys
@@ -30,12 +30,14 @@ class Task:
     votes: Annotated[int, datatypes.COUNTER] = 0
 
 
-def test_an_old_member_reads_the_records_of_a_follower_and_serves_none(last_release):
+def test_an_old_member_reads_the_records_of_a_follower_and_serves_none(clientless_release):
     address = free_address()
     with datatypes.SyncReplica(datatypes.open("new", listen="127.0.0.1:0", followers="write")) as new:
         new["before"] = 1
         command = [sys.executable, "-c", OLD_MEMBER, address, new.group.address]
-        with SyncChild(command, env=last_release, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as old:
+        with SyncChild(
+            command, env=clientless_release, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
+        ) as old:
             token = old.stdout.readline().strip()
             with datatypes.SyncReplica(datatypes.follow([address, new.group.address])) as follower:
                 follower.wait_for(token, 30)

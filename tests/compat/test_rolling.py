@@ -1,4 +1,4 @@
-"""A tree and a folder of workers of the last release are upgraded one member at a time, while the others write."""
+"""A tree and a folder of workers of 0.3.0 are upgraded one member at a time, while the others write."""
 
 import json
 import subprocess
@@ -27,7 +27,7 @@ with datatypes.SyncReplica(datatypes.worker(sys.argv[1], listen=sys.argv[2])) as
 """
 
 
-def test_a_tree_of_locamu_loses_no_message(tmp_path, last_release):
+def test_a_tree_of_locamu_loses_no_message(tmp_path, clientless_release):
     addresses = {name: free_address() for name in PARENTS}
     nodes = {}
     said = []
@@ -57,7 +57,7 @@ def test_a_tree_of_locamu_loses_no_message(tmp_path, last_release):
 
     with ExitStack() as exits:
         for name in PARENTS:
-            start(name, last_release)
+            start(name, clientless_release)
             say([name], 1)
         before_all_had_joined = set(said)
         for name in PARENTS:
@@ -77,7 +77,7 @@ def test_a_tree_of_locamu_loses_no_message(tmp_path, last_release):
             assert got == sorted(each for each in owed if each.startswith(origin))
 
 
-def test_workers_count_every_increment(tmp_path, last_release):
+def test_workers_count_every_increment(tmp_path, clientless_release):
     listen = f"127.0.0.1:{free_range(8)[0]}"
 
     def start(environment):
@@ -92,7 +92,7 @@ def test_workers_count_every_increment(tmp_path, last_release):
         return int(made), token
 
     with ExitStack() as exits:
-        workers = [start(last_release) for _ in range(3)]
+        workers = [start(clientless_release) for _ in range(3)]
         ends = []
         for number, worker in enumerate(workers):
             ends.append(stop(worker))

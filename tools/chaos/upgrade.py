@@ -26,7 +26,7 @@ import redis
 from causalcast import __version__
 from chaos.upgrade_workload import Workload, verdict
 from harness.processes import RunError
-from harness.releases import FORMAT_1_RELEASE, FORMAT_2_RELEASE, FORMAT_3_RELEASE, LAST_RELEASE, environment_of
+from harness.releases import COMMITS, FORMAT_1_RELEASE, environment_of
 from harness.store_sites import PATIENCE_S, Cluster, SiteProcess, until
 
 if TYPE_CHECKING:
@@ -225,9 +225,8 @@ def main() -> int:
     parser.add_argument("--durability", choices=("every-message", "interval"), default="every-message")
     parser.add_argument("--seed", type=int, default=secrets.randbelow(10**6))
     options = parser.parse_args()
-    releases = (
-        [options.release] if options.release else [FORMAT_1_RELEASE, FORMAT_2_RELEASE, FORMAT_3_RELEASE, LAST_RELEASE]
-    )
+    with_a_store = list(COMMITS)[list(COMMITS).index(FORMAT_1_RELEASE) :]
+    releases = [options.release] if options.release else with_a_store
     options.seconds /= len(releases)
     return max(upgrade_from(release, options) for release in releases)
 

@@ -13,7 +13,14 @@ from typing import Final
 
 from harness.processes import ROOT, RunError
 
-COMMITS: Final = {"0.1.0": "60e6db6", "0.1.1": "9a7142a", "0.1.2": "b612e4c", "0.2.0": "e711585", "0.3.0": "a55f3f6"}
+COMMITS: Final = {
+    "0.1.0": "60e6db6",
+    "0.1.1": "9a7142a",
+    "0.1.2": "b612e4c",
+    "0.2.0": "e711585",
+    "0.3.0": "a55f3f6",
+    "0.4.0": "b6badd6",
+}
 """The commit of each earlier release. A test holds the table in `docs/operate/upgrading.md` to this one."""
 FORMAT_1_RELEASE: Final = "0.1.1"
 """The first with the store and the data types. It reads only format 1 of both."""
@@ -21,7 +28,9 @@ FORMAT_2_RELEASE: Final = "0.1.2"
 """The last that cannot read format 3 of the store."""
 FORMAT_3_RELEASE: Final = "0.2.0"
 """The last that cannot read format 4 of the store. It knows no collector, and no waves of `vcube-ps`."""
-LAST_RELEASE: Final = "0.3.0"
+CLIENTLESS_RELEASE: Final = "0.3.0"
+"""The last whose members serve no clients, and whose workers hold no lock on their identity."""
+LAST_RELEASE: Final = "0.4.0"
 
 
 def environment_of(release: str) -> dict[str, str]:
