@@ -98,6 +98,21 @@ def test_a_line_without_topic_and_group_belongs_to_the_receipt_before_it() -> No
     assert "1 message of no known group, on 1 topic, such as unread" in result.not_judged["no-consumer"]
 
 
+@pytest.mark.parametrize("groups", [None, ["billing"], {"orders": ["billing"], "orders-retry": ["billing"]}])
+def test_a_message_that_never_arrives_is_lost_though_only_consumers_name_topics(groups) -> None:
+    logs = story(
+        *(f"0 api published {name} topic=" for name in ("never", "once", "retried")),
+        *("1 billing-a acknowledged once", "2 billing-a retried retried"),
+        "3 billing-a acknowledged retried topic=orders-retry",
+    )
+
+    result = run_audit(logs, mapping=mapping(**({"groups": groups} if groups else {})))
+
+    assert ("lost", "never") in found(result)
+    assert ("lost", "once") not in found(result)
+    assert isinstance(groups, list) or found(result) == [("lost", "never")]
+
+
 def test_a_group_that_logs_nothing_is_owed_its_messages_once_it_is_named() -> None:
     result = run_audit(steady(range(3)), mapping=mapping(groups=["billing", "mail"]))
 

@@ -6,6 +6,7 @@ some slices of lanes. The tables, in the order in which they are made:
 - `logged`: `event`, `process`, `id`, `topic`, `grp`, `message_key`, `partition_id`, `log_offset`, `micros`, `file` and
   `line`, as the lines give them. `file` is a name or a number. An unknown time or line is 0.
 - `events`: the same with topics and groups filled in. `grp` is null for a publisher, and where no line tells it.
+- `of_any_topic`: `id` and `any_topic`, for each message that is published without a topic, and has no other line.
 - `subscriptions`: `topic` and `grp`, for each group that is owed the messages of a topic.
 - `routes`: `source`, `forwarder` and `target`, for each hop of a pipeline.
 - `addressed`, `deliveries` and `suspects`: the results of the queries of these names.
@@ -123,6 +124,8 @@ class CheckTerms:
     """The rows of the table `holders`: the workers in which an unfinished task may be waiting for its time."""
     has_aborts: bool = False
     """Whether the mapping has the event `aborted`."""
+    has_topics: bool = False
+    """Whether the mapping has the field `topic`."""
     has_untimed: bool = False
     """Whether the order of lines must tell the edges: some process logs no times, and the run may not be whole."""
     dropped: tuple[tuple[int, int], ...] = ()
@@ -140,6 +143,7 @@ class CheckTerms:
             has_offsets="offset" in mapping.fields,
             has_groups="group" in mapping.fields,
             by_lines=by_lines,
+            has_topics="topic" in mapping.fields,
             has_aborts="aborted" in mapping.events.values(),
         )
 
@@ -208,12 +212,22 @@ def complete_events(database: SqlDatabase, terms: CheckTerms) -> None:
     These are, in this order: the latest earlier line of the same process about the same id; for the topic, the only
     one under which the id is known; for the group, the only one that the process names, which the table `memberships`
     has as `process` and `grp`.
+
+    Also define `of_any_topic`: the ids that only publishers log, and without a topic. Where only consumers name topics,
+    those are just the messages that never arrived.
     """
     (lacking,) = database.rows(f"""
-        SELECT count(topic) BETWEEN 1 AND count(*) - 1 AS topics,
+        SELECT count(topic) BETWEEN 1 AND count(*) - 1 AS topics, count(topic) < count(*) AS any_topic,
             bool_or(grp IS NULL AND event NOT IN {OF_PUBLISHER}) AS groups
         FROM logged
     """)
+    database.keep(
+        "of_any_topic",
+        f"""
+        SELECT id, '{EVERY_TOPIC}' AS any_topic FROM logged WHERE {terms.has_topics and lacking["any_topic"]}
+        GROUP BY id HAVING bool_and(topic IS NULL AND event IN {OF_PUBLISHER})
+        """,
+    )
     lacks_topics_or_groups = lacking["topics"] or (terms.has_groups and lacking["groups"])
     if not lacks_topics_or_groups:
         database.view("events", "SELECT * REPLACE (coalesce(topic, '') AS topic) FROM logged")
@@ -242,12 +256,13 @@ def addressed(terms: CheckTerms, *, every_topic: bool, owner: str = "e.grp", for
     """Return the query of `addressed`: `events`, with each line without a group repeated for every owed group.
 
     An acknowledgement on a route also stands for the publishing on the next topic, so that a message which is dropped
-    between two hops is missing there. The next topic has keys and offsets of its own.
+    between two hops is missing there. The next topic has keys and offsets of its own. A message `of_any_topic` is owed
+    to every group.
 
     `every_topic` says that `subscriptions` is for `EVERY_TOPIC`. `owner` is the expression for the one group that a
     line is for, if any. `forwards` is the condition that a line has not been sent along its routes before.
     """
-    topic = f"'{EVERY_TOPIC}'" if every_topic else "e.topic"
+    topic = f"'{EVERY_TOPIC}'" if every_topic else "coalesce(any_topic, e.topic)"
     lines = "FROM events"
     if terms.promise.routes:
         lines += f"""
@@ -259,7 +274,9 @@ def addressed(terms: CheckTerms, *, every_topic: bool, owner: str = "e.grp", for
     return f"""
         SELECT e.* REPLACE (coalesce({owner}, s.grp) AS grp),
             CASE WHEN e.grp IS NULL AND event NOT IN {OF_PUBLISHER} THEN 'ungrouped' ELSE event END AS step
-        FROM ({lines}) e LEFT JOIN subscriptions s ON s.topic = CASE WHEN {owner} IS NULL THEN {topic} END
+        FROM ({lines}) e LEFT JOIN of_any_topic a ON a.id = e.id
+        LEFT JOIN (SELECT topic, grp FROM subscriptions UNION SELECT '{EVERY_TOPIC}', grp FROM subscriptions) s
+            ON s.topic = CASE WHEN {owner} IS NULL THEN {topic} END
         WHERE event <> 'subscribed'
     """
 
