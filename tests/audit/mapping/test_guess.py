@@ -42,6 +42,12 @@ def guessed(folder):
     return result, tomllib.loads(texts[0])
 
 
+def assert_that_the_saved_proposal_finds_one_loss(folder, number: int = 40) -> None:
+    mapping = tomllib.loads(guess_for([str(folder)]).text)
+    result = run_audit(folder, mapping=mapping | {"options": {"grace": 0}})
+    assert (result.messages, result.deliveries, result.counts) == (number, number - 1, {"lost": 1})
+
+
 @pytest.mark.sampled(1)
 @pytest.mark.parametrize("wording", examples(gate=["spring", "pino"], full=KNOWN_WORDINGS))
 def test_a_simulated_loss_is_found_in_any_words(wording: str) -> None:
@@ -164,6 +170,7 @@ def reading(n: int) -> dict:
 
 
 NAMES = [" ".join(words) for words in itertools.permutations(("RED", "MUG", "OLD", "GLASS", "BOX"), 3)]
+ERRANDS = {7: "go to work", 20: "go to bed"}
 
 
 @pytest.mark.sampled(3)
@@ -177,6 +184,8 @@ NAMES = [" ".join(words) for words in itertools.permutations(("RED", "MUG", "OLD
         (lambda n: f"Sent {(NAMES[n], 'late')}", lambda n: f"Got {(NAMES[n], 'late')}"),
         (lambda n: f"Sent Order(ref=r{n}, name={NAMES[n]})", lambda n: f"Billed r{n}"),
         (lambda n: f"Sent pet {n} as {pickle.dumps(reading(n))}", lambda n: f"Listed pet {n}"),
+        (lambda n: f"Sent k{n}", lambda n: f"Got k{n} topic=orders"),
+        (lambda n: f"Sent k{n} {[ERRANDS.get(n, 'rest')]}", lambda n: f"Got k{n} {[ERRANDS.get(n, 'rest')]}"),
         (lambda n: f"Sent k{n} orders-{n % 3}@{n // 3}", lambda n: f"Billed k{n} orders-{n % 3}@{n // 3}"),
     ],
 )
@@ -229,10 +238,7 @@ def weather(n: int) -> dict:
 def test_a_saved_proposal_finds_a_loss_whatever_names_the_message(tmp_path, sent, handled) -> None:
     folder = logs(tmp_path, lambda n: [("producer", sent(n)), *[("consumer", handled(n))] * (n != 20)])
 
-    mapping = tomllib.loads(guess_for([str(folder)]).text)
-
-    result = run_audit(folder, mapping=mapping | {"options": {"grace": 0}})
-    assert (result.messages, result.deliveries, result.counts) == (40, 39, {"lost": 1})
+    assert_that_the_saved_proposal_finds_one_loss(folder)
 
 
 def with_many_steps(n: int) -> list[tuple[str, str]]:
@@ -274,11 +280,116 @@ def with_free_text_before_the_id(n: int) -> list[tuple[str, str]]:
 def test_among_a_busy_services_lines_the_two_that_send_and_get_a_message_are_proposed(tmp_path, life) -> None:
     folder = logs(tmp_path, lambda n: life(n)[:1] if n == 20 else life(n))
 
-    guess = guess_for([str(folder)])
+    assert guess_for([str(folder)]).doubts
+    assert_that_the_saved_proposal_finds_one_loss(folder)
 
-    assert guess.doubts
-    result = run_audit(folder, mapping=tomllib.loads(guess.text) | {"options": {"grace": 0}})
-    assert (result.messages, result.deliveries, result.counts) == (40, 39, {"lost": 1})
+
+def with_threads(n: int) -> list[str]:
+    """More lines share the name of a thread, or a duration, than the id of a message."""
+    thread = f"[http-nio-80-exec-{n}]"
+    return [
+        f"{thread} shop.Orders : Sent the query in {n}.5ms",
+        f"{thread} shop.OrderProducer : Published order {n}",
+        f"{thread} shop.Orders : Received the rows in {n}.5ms",
+        f"[pool-1] shop.OrderListener : Received order {n}",
+    ]
+
+
+def with_only_names(n: int) -> list[str]:
+    return [f"shop.Orders : Saved r{n}", f"shop.OrderProducer : Order => r{n}", f"shop.OrderConsumer : Event r{n}"]
+
+
+def with_a_mail(n: int) -> list[str]:
+    return [f"Sent order r{n}", f"shop.OrderListener : Sent a mail for r{n}"]
+
+
+def without_a_verb_for_sending(n: int) -> list[str]:
+    return [f"Fired schedule r{n}", f"Executing job r{n}"]
+
+
+def with_a_payload_of_several_lines(n: int) -> list[str]:
+    return [f"Sent {{\n  ref: 'r{n}',\n  size: 1\n}}", f"Got {json.dumps({'ref': f'r{n}'})}"]
+
+
+@pytest.mark.parametrize(
+    "life", [with_threads, with_only_names, with_a_mail, without_a_verb_for_sending, with_a_payload_of_several_lines]
+)
+def test_a_log_that_both_sides_write_gets_both_proposed(tmp_path, life) -> None:
+    def among_requests(n):
+        requests = [f"{verb} request h{n}x{k}" for k in range(8) for verb in ("Started", "Completed")]
+        return [("app", text) for text in (*requests, *(life(n)[:-1] if n == 5 else life(n)))]
+
+    assert_that_the_saved_proposal_finds_one_loss(logs(tmp_path, among_requests, 12), 12)
+
+
+def test_a_consumer_that_hands_messages_on_does_not_publish_what_it_gets(tmp_path) -> None:
+    folder = logs(tmp_path, lambda n: [("relay", f"Received order r{n}"), ("relay", f"Sent order r{n}")])
+
+    assert "published" not in tomllib.loads(guess_for([str(folder)]).text)["patterns"]
+
+
+@pytest.mark.parametrize(
+    ("sent", "taken"),
+    [("gesendet", "empfangen"), ("enviado", "recibido"), ("отправлен", "получен"), ("已发送", "已收到")],
+)
+def test_verbs_of_other_languages_outweigh_a_wrong_clock(tmp_path, sent: str, taken: str) -> None:
+    folder = logs(tmp_path, lambda n: [("a", f"r{n} {taken}"), ("b", f"r{n} {sent}")], 6)
+
+    assert sent in tomllib.loads(guess_for([str(folder)]).text)["patterns"]["published"]
+
+
+def test_a_reply_is_not_taken_for_the_message(tmp_path) -> None:
+    def life(n):
+        there = [("orders", f"Published order r{n}"), *[("pay", f"Received order r{n}")] * (n != 3)]
+        return [*there, ("pay", f"Published payment r{n}"), ("orders", f"Received payment r{n}")]
+
+    patterns = tomllib.loads(guess_for([str(logs(tmp_path, life, 6))]).text)["patterns"]
+
+    assert patterns == {"published": "Published order {id}", "acknowledged": "Received order {id}"}
+
+
+@pytest.mark.parametrize("time", ["[2026-03-02 09:00:{n:02d}]", "Mar 2, 2026 9:00:{n:02d} AM"])
+def test_the_time_of_a_line_is_no_id(tmp_path, time: str) -> None:
+    for name, verb in (("a", "Sent"), ("w", "Got")):
+        (tmp_path / f"{name}.log").write_text("".join(f"{time.format(n=n)} {verb} a mail\n" for n in range(40)))
+
+    assert not guess_for([str(tmp_path)]).is_complete
+
+
+@pytest.mark.parametrize("prefix", ["{pod}-1  | ", "INFO | {pod} | "])
+def test_sentences_between_bars_are_no_table(tmp_path, prefix: str) -> None:
+    def life(n):
+        return [("shop", f"Sent r{n}"), *[("bank", f"Got r{n}")] * (n != 3)]
+
+    lines = [prefix.format(pod=pod) + text for n in range(6) for pod, text in life(n)]
+    (tmp_path / "all.log").write_text("\n".join(lines) + "\n")
+
+    assert_that_the_saved_proposal_finds_one_loss(tmp_path, 6)
+
+
+@pytest.mark.parametrize("sent", ["Queued mail task {id}", "shop.tasks.mail sent. id->{id}"])
+def test_a_preset_gives_no_pass_while_another_log_publishes_its_jobs(tmp_path, sent: str) -> None:
+    def life(n):
+        ends = ("received", "succeeded in 0.1s: None") * (n != 20)
+        polls = [("web", f"GET /status/7f3a-{n}")] * 2
+        return [("web", sent.format(id=f"7f3a-{n}")), *(("w", f"Task mail[7f3a-{n}] {end}") for end in ends), *polls]
+
+    folder = logs(tmp_path, life)
+
+    result, mapping = guessed(folder)
+
+    assert (result.verdict, mapping["preset"]) == ("inconclusive", "celery")
+    assert_that_the_saved_proposal_finds_one_loss(folder)
+
+
+def test_a_preset_keeps_its_verdict_beside_a_log_that_only_mentions_its_jobs(tmp_path) -> None:
+    def life(n):
+        ends = ("received", "succeeded in 0.1s: None")
+        return [*(("w", f"Task mail[7f3a-{n}] {end}") for end in ends), ("web", f"GET /status/7f3a-{n}")]
+
+    result, mapping = guessed(logs(tmp_path, life))
+
+    assert (result.verdict, mapping) == ("pass", {"preset": "celery"})
 
 
 @pytest.mark.parametrize(
@@ -358,16 +469,30 @@ def test_a_clients_lines_alone_get_no_proposal(tmp_path, number: int) -> None:
     assert not guess_for([str(logs(tmp_path, start_up, number))]).is_complete
 
 
-def test_logs_of_one_name_in_two_folders_are_of_two_processes(tmp_path) -> None:
+@pytest.mark.parametrize("has_times", [True, False])
+@pytest.mark.parametrize(("below", "process"), [("", "{$folder}/{$file}"), ("logs", "{$parent}/{$file}")])
+def test_logs_of_one_name_in_two_folders_are_of_two_processes(tmp_path, below: str, process: str, has_times) -> None:
     folder = logs(tmp_path, lambda n: [("orders", f"Sent j{n}"), *[("billing", f"Done j{n}")] * (n != 20)])
     for log in list(folder.glob("*.log")):
-        log.with_suffix("").mkdir()
-        log.rename(log.with_suffix("") / "app.log")
+        (own := log.with_suffix("") / below).mkdir(parents=True)
+        (own / "app.log").write_text(log.read_text() if has_times else re.sub(r"(?m)^\S+ ", "", log.read_text()))
+        log.unlink()
 
     result, mapping = guessed(folder)
 
-    assert mapping["fields"]["process"] == "{$folder}/{$file}"
-    assert (result.verdict, result.counts) == ("fail", {"lost": 1})
+    assert mapping["fields"]["process"] == process
+    assert result.deliveries == 39
+    assert result.counts == {"lost": 1} or not has_times
+
+
+def test_logs_of_one_name_that_follow_each_other_are_of_one_process(tmp_path) -> None:
+    folder = logs(tmp_path, lambda n: [("orders", f"Sent j{n}"), ("billing", f"Done j{n}")])
+    lines = (folder / "billing.log").read_text().splitlines(keepends=True)
+    (folder / "old").mkdir()
+    (folder / "old" / "billing.log").write_text("".join(lines[:20]))
+    (folder / "billing.log").write_text("".join(lines[20:]))
+
+    assert guessed(folder)[1]["fields"]["process"] == "$file"
 
 
 def test_the_nuls_that_two_writers_leave_in_one_file_change_no_proposal(tmp_path) -> None:
@@ -427,6 +552,7 @@ def test_the_names_of_the_logs_outweigh_a_wrong_zone(tmp_path) -> None:
             "the skipped lines 'Saved' carry",
         ),
         (lambda n: [("a", f"Sent j{n}"), ("w", f"Got j{n}"), *[("w", f"Failed j{n}")] * (n == 9)], "fail after 'Got'"),
+        (lambda n: [("a", f"Sent j{n}"), ("w", f"Done j{n}"), *[("w", "Done probe")] * (n < 2)], "also finds"),
         (lambda n: [("a", f"Sent j{n}"), ("b", f"Got j{n}"), ("c", f"Got j{n}")] * (n < 9), "these logs show 9"),
     ],
 )

@@ -20,7 +20,7 @@ from causalcast.audit.mapping.enrichment import Enricher
 from causalcast.audit.mapping.envelopes.entry import ENVELOPE
 from causalcast.audit.mapping.envelopes.notices import MOST_NOTICES, NOTICE, WORD_OF_NOTICES, DroppedLines, is_unit_of
 from causalcast.audit.mapping.envelopes.prefixes import pod_in
-from causalcast.audit.mapping.file import FILE, FOLDER, PLACEHOLDER, SERVICE
+from causalcast.audit.mapping.file import FILE, FOLDER, PARENT, PLACEHOLDER, SERVICE
 from causalcast.audit.mapping.patterns import TIME, VALUE, service_of
 from causalcast.audit.mapping.ranges import RANGE_FIELDS, unfit_ranges
 from causalcast.audit.mapping.records import (
@@ -134,7 +134,9 @@ class Extractor:
         self._pod = pod_in(rotation.log_of(path))
         self._schema = EVENTS if mapping.promise is None else QUEUE_ROWS
         folder, name = os.path.split(rotation.log_of(path))
-        self._constants = dict(partition) | {FILE: os.path.splitext(name)[0], FOLDER: os.path.basename(folder)}
+        above, folder = os.path.split(folder)
+        of_the_path = {FILE: os.path.splitext(name)[0], FOLDER: folder, PARENT: os.path.basename(above)}
+        self._constants = dict(partition) | of_the_path
         self._named_by = FILE if FILE in mapping.paths("process") else FOLDER
 
     def surround(self, before: RecordChunk, after: RecordChunk) -> None:

@@ -41,8 +41,9 @@ PLACEHOLDER: Final = re.compile(r"\{([^{}]+)\}")
 """A field within a text that is made of several: `{service}/{pod}`."""
 FILE = "$file"
 FOLDER = "$folder"
+PARENT = "$parent"
 CONTAINER = "$container"
-"""Fields that no line has: the names of its file and folder, and the process that its envelope names."""
+"""Fields that no line has: the names of its file, its folder and the one above, and the process in its envelope."""
 SERVICE = "$service"
 """The field with the name of the line's process, without what tells replicas apart."""
 _TABLES: Final = ("fields", "events", "patterns", "promise", "options")

@@ -14,7 +14,7 @@ import msgspec
 from causalcast.audit.mapping import records
 from causalcast.audit.mapping.enrichment import Enricher
 from causalcast.audit.mapping.extraction import Extractor
-from causalcast.audit.mapping.file import FILE, FOLDER
+from causalcast.audit.mapping.file import FILE, FOLDER, PARENT
 from causalcast.audit.mapping.patterns import EVENT, TIMESTAMP
 from causalcast.audit.mapping.unwrapping import Unwrapper, from_responses, holds_responses
 from causalcast.audit.reading import parquet_rows, reader, rotation
@@ -107,7 +107,8 @@ def identity_of(file: File, mapping: LogMapping) -> str:
     first = min(filter(None, (first, *(each.line for each in extractor.tally.dropped))), default=None)
     if first is None and len(head) < HEAD:
         return ""
-    named = {FILE, FOLDER, *dict(file.partition)}.intersection(mapping.paths("process"))  # its lines may not differ
+    # The lines of a file that is named by its path may not differ from those of another.
+    named = {FILE, FOLDER, PARENT, *dict(file.partition)}.intersection(mapping.paths("process"))
     log = rotation.log_of(file.path).encode() if named else b""
     return blake2b(b"\n".join([log, *head.splitlines()[:first]]), digest_size=12).hexdigest()
 

@@ -1,8 +1,9 @@
 """Proposes a mapping from a sample of logs, and says whether the evidence earns a verdict.
 
-`sample` reads the lines, and `tokens` takes them apart. `shared` finds the values that lines share, above all those of
-two processes: the candidates for the id. `combined` adds one of several values. For each candidate, `kinds` sorts the
-lines that carry it, and `lives` gives these kinds their events. `evidence` and `choices` say what is in doubt about
-such a reading. If anything is, `pairs` finds the plainest reading: one line that sends, and one that gets a message.
-`system` tells what sort of system wrote the logs, `proposal` writes the mapping file, and `offer` chooses among them.
+`by_preset` comes first. Else `sample` reads the lines, and `tokens` takes them apart. `shared` finds the values that
+lines share, above all those of two processes: the candidates for the id. `combined` adds one of several values. For
+each candidate, `kinds` sorts the lines that carry it, and `lives` gives these kinds their events. `evidence` and
+`choices` say what is in doubt about such a reading. `pairs` finds the plainest reading, by the `hints` of the `sides`:
+one line that sends, and one that gets a message. `system` tells what sort of system wrote the logs, `proposal` writes
+the mapping file, and `offer` chooses among them.
 """

@@ -12,10 +12,11 @@ from typing import TYPE_CHECKING, Final
 
 from causalcast.audit.mapping.file import FILE
 from causalcast.audit.mapping.guess.lives import ENDINGS
-from causalcast.audit.mapping.guess.pairs import is_no_chance, side_of
+from causalcast.audit.mapping.guess.pairs import is_no_chance
 from causalcast.audit.mapping.guess.shared import ValueForm
+from causalcast.audit.mapping.guess.sides import side_of
 from causalcast.audit.mapping.guess.tokens import ANY_TIME
-from causalcast.audit.mapping.guess.words import side_named_by
+from causalcast.audit.mapping.guess.words import TAKING, side_named_by
 from causalcast.audit.mapping.patterns import EVENT, VALUE, fields_of
 from causalcast.audit.mapping.promise import QUEUE_EVENTS
 
@@ -30,7 +31,6 @@ ENOUGH_IDS: Final = 10
 """The ids that must leave one process and reach another."""
 _FEW_IDS: Final = 3
 _NEARLY_ALL: Final = 0.8
-_TAKING: Final = ("received", "acknowledged")
 _FREQUENT: Final = 0.1
 """The share of the ids from which on the skipped lines that carry them are a step that the mapping misses."""
 _LEAST_ROUND: Final = 5
@@ -60,7 +60,7 @@ def is_worth_proposing(reading: Reading, form: ValueForm, sample: Sequence[Sampl
     crossing = crossing_ids(reading)
     if not crossing:
         return form >= ValueForm.PAYLOAD and _shows_a_consumer(reading, sample)
-    if not is_no_chance(side_of(reading, "published"), side_of(reading, *_TAKING)):
+    if not is_no_chance(side_of(reading, "published"), side_of(reading, *TAKING)):
         return False
     if len(crossing) >= ENOUGH_IDS and form >= ValueForm.COMBINED:
         return True
@@ -98,7 +98,7 @@ def may_collide(reading: Reading) -> bool:
 
 
 def _sides_speak_alike(reading: Reading) -> bool:
-    return not _wordings(reading.of("published")).isdisjoint(_wordings(reading.of(*_TAKING)))
+    return not _wordings(reading.of("published")).isdisjoint(_wordings(reading.of(*TAKING)))
 
 
 def _wordings(steps: Sequence[Step]) -> set[tuple[str, ...]]:
@@ -132,6 +132,7 @@ def lacking_evidence(reading: Reading, patterns: Sequence[LinePattern]) -> Itera
     yield from _of_ids(reading, crossing)
     yield from _of_skipped_lines(reading)
     yield from _of_patterns(reading, patterns)
+    yield from _of_stray_lines(reading, patterns)
 
 
 def _of_ids(reading: Reading, crossing: set[str]) -> Iterator[str]:
@@ -221,3 +222,15 @@ def _of_patterns(reading: Reading, patterns: Sequence[LinePattern]) -> Iterator[
             if EVENT not in fields or (kind.path is None and fields.get("id") != message):
                 yield f"no pattern finds the id {message} in {line.shown[: 2 * _LONGEST_LABEL]!r}: correct the patterns"
                 return
+
+
+def _of_stray_lines(reading: Reading, patterns: Sequence[LinePattern]) -> Iterator[str]:
+    """A pattern may also find lines that the reading lacks. Their ids would count as messages that nobody has sent."""
+    events = reading.lines(*QUEUE_EVENTS)
+    ids = {message for message, _ in events}
+    mapped = {line for _, line in events}
+    others = [line for kind in reading.kinds for line in kind.lines if line not in mapped and not reading.event_field]
+    for line, fields in zip(others, fields_of([line.text for line in others], patterns), strict=True):
+        if EVENT in fields and fields.get("id") not in ids:
+            yield f"a pattern also finds {line.shown[: 2 * _LONGEST_LABEL]!r}: check that this line is an event"
+            return

@@ -15,7 +15,7 @@ from functools import cached_property
 from typing import TYPE_CHECKING, Final
 
 from causalcast.audit.mapping.guess.shared import shared_values
-from causalcast.audit.mapping.guess.words import side_named_by
+from causalcast.audit.mapping.guess.words import TAKING, TROUBLE, side_named_by
 from causalcast.audit.mapping.patterns import service_of
 
 if TYPE_CHECKING:
@@ -36,7 +36,6 @@ _SAYS_SENT: Final = 2.0
 """The further factor if those lines say so. An earlier line of the publisher may have more of the payload."""
 _CLEAR: Final = 1.5
 """The lead in points that a stage needs to be the publisher beyond doubt."""
-_TROUBLE: Final = ("failed", "retried", "dead_lettered", "aborted")
 ENDINGS: Final = ("acknowledged", "dead_lettered")
 
 
@@ -136,7 +135,7 @@ def reading_with(sent: LineKind, taken: Sequence[LineKind], others: Sequence[Lin
     """Return the reading in which one kind publishes, and the later of one or two other kinds ends a message."""
     publishing = _step(sent)
     publishing.event = "published"
-    steps = _in_order([_step(kind) for kind in taken])
+    steps = sorted(_in_order([_step(kind) for kind in taken]), key=lambda step: step.kind.verb == "acknowledged")
     for step in steps:
         step.event = "acknowledged" if step is steps[-1] else "received"
     return Reading(None, [sent, *taken, *others], [publishing, *steps])
@@ -167,7 +166,7 @@ def _step(kind: LineKind) -> Step:
 
 def _varies(step: Step) -> bool:
     """Return whether a value differs from line to line as an id does. A message may be tried several times."""
-    is_enough = 3 * sum(map(len, step.places.values())) > len(step.kind.lines) or step.kind.verb in _TROUBLE
+    is_enough = 3 * sum(map(len, step.places.values())) > len(step.kind.lines) or step.kind.verb in TROUBLE
     return is_enough and not step.lines.keys() <= step.processes
 
 
@@ -205,7 +204,7 @@ def _give_events(reading: Reading) -> None:
     if len(stages) > 1:
         points = sorted(((_points(stage, stages), at) for at, stage in enumerate(stages)), reverse=True)
         (best, first), (second, _) = points[:2]
-        if best > 0 or not any(step.kind.verb in ("received", "acknowledged") for step in stages[first]):
+        if best > 0 or not any(step.kind.verb in TAKING for step in stages[first]):
             _as_publisher(stages.pop(first))
             only_sends = any(all(step.kind.verb == "published" for step in stage) for stage in stages)
             is_against_the_verbs = only_sends and all(step.kind.verb != "published" for step in reading.of("published"))
@@ -274,7 +273,7 @@ def _in_order(steps: Sequence[Step]) -> list[Step]:
 
 
 def _as_publisher(stage: list[Step]) -> None:
-    usual = [step for step in stage if step.kind.verb not in _TROUBLE] or stage
+    usual = [step for step in stage if step.kind.verb not in TROUBLE] or stage
     latest_first = _in_order(usual)[::-1]
     most = max(len(step.lines) for step in usual)
     ranked = sorted(latest_first, key=lambda step: (step.kind.verb != "published", 2 * len(step.lines) < most))
@@ -290,7 +289,7 @@ def _as_consumer(stage: list[Step]) -> list[str]:
     for step in stage:
         verb = step.kind.verb
         is_followed = any(step.lead_over(other) > 0 for other in stage if other is not step)
-        if verb in _TROUBLE and (2 * len(step.lines) < ids or ids < 1 / _RARE or not is_followed):
+        if verb in TROUBLE and (2 * len(step.lines) < ids or ids < 1 / _RARE or not is_followed):
             step.event = "failed" if verb == "aborted" else verb
         elif verb == "published" and (is_followed or any(other.kind.verb == "acknowledged" for other in stage)):
             # A consumer may hand the message on. If nothing else ends its work, this is that end: "Sent the mail".

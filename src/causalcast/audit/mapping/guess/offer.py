@@ -14,9 +14,10 @@ import pyarrow as pa
 from causalcast.audit.errors import InputUnusable
 from causalcast.audit.mapping import records
 from causalcast.audit.mapping.enrichment import Enricher
-from causalcast.audit.mapping.file import FILE, load_mapping
+from causalcast.audit.mapping.file import FILE
 from causalcast.audit.mapping.files import find_logs
 from causalcast.audit.mapping.guess.bare import add_whole_lines, kinds_by_file
+from causalcast.audit.mapping.guess.by_preset import guess_by_preset
 from causalcast.audit.mapping.guess.combined import add_combined_id
 from causalcast.audit.mapping.guess.evidence import (
     ENOUGH_IDS,
@@ -28,7 +29,7 @@ from causalcast.audit.mapping.guess.evidence import (
 )
 from causalcast.audit.mapping.guess.kinds import ShapeSorter, event_fields, kinds_by_word
 from causalcast.audit.mapping.guess.lives import readings_of
-from causalcast.audit.mapping.guess.pairs import best_pairs, extends, has_the_lines, reading_of_pair
+from causalcast.audit.mapping.guess.pairs import best_pairs, extends, has_the_lines, pairs_by_hints, reading_of_pair
 from causalcast.audit.mapping.guess.proposal import EMPTY_FORM, LONGEST_SAMPLE, MappingGuess, as_comment, proposal_for
 from causalcast.audit.mapping.guess.sample import (
     MOST_RECORDS,
@@ -45,8 +46,7 @@ from causalcast.audit.mapping.guess.system import (
     name_origins,
     name_processes,
 )
-from causalcast.audit.mapping.patterns import EVENT
-from causalcast.audit.mapping.presets import PRESETS
+from causalcast.audit.mapping.guess.words import TAKING
 from causalcast.audit.mapping.promise import QUEUE_EVENTS
 from causalcast.audit.mapping.spans import SENDER
 from causalcast.audit.reading import reader
@@ -67,7 +67,6 @@ if TYPE_CHECKING:
 
 GUESS: Final = "guess"
 """The name of the mapping that is guessed from the logs."""
-_LINES_FOR_A_PRESET: Final = 3000
 _AS_GOOD: Final = 0.95
 """The share of the best score from which on the plainer id is chosen."""
 _MOST_ATTEMPTS: Final = 3
@@ -234,7 +233,7 @@ def _readings_of_numbers(sample: Sequence[SampleLine]) -> list[Reading]:
 
 
 def _guess(chunks: Sequence[tuple[str, RecordChunk]], known: str | None = None) -> MappingGuess:
-    if preset := _preset([some for _, some in chunks]):
+    if preset := guess_by_preset(chunks):
         return preset
     size = sum(len(some.lines) for _, some in chunks)
     by_file = [(path, sample_lines(path, some, size)) for path, some in chunks]
@@ -252,24 +251,27 @@ def _guess(chunks: Sequence[tuple[str, RecordChunk]], known: str | None = None) 
     probes |= add_combined_id(sample)
     if len(sample) == 1:  # one line shows no life of a message
         return MappingGuess(EMPTY_FORM)
-    return _reading_or_pair(sample, known, (process, process if is_one_log else [origin]), probes)
+    return _reading_or_pair(sample, known, (process, process if is_one_log else [origin], origin), probes)
 
 
 def _reading_or_pair(
     sample: Sequence[SampleLine],
     known: str | None,
-    selectors: tuple[list[str], list[str]],
+    selectors: tuple[list[str], list[str], str],
     probes: dict[str, list[str]],
 ) -> MappingGuess:
     """Return the best reading if it holds up against the pair, and else the pair.
 
-    The `selectors` are those of a line's process and of its log.
+    The `selectors` are those of a line's process, its log and its origin.
     """
-    process, log = selectors
+    process, log, origin = selectors
     columns = columns_in(sample, known)
     readings = _best_readings(sample, columns, known)
     guess, reading = _best_written(readings, process, probes)
     pairs = list(itertools.islice(best_pairs(columns, known, reading), _MOST_ATTEMPTS))
+    is_settled = pairs and pairs[0].says_sent and len({line.origin for line in sample}) > 1
+    by_hints = [] if is_settled else pairs_by_hints(sample, known, pairs[0].merit if pairs else 0)
+    pairs = by_hints[:_MOST_ATTEMPTS] or pairs
     if not pairs:
         has_sender = len({line.process for line in sample}) > 1 and any(map(says_sent, sample))
         may_be_numbered = known is None and has_sender and not any(map(crossing_ids, readings))
@@ -278,13 +280,15 @@ def _reading_or_pair(
         return guess
     # A reading without doubts that lacks the pair's lines is about something else, and must not earn a verdict.
     if reading is not None and has_the_lines(reading, pairs[0].taken[0]):
-        is_plain = guess.is_set_apart and extends(reading, pairs[0])
+        # Within one log, only verbs tell a consumer's steps from those of the publisher.
+        has_verbs = not by_hints or all(step.kind.verb in TAKING for step in reading.of(*TAKING))
+        is_plain = guess.is_set_apart and has_verbs and extends(reading, pairs[0])
         if is_plain or not guess.doubts:
             return guess
     for line in sample:
-        line.process = line.log
+        line.process = line.origin if by_hints else line.log
     good = (pair for pair in pairs if pair.merit >= _RIVAL * pairs[0].merit)
-    written = (proposal_for(reading_of_pair(pair, sample), log, probes) for pair in good)
+    written = (proposal_for(reading_of_pair(pair, sample), [origin] if by_hints else log, probes) for pair in good)
     first = next(written)
     return next((each for each in itertools.chain([first], written) if each.is_complete), first)
 
@@ -316,28 +320,3 @@ def _with_rival(best: Reading, readings: Sequence[Reading]) -> Reading:
 
 def _has_spans(chunks: Sequence[tuple[str, RecordChunk]]) -> bool:
     return any("resourceSpans" in record for _, some in chunks for record in some.records)
-
-
-def _preset(chunks: Sequence[RecordChunk]) -> MappingGuess | None:
-    """Return the preset that knows the most lines, with one line for each of its events."""
-    most = _LINES_FOR_A_PRESET // max(len(chunks), 1) + 100
-    best: list[tuple[str, str]] = []
-    chosen = None
-    for name in PRESETS:
-        mapping = load_mapping({"preset": name})
-        found = []
-        for some in chunks:
-            first = replace(some, records=some.records[:most], lines=some.lines[:most], texts=some.texts[:most])
-            enriched = Enricher(mapping).enriched(first)
-            for index, record in enumerate(enriched.records):
-                if word := mapping.word_for(record.get(EVENT) or record.get("$span") or ""):
-                    found.append((mapping.events[word], record.get("$span") or enriched.text(index)))
-        is_telling = name != "rq" or "acknowledged" in dict(found)  # its start of a job looks like many a line
-        if is_telling and len(found) > len(best):
-            best = found
-            chosen = name
-    if chosen is None:
-        return None
-    examples = dict(reversed(best))
-    comments = (f"# {event}: {as_comment(examples[event])}\n" for event in QUEUE_EVENTS if event in examples)
-    return MappingGuess(f'preset = "{chosen}"\n{"".join(comments)}')

@@ -51,6 +51,8 @@ across_topics = true  # a message is handled after its causes in other topics to
 # This mapping expects every process to handle every message. If consumers share the work, as on a queue,
 # rename broadcast to published and deliver to acknowledged, and remove [options]."""
 _TO_FILL_IN: Final = "TEXT FOR "
+PUBLISHING: Final = f"{_TO_FILL_IN}PUBLISHING {{id}}"
+"""What stands for a publisher's pattern that the user must write."""
 EMPTY_FORM: Final = """\
 [fields]
 process = "$file"
@@ -105,11 +107,11 @@ def proposal_for(reading: Reading, process: list[str], probes: dict[str, list[st
     fields |= {"id": _id_selectors(reading), **system.fields}
     if reading.event_field is None and fields["time"] == [TIME]:
         del fields["time"]
-    lines = ["[fields]", *(f"{name} = {_toml(selectors)}" for name, selectors in fields.items() if selectors)]
+    lines = ["[fields]", *(f"{name} = {as_toml(selectors)}" for name, selectors in fields.items() if selectors)]
     used = {path for selectors in fields.values() for each in selectors for path in (each, *PLACEHOLDER.findall(each))}
     paths = dict.fromkeys(path for _, line in reading.lines(*QUEUE_EVENTS) for path in line.fields)
     if others := [path for path in paths if path not in {*used, *probes} and "{" not in path]:
-        lines.append(f"# other fields: {_toml(others[:12])}")
+        lines.append(f"# other fields: {as_toml(others[:12])}")
     lines += ["", "[events]" if reading.event_field else "[patterns]"]
     patterns = []
     is_set_apart = True
@@ -123,21 +125,26 @@ def proposal_for(reading: Reading, process: list[str], probes: dict[str, list[st
         if not texts and event not in ("acknowledged", *_OF_BROADCAST.values()):
             continue
         texts = texts or [f"{_TO_FILL_IN}{event.upper()} {{id}}"]
-        lines += [f"# {as_comment(kinds[0].lines[0].shown)}", f"{event} = {_toml(texts)}"]
+        lines += [f"# {as_comment(kinds[0].lines[0].shown)}", f"{event} = {as_toml(texts)}"]
         patterns += [] if reading.event_field else [compile_pattern(text, event) for text in texts]
     doubts += lacking_evidence(reading, patterns)
     named = {kind for _, kinds in events for kind in kinds}
     if unmapped := [kind.label[:60] for kind in reading.kinds if kind not in named and kind.label]:
-        lines.append(f"# other lines: {_toml(unmapped[:6])}")
+        lines.append(f"# other lines: {as_toml(unmapped[:6])}")
     # A pattern fills every field that it names, so one that names a field which was rejected is left out.
     rejected = {text for name in probes.keys() & fields.keys() if name not in used for text in probes[name]}
     if every_line := list(
         dict.fromkeys(t for name in probes if name in used for t in probes[name] if t not in rejected)
     ):
-        lines += [*(["", "[patterns]"] if reading.event_field else []), f"{EVERY_LINE} = {_toml(every_line)}"]
+        lines += [*(["", "[patterns]"] if reading.event_field else []), f"{EVERY_LINE} = {as_toml(every_line)}"]
     lines += _promises(system)
-    head = "".join(f"# IN DOUBT: {as_comment(doubt, 2 * LONGEST_SAMPLE)}\n" for doubt in doubts)
-    return MappingGuess(head + "\n".join(lines) + "\n", tuple(doubts), len(crossing_ids(reading)), is_set_apart)
+    text = with_doubts("\n".join(lines) + "\n", doubts)
+    return MappingGuess(text, tuple(doubts), len(crossing_ids(reading)), is_set_apart)
+
+
+def with_doubts(text: str, doubts: Sequence[str]) -> str:
+    """Return the text of a mapping file with a comment for each doubt above it."""
+    return "".join(f"# IN DOUBT: {as_comment(doubt, 2 * LONGEST_SAMPLE)}\n" for doubt in doubts) + text
 
 
 def _events(reading: Reading, *, is_broadcast: bool) -> Iterator[tuple[str, list[LineKind]]]:
@@ -167,7 +174,7 @@ def _promises(system: GuessedSystem) -> Iterator[str]:
     if system.promise is not None:
         yield "\n[promise]  # say what your queue promises"
         for key, value in system.promise.items():
-            yield f"{key} = {_toml(value)}" + (f"  # {_HINTS[key]}" if key in _HINTS else "")
+            yield f"{key} = {as_toml(value)}" + (f"  # {_HINTS[key]}" if key in _HINTS else "")
         yield _OF_A_QUEUE
         return
     yield "\n[options]  # keep what your system promises"
@@ -185,11 +192,12 @@ def as_comment(line: str, longest: int = LONGEST_SAMPLE) -> str:
     return printable.strip() if len(printable) <= longest else f"{printable[: longest - 3]}..."
 
 
-def _toml(value: str | Sequence[str] | dict[str, Any]) -> str:
+def as_toml(value: str | Sequence[str] | dict[str, Any]) -> str:
+    """Return a value as TOML. A list of one text is that text."""
     if isinstance(value, dict):
-        return f"{{ {', '.join(f'{_toml(key)} = {_toml(each)}' for key, each in value.items())} }}"
+        return f"{{ {', '.join(f'{as_toml(key)} = {as_toml(each)}' for key, each in value.items())} }}"
     if not isinstance(value, str):
-        return _toml(value[0]) if len(value) == 1 else f"[{', '.join(map(_toml, value))}]"
+        return as_toml(value[0]) if len(value) == 1 else f"[{', '.join(map(as_toml, value))}]"
     if "\\" in value and "'" not in value and value.isprintable():
         return f"'{value}'"
     return json.dumps(value.encode(errors="replace").decode(), ensure_ascii=False).replace("\x7f", "\\u007f")

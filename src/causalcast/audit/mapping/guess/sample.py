@@ -17,6 +17,7 @@ from causalcast.audit.mapping.envelopes.entry import ENVELOPE
 from causalcast.audit.mapping.extraction import Extractor
 from causalcast.audit.mapping.file import FILE, load_mapping
 from causalcast.audit.mapping.files import records_in
+from causalcast.audit.mapping.guess.hints import hints_of, leaning_of
 from causalcast.audit.mapping.guess.tokens import LineTokens, tokens_of
 from causalcast.audit.mapping.guess.words import named_like
 from causalcast.audit.mapping.patterns import SEARCHED, TIME, TIMESTAMP
@@ -85,7 +86,20 @@ class SampleLine:
     process: str = ""
     """The process under the guessed mapping."""
     log: str = ""
-    """The origin, or the process if all lines have one origin."""
+    """The origin, or the process if all lines have one origin, or else the part that the line's words suggest."""
+    head: SampleLine | None = None
+    """For an indented line of a payload, the line on which that begins."""
+
+    @cached_property
+    def hints(self) -> frozenset[str]:
+        """What the line says about its writer's part. A line with a `head` says what that one does."""
+        line = self.head or self
+        return hints_of(line.text, line.words, line.tokens.outside_payloads())
+
+    @cached_property
+    def leaning(self) -> float:
+        """How much the `hints` speak for a publisher's line, if that is positive, or else for a consumer's."""
+        return leaning_of(self.hints)
 
     @cached_property
     def words(self) -> frozenset[str]:
@@ -247,11 +261,21 @@ def sample_lines(path: str, some: RecordChunk, size: int) -> list[SampleLine]:
             time = lines[-1].time
         tokens = tokens_of(text, most_tokens)
         lines.append(SampleLine(extractor.origin_of(entry), text, tokens, some.text(index), fields, time_path, time))
+    _add_heads(lines)
     times = [line.time for line in lines if line.time]
     balance = sum((later > earlier) - (later < earlier) for earlier, later in itertools.pairwise(times))
     for place, line in enumerate(lines[::-1] if balance < 0 else lines):
         line.place = place
     return lines
+
+
+def _add_heads(lines: Sequence[SampleLine]) -> None:
+    """Give each indented line of a payload the line on which that begins, as `  id: 7` has `Sent {`."""
+    for earlier, line in itertools.pairwise(lines):
+        head = earlier.head or earlier
+        if line.text[:1].isspace() and (head.text.rstrip().endswith((":", "{", "[")) or not line.words):
+            line.head = head
+            line.time = head.time or line.time  # a time in the payload is not that of the line
 
 
 class _Row(str):
@@ -280,6 +304,8 @@ def _header(lines: Sequence[str]) -> CsvHeader | None:
     """Return the first of the lines with the most cells that could be titles, unless most lines are records."""
     if export := records.header_in(lines, _ANY_LOG):
         return export
+    if Unwrapper().unwrapped(records.from_texts([line.encode(errors="replace") for line in lines])).is_wrapped:
+        return None  # as in `api-1  | Server started`, which `docker compose logs` prints
     headers = []
     for (number, line), separator in itertools.product(enumerate(lines, start=1), SEPARATORS):
         with contextlib.suppress(csv.Error):
@@ -290,7 +316,9 @@ def _header(lines: Sequence[str]) -> CsvHeader | None:
     best = max(headers, key=lambda header: sum(map(bool, header.titles)), default=None)
     if best is None or sum(map(bool, best.titles)) < 2:
         return None
-    return best if 2 * sum(best.separator in line for line in lines[best.line :]) > len(lines) - best.line else None
+    rows = [[cell.strip() for cell in line.split(best.separator)] for line in lines[best.line :]]
+    is_a_prefix = any(row[0] == best.titles[0] and row != best.titles for row in rows if row[0])  # `INFO | Ready`
+    return best if 2 * sum(len(row) > 1 for row in rows) > len(rows) and not is_a_prefix else None
 
 
 def _flat(record: Record) -> dict[str, str]:

@@ -59,8 +59,13 @@ _SAME: Final = 0.9
 _SMALL_NUMBER: Final = re.compile(r"\d{1,8}(?:\.\d)?", re.ASCII)
 _DIGIT: Final = re.compile(r"\d")
 _SINCE_1970: Final = re.compile(r"1\d{9}(?:\d{3}|\.\d+)?")
+_SHORT_CLOCK: Final = re.compile(r"\d:\d\d:\d\d(?:\.\d+)?")
 _LONG: Final = 12
 """The length from which on values other than times are never equal by chance."""
+_OF_AN_OBJECT: Final = re.compile(r"^[^=]*[(\[]|^[^=]*=\S*,$")
+"""Matches what logfmt makes of a part of `Order(id=7, size=2)`. The same value is also found in the text."""
+_NO_ID: Final = re.compile(r"[\d.]+[mµun]?s|\s*[\w.-]{0,60}(?:exec|[Tt]hread)-\d+")
+"""Matches a duration and the name of a thread, which any two lines may share."""
 _UNITS: Final = frozenset({"ms", "seconds", "bytes"})
 _MEASURE: Final = re.compile(r"-?\d+\.\d+\w*|\d+[mµun]?s")
 
@@ -162,6 +167,8 @@ def columns_in(sample: Sequence[SampleLine], known: str | None) -> list[Column]:
     for line in sample:
         repeats = Counter[tuple[str, ValueForm]]()
         for name, form, mention in itertools.chain(_in_fields(line), _in_text(line, frequent)):
+            if mention.value != known and _NO_ID.fullmatch(mention.value):
+                continue
             is_field = isinstance(mention.slot, str)
             is_a_number = not is_field and form in (ValueForm.NAME, ValueForm.MEASURE)
             # A known id tells which lines are meant, and a column by position would add others.
@@ -188,7 +195,7 @@ def columns_in(sample: Sequence[SampleLine], known: str | None) -> list[Column]:
 def _in_fields(line: SampleLine) -> Iterator[tuple[str, ValueForm, Mention]]:
     """Yield the path, the form and the mention of each field but the line's time."""
     for path, value in line.fields.items():
-        if path != line.time_path:
+        if path != line.time_path and not _OF_AN_OBJECT.search(f"{path}={value}"):
             form = ValueForm.NAME
             if path.startswith("{"):
                 form = ValueForm.PAYLOAD if path == PLACE else ValueForm.COMBINED
@@ -219,7 +226,9 @@ def _in_text(line: SampleLine, frequent: Container[str]) -> Iterator[tuple[str, 
             name = text
             if texts[payload_end - 1] in "})]":
                 yield "{}", ValueForm.PAYLOAD, Mention("".join(texts[at:payload_end]), at, payload_end)
-        for end in phrases.get(at, ()):
+        is_own_time = not (has_own_time or at < payload_end) and _is_a_time(text, at)
+        has_own_time |= is_own_time
+        for end in () if is_own_time else phrases.get(at, ()):
             marks = "".join(each for each in texts[max(at - 2, 0) : at] if not each[0].isalnum())
             yield name + marks, ValueForm.PHRASE, Mention("".join(texts[at:end]), at, end)
         if not (text[0].isalnum() or text[0] == "_"):
@@ -230,13 +239,17 @@ def _in_text(line: SampleLine, frequent: Container[str]) -> Iterator[tuple[str, 
             if text not in frequent:
                 yield name, ValueForm.WORDS, Mention(text, at, at + 1)
             name = text if is_key or not is_in_payload else name
-        elif not (has_own_time or is_in_payload) and (
-            (ANY_TIME.fullmatch(text) and TIMESTAMP.search(text)) or (at <= 1 and _SINCE_1970.fullmatch(text))
-        ):
-            has_own_time = True
-        else:
+        elif not is_own_time:
             is_measure = _MEASURE.fullmatch(text) or (at + 2 < len(texts) and texts[at + 2] in _UNITS)
             yield name, ValueForm.MEASURE if is_measure else ValueForm.NAME, Mention(text, at, at + 1)
+
+
+def _is_a_time(token: str, at: int) -> bool:
+    """Return whether the token at a position of a line may be the time at which that line was written."""
+    if not token[0].isdigit():
+        return False
+    is_a_clock = (ANY_TIME.fullmatch(token) and TIMESTAMP.search(token)) or _SHORT_CLOCK.fullmatch(token)
+    return bool(is_a_clock or (at <= 1 and _SINCE_1970.fullmatch(token)))
 
 
 def _joined(anchor: Column, columns: Sequence[Column]) -> list[Column]:

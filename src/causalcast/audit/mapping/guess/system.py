@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import itertools
-import os
 import re
 from collections import Counter
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, Final
+from pathlib import PurePath
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from causalcast.audit.mapping.file import FILE, FOLDER, SERVICE
+from causalcast.audit.mapping.file import FILE, FOLDER, PARENT, SERVICE
 from causalcast.audit.mapping.guess.lives import ENDINGS
 from causalcast.audit.mapping.guess.sample import PLACE
 from causalcast.audit.mapping.guess.words import named_like, side_named_by
@@ -84,24 +84,35 @@ def place_paths(line: SampleLine) -> list[str]:
 
 
 def name_origins(by_file: Sequence[tuple[str, Sequence[SampleLine]]]) -> str:
-    """Return what tells the writers of some files apart. If that takes the folder, add it to each line's `origin`.
+    """Return what tells the writers of some files apart. If that takes a folder, add it to each line's `origin`.
 
-    `orders/app.log` and `billing/app.log` are of two processes if they overlap in time, and are no copies.
+    `orders/app.log` and `billing/app.log` differ by their folder, and `orders/logs/app.log` by the one above it.
     """
-    folders = {path: os.path.basename(os.path.dirname(path)) for path, _ in by_file}
-    timed = [(folders[path], some) for path, lines in by_file if (some := [line for line in lines if line.time])]
-    if not any(
-        one_folder != other_folder
-        and one[0].origin == other[0].origin
-        and one[0].shown != other[0].shown
-        and max(one[0].time, other[0].time) < min(one[-1].time, other[-1].time)
-        for (one_folder, one), (other_folder, other) in itertools.combinations(timed, 2)
-    ):
+    files = [_File(PurePath(path), lines) for path, lines in by_file if lines]
+    alike = [(one.path, other.path) for one, other in itertools.combinations(files, 2) if _are_two_writers(one, other)]
+    if not alike:
         return FILE
-    for path, lines in by_file:
+    is_by_parent = any(one.parent.name == other.parent.name for one, other in alike)
+    for path, lines in files:
         for line in lines:
-            line.origin = f"{folders[path]}/{line.origin}"
-    return f"{{{FOLDER}}}/{{{FILE}}}"
+            line.origin = f"{path.parent.parent.name if is_by_parent else path.parent.name}/{line.origin}"
+    return f"{{{PARENT if is_by_parent else FOLDER}}}/{{{FILE}}}"
+
+
+class _File(NamedTuple):
+    path: PurePath
+    lines: Sequence[SampleLine]
+
+
+def _are_two_writers(one: _File, other: _File) -> bool:
+    """Return whether two files of one name are no copies, and overlap in time or are mostly about different things."""
+    if one.path.parent == other.path.parent or one.lines[0].origin != other.lines[0].origin:
+        return False
+    mine, theirs = ([line for line in file.lines if line.time] for file in (one, other))
+    if mine and theirs and max(mine[0].time, theirs[0].time) < min(mine[-1].time, theirs[-1].time):
+        return mine[0].shown != theirs[0].shown
+    fewer, more = sorted(({line.words for line in file.lines} for file in (one, other)), key=len)
+    return len(fewer & more) < _MOST * len(fewer)
 
 
 def name_processes(sample: Sequence[SampleLine], of_origin: str) -> list[str]:
@@ -130,7 +141,7 @@ def name_processes(sample: Sequence[SampleLine], of_origin: str) -> list[str]:
         paths = []
     for line in sample:
         line.process = _first(line, paths) or line.origin
-    is_everywhere = origins == sizes.keys() and all(_first(line, paths) for line in sample if line.fields)
+    is_everywhere = origins == sizes.keys() and all(_first(line, paths) for line in sample if line.fields or line.words)
     return paths if paths and is_everywhere else [*paths, of_origin]
 
 
@@ -193,6 +204,9 @@ def _topic(named: Sequence[str], reading: Reading, subscribing: Sequence[SampleL
     sent = reading.lines("published")
     got = reading.lines("received", "acknowledged")
     lines = [line for _, line in (*sent, *got)]
+    # A preposition in a few lines stands in their data, as in `Sent 'Go to bed'`.
+    if all(sum("channel" in line.fields for _, line in some) <= _MOST * len(some) for some in (sent, got)):
+        named = [path for path in named if path != "channel"]
     # What follows a mere preposition counts only if it is the same on both sides, or tells messages apart.
     for candidates in ([path for path in named if path != "channel" or len(named) == 1], named):
         paths = _covering(candidates, [*lines, *subscribing])

@@ -64,11 +64,21 @@ class LineTokens(NamedTuple):
                 continue
             before = texts[at - 1] if at else ""
             is_a_name = depth or before in ("=", "'", '"') or text.upper() in LEVELS or side_named_by(text)
-            if texts[at + 1 : at + 3] == [before, ":"]:
+            if texts[at + 1 : at + 3] == ["(", ")"]:  # the function that logs
+                continue
+            if texts[at + 1 : at + 3] == [before, ":"] and not before.isspace():
                 words.add(f"{before}{text}{before}")
             elif event_meant_by(text) or not is_a_name:
                 words.add(text)
         return frozenset(words)
+
+    def outside_payloads(self) -> Iterator[str]:
+        """Yield the tokens that begin with a letter and are no part of a payload: words, loggers and threads."""
+        payload_end = 0
+        for at, text in enumerate(self.texts):
+            payload_end = max(payload_end, self.payloads.get(at, 0))
+            if at >= payload_end and text[0].isalpha():
+                yield text
 
     def with_numbers_apart(self) -> LineTokens:
         """Return the tokens with the number of each such as `order-17` or `21.5C` as a token of its own."""

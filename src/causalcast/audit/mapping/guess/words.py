@@ -17,14 +17,22 @@ _VERBS: Final = {
     "unsubscribed": r"unsub\w*",
     "subscribed": r"sub|subscrib(e|ed|ing)",
     "published": r"pub|publish(ed|ing)?|produc(e|ed|ing)|sen[dt]|sending|emit(ted|ting)?|broadcast\w*|(en)?queu(ed|ing)"
-    r"|enqueue",
+    r"|enqueue|dispatch(ed|ing)?|push(ed|ing)?"
+    r"|envi(ad[oa]s?|ando)|envoy(ée?|er)|publi(cad[oa]s?|cando|ée?)|inviat[oa]|gesendet|gönderil\w+|gửi|отправ\w+"
+    r"|\w*(发送|发布|送信|전송|발행)\w*",
     "acknowledged": r"ack(ed)?|acknowledged?|done|handled|processed|succe(ss|eded|ssful)|completed?|finish(ed)?"
-    r"|commit(ted)?",
+    r"|commit(ted)?|performed",
     "received": r"recv|receiv(e|ed|ing)|handl(e|ing)|process(ing)?|consum(e|ed|ing)|got"
-    r"|start(ed|ing)?|begin|dequeued?|fetched|picked",
+    r"|start(ed|ing)?|begin|dequeued?|fetched|picked|heard|performing|executing"
+    r"|rec[ei]bid[oa]s?|reçue?|ricevut[oa]|empfangen|al\u0131nd\u0131|nhận|получ\w+|\w*(收到|接收|消费|受信|수신)\w*",
 }
-"""The verbs of each event. A text means the first event whose verb it contains."""
+"""The verbs of each event, and those for sending and receiving in other languages. A text means the first event whose
+verb it contains."""
+TAKING: Final = ("received", "acknowledged")
+TROUBLE: Final = ("failed", "retried", "dead_lettered", "aborted")
 _EXPRESSIONS: Final = {event: re.compile(rf"\b(?:{verbs})\b") for event, verbs in _VERBS.items()}
+_JOINT: Final = re.compile(r"(?<=[a-z])(?=[A-Z])|_")
+"""Matches the place between two words of a name in code."""
 _NAMES: Final = {
     "event": r"event|action|op|operation|kind|type|msg|message|status|state|name",
     "process": r"process|instance|pod|container|worker|consumer|node|service|svc|app|application|component"
@@ -39,7 +47,10 @@ _NAMES: Final = {
     "offset": r"offset",
 }
 """Words in the name of a field, the most telling first."""
-_SIDES: Final = {1: re.compile(r"produc(er|tor)|publish|sender"), -1: re.compile(r"consum|subscrib|receiver|listener")}
+_SIDES: Final = {
+    1: re.compile(r"produc(er|tor)|publish|sender|(?<![a-z])pub(?![a-z])"),
+    -1: re.compile(r"consum|subscrib|receiver|listener|(?<![a-z])sub(?![a-z])"),
+}
 LEVELS: Final = frozenset(
     {"TRACE", "DEBUG", "INFO", "SUCCESS", "NOTICE", "WARN", "WARNING", "ERROR", "CRITICAL", "FATAL"}
 )
@@ -48,7 +59,7 @@ LEVELS: Final = frozenset(
 @lru_cache(maxsize=4096)
 def event_meant_by(text: str) -> str | None:
     """Return the event that a word or sentence seems to mean."""
-    spaced = re.sub(r"(?<=[a-z])(?=[A-Z])|_", " ", text).lower()
+    spaced = _JOINT.sub(" ", text).lower()
     return next((event for event, verbs in _EXPRESSIONS.items() if verbs.search(spaced)), None)
 
 
@@ -70,3 +81,8 @@ def named_like(paths: Iterable[str], field: str) -> list[str]:
     """Return the paths whose names fit a field, the best first."""
     ranks = {path: rank for path in paths if (rank := rank_of(path, field)) is not None}
     return sorted(ranks, key=ranks.__getitem__)
+
+
+def is_plain_word(word: str) -> bool:
+    """Return whether a word is no name in code, such as `SendMailJob` or `on_message`."""
+    return _JOINT.search(word) is None
