@@ -226,12 +226,14 @@ def weather(n: int) -> dict:
         (lambda n: f"Published {NAMES[n][-3:]}: {n / 7}", lambda n: f"Got price of {NAMES[n][-3:]} = {n / 7} from 1"),
         (lambda n: f"Order by {NAMES[n]} #{1000 + n} queued", lambda n: f"Handling order {1000 + n} for {NAMES[n]}"),
         (lambda n: f"Sending Put(host=h, path=/{1000 + n}, size={n % 3})", lambda n: f"Processing {1000 + n}"),
+        (lambda n: f"Sending Sms(to=+{4900 + n}, text={NAMES[n]})", lambda n: f"Processing phone +{4900 + n}"),
         (lambda n: f"Sent {('job', 'the mail')[n % 2]} j{n}", lambda n: f"Done {('job', 'with mail')[n % 2]} j{n} ok"),
     ],
     ids=[
         *["text", "quoted", "url", "a host", "no spaces", "within a name", "short hours", "refusals", "measure"],
         *["several values", "offset", "long", "no words", "indented", "by position", "behind a name"],
         "a path",
+        "a sign",
         "two wordings",
     ],
 )
@@ -336,6 +338,14 @@ def test_verbs_of_other_languages_outweigh_a_wrong_clock(tmp_path, sent: str, ta
     folder = logs(tmp_path, lambda n: [("a", f"r{n} {taken}"), ("b", f"r{n} {sent}")], 6)
 
     assert sent in tomllib.loads(guess_for([str(folder)]).text)["patterns"]["published"]
+
+
+def test_a_publisher_may_log_from_its_own_consumer(tmp_path) -> None:
+    def life(n):
+        analysed = [("causes", f"app.consumer - Analysed incident i{n}")] * (n != 3)
+        return [("incidents", f"app.consumer - Created incident i{n}"), *analysed]
+
+    assert_that_the_saved_proposal_finds_one_loss(logs(tmp_path, life, 5), 5)
 
 
 def test_a_reply_is_not_taken_for_the_message(tmp_path) -> None:

@@ -49,7 +49,7 @@ _VARIANTS: Final = 3
 _FREE_TEXT: Final = 5
 """Ways to go on behind the id from which on the rest of a line is free text."""
 _BEFORE_A_NAME: Final = ("from", "to", "on", "for", "by", "of", "topic", "queue", "group")
-_BEHIND_A_KEY: Final = frozenset("'\"\\ :=/#$")
+_BEHIND_A_KEY: Final = frozenset("'\"\\ :=/#$+-@")
 """The marks that may stand between a key and the id, as in `path=/17`."""
 _CLOSING: Final = {"{": r"\}", "(": r"\)", "[": r"\]"}
 _A_TIME: Final = r"(?:[\d/-]+[T ])?\d?\d:[\d:.,+-]*\d"

@@ -71,6 +71,8 @@ _AS_GOOD: Final = 0.95
 """The share of the best score from which on the plainer id is chosen."""
 _MOST_ATTEMPTS: Final = 3
 """The readings that are written out, until patterns set all events of one apart."""
+_MOST_PAIRS: Final = 6
+"""The pairs that are written out, until each side of one has a pattern."""
 _MOST_QUOTED: Final = 60
 _RIVAL: Final = 0.5
 """The share of the best score from which on a reading of other lines raises a doubt."""
@@ -268,10 +270,10 @@ def _reading_or_pair(
     columns = columns_in(sample, known)
     readings = _best_readings(sample, columns, known)
     guess, reading = _best_written(readings, process, probes)
-    pairs = list(itertools.islice(best_pairs(columns, known, reading), _MOST_ATTEMPTS))
+    pairs = list(itertools.islice(best_pairs(columns, known, reading), _MOST_PAIRS))
     is_settled = pairs and pairs[0].says_sent and len({line.origin for line in sample}) > 1
     by_hints = [] if is_settled else pairs_by_hints(sample, known, pairs[0].merit if pairs else 0)
-    pairs = by_hints[:_MOST_ATTEMPTS] or pairs
+    pairs = by_hints[:_MOST_PAIRS] or pairs
     if not pairs:
         has_sender = len({line.process for line in sample}) > 1 and any(map(says_sent, sample))
         may_be_numbered = known is None and has_sender and not any(map(crossing_ids, readings))
@@ -287,8 +289,8 @@ def _reading_or_pair(
             return guess
     for line in sample:
         line.process = line.origin if by_hints else line.log
-    good = (pair for pair in pairs if pair.merit >= _RIVAL * pairs[0].merit)
-    written = (proposal_for(reading_of_pair(pair, sample), [origin] if by_hints else log, probes) for pair in good)
+    sorter = ShapeSorter(sample)
+    written = (proposal_for(reading_of_pair(pair, sorter), [origin] if by_hints else log, probes) for pair in pairs)
     first = next(written)
     return next((each for each in itertools.chain([first], written) if each.is_complete), first)
 

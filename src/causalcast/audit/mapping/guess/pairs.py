@@ -13,7 +13,6 @@ import statistics
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from causalcast.audit.mapping.guess.hints import BROKER, CONSUMER, PUBLISHER
-from causalcast.audit.mapping.guess.kinds import ShapeSorter
 from causalcast.audit.mapping.guess.lives import ENDINGS, reading_with
 from causalcast.audit.mapping.guess.shared import ValueForm, columns_in, in_same_order, shared_values
 from causalcast.audit.mapping.guess.sides import NEARLY_ALL, Side, side_of, sides_in
@@ -24,6 +23,7 @@ from causalcast.audit.mapping.promise import QUEUE_EVENTS
 if TYPE_CHECKING:
     from collections.abc import Iterator, KeysView, Sequence
 
+    from causalcast.audit.mapping.guess.kinds import ShapeSorter
     from causalcast.audit.mapping.guess.lives import Reading
     from causalcast.audit.mapping.guess.sample import SampleLine
     from causalcast.audit.mapping.guess.shared import Column
@@ -129,7 +129,7 @@ def merit(sent: Side, taken: Side) -> float:
 def _shows_enough(sent: Side, taken: Side) -> bool:
     """Return whether two sides share enough values. One will do if both say what they do, and a few if neither does."""
     of_verbs = (_SAYS_SENT if "published" in sent.verbs else 1) * (1 if taken.verbs.isdisjoint(TAKING) else _SAYS_TAKEN)
-    return min(_evidence(sent, taken) * of_verbs, merit(sent, taken)) > _LEAST_VALUES
+    return sent.verbs.isdisjoint(TROUBLE) and _evidence(sent, taken) * of_verbs > _LEAST_VALUES
 
 
 def _evidence(sent: Side, taken: Side) -> float:
@@ -177,9 +177,9 @@ def extends(reading: Reading, pair: Pair) -> bool:
     return has_the_sender and _shared_once(sent, ended) >= _MOST * _shared_once(pair.sent, pair.taken[0])
 
 
-def reading_of_pair(pair: Pair, sample: Sequence[SampleLine]) -> Reading:
+def reading_of_pair(pair: Pair, sorter: ShapeSorter) -> Reading:
     """Return a pair as a reading. It is always in doubt, since a side may hold both successes and failures."""
-    sent, *kinds = ShapeSorter(sample).around([side.mentions for side in (pair.sent, *pair.taken)])
+    sent, *kinds = sorter.around([side.mentions for side in (pair.sent, *pair.taken)])
     reading = reading_with(sent, kinds[: len(pair.taken)], kinds[len(pair.taken) :])
     reading.doubts.append("only the lines that share the most ids are mapped: check them, and add those of failures")
     return reading

@@ -122,7 +122,7 @@ def proposal_for(reading: Reading, process: list[str], probes: dict[str, list[st
         is_set_apart &= not unclear
         doubts[:0] = [f"no pattern sets {label!r} apart: correct {event}" for label in unclear]
         texts = list(dict.fromkeys(each.text for each in found.values() if each.text))
-        if not texts and event not in ("acknowledged", *_OF_BROADCAST.values()):
+        if not texts and event not in ("published", "acknowledged", *_OF_BROADCAST.values()):
             continue
         texts = texts or [f"{_TO_FILL_IN}{event.upper()} {{id}}"]
         lines += [f"# {as_comment(kinds[0].lines[0].shown)}", f"{event} = {as_toml(texts)}"]

@@ -41,7 +41,9 @@ _SMALL_SAMPLE: Final = 2000
 """The lines below which three times as many candidates are tried, since the messages are then few among the rest."""
 _MOST_COLUMNS: Final = 500
 _ANY_NAME: Final = " "
-"""The name of the columns with the first, second or a later value of each line, whatever word stands before it."""
+_ANY_NUMBER: Final = " #"
+"""The names of the columns with the first, second or a later value of each line, whatever word stands before it. Whole
+numbers are counted apart from other values, so that a column of UUIDs has no ports in it."""
 _MOST_POSITIONS: Final = 8
 _MOST_STEPS: Final = 12
 """The most lines that a process has about one message, on average."""
@@ -135,7 +137,8 @@ def id_candidates(columns: Sequence[Column], sample_size: int, known: str | None
 
     With the `known` id of one message, yield only candidates that have it.
     """
-    columns = [column for column in columns if column.name != _ANY_NAME]  # such a column mixes unrelated lines
+    # A column by position mixes unrelated lines.
+    columns = [column for column in columns if column.name not in (_ANY_NAME, _ANY_NUMBER)]
     processes = Counter(value for value, _ in set().union(*(column.uses for column in columns)))
 
     def promise(column: Column) -> int:
@@ -171,9 +174,10 @@ def columns_in(sample: Sequence[SampleLine], known: str | None) -> list[Column]:
                 continue
             is_field = isinstance(mention.slot, str)
             is_a_number = not is_field and form in (ValueForm.NAME, ValueForm.MEASURE)
+            position = _ANY_NUMBER if mention.value.isdecimal() else _ANY_NAME
             # A known id tells which lines are meant, and a column by position would add others.
-            is_early = is_a_number and known is None and repeats[_ANY_NAME, form] < _MOST_POSITIONS
-            for each in (name, _ANY_NAME) if is_early else (name,):
+            is_early = is_a_number and known is None and repeats[position, form] < _MOST_POSITIONS
+            for each in (name, position) if is_early else (name,):
                 repeats[each, form] += not is_field
                 key = (each, 0 if is_field else repeats[each, form], form)
                 if key not in columns:
