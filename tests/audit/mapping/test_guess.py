@@ -358,7 +358,9 @@ def test_a_reply_is_not_taken_for_the_message(tmp_path) -> None:
     assert patterns == {"published": "Published order {id}", "acknowledged": "Received order {id}"}
 
 
-@pytest.mark.parametrize("time", ["[2026-03-02 09:00:{n:02d}]", "Mar 2, 2026 9:00:{n:02d} AM"])
+@pytest.mark.parametrize(
+    "time", ["[2026-03-02 09:00:{n:02d}]", "Mar 2, 2026 9:00:{n:02d} AM", "[Mon Mar 2 09:00:{n:02d} 2026]"]
+)
 def test_the_time_of_a_line_is_no_id(tmp_path, time: str) -> None:
     for name, verb in (("a", "Sent"), ("w", "Got")):
         (tmp_path / f"{name}.log").write_text("".join(f"{time.format(n=n)} {verb} a mail\n" for n in range(40)))

@@ -29,7 +29,7 @@ _BROKERS: Final = r"kafka|rabbit|mq|topic|queue|exchange"
 _OF_A_BROKER: Final = re.compile(_BROKERS, re.IGNORECASE)
 _PHRASES: Final = {
     PUBLISHER: re.compile(
-        rf"\b(?:delivered to|creat(?:ed|ing)|scheduled|submitted)\b|\bto (?:the )?(?:{_BROKERS})", re.IGNORECASE
+        rf"\b(?:delivered to|creat(?:ed|ing)|put|scheduled|submitted)\b|\bto (?:the )?(?:{_BROKERS})", re.IGNORECASE
     ),
     CONSUMER: re.compile(rf"\bfrom (?:the )?(?:{_BROKERS})", re.IGNORECASE),
 }

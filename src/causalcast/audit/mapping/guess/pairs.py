@@ -167,7 +167,7 @@ def extends(reading: Reading, pair: Pair) -> bool:
     taken = side_of(reading, *TAKING)
     # What a publisher logs of its own messages is a reply, unless all are peers of a broadcast.
     has_replies = not taken.logs.isdisjoint(pair.sent.logs) and not taken.logs <= sent.logs
-    has_strays = any(len(step.lines) == 1 and not step.kind.verb for step in reading.of(*TAKING)) or any(
+    has_strays = any(len(step.lines) == 1 and not step.kind.verb for step in reading.of(*TAKING, *TROUBLE)) or any(
         step.kind.verb != "published" and pair.sent.mentions.keys().isdisjoint(step.kind.lines)
         for step in reading.of("published")
     )

@@ -32,6 +32,7 @@ if TYPE_CHECKING:
     from collections.abc import Container, Iterator, Sequence
 
     from causalcast.audit.mapping.guess.sample import SampleLine
+    from causalcast.audit.mapping.guess.tokens import LineTokens
 
 Slot = int | str
 """The position of a token, or the path of a field."""
@@ -215,24 +216,23 @@ def _in_fields(line: SampleLine) -> Iterator[tuple[str, ValueForm, Mention]]:
 def _in_text(line: SampleLine, frequent: Container[str]) -> Iterator[tuple[str, ValueForm, Mention]]:
     """Yield the name, the form and the mention of each value in a line's text.
 
-    The line's own time is no value, and neither is a `frequent` word.
+    The line's own time is no value, and neither are the brackets around it, nor a `frequent` word.
     """
     texts, payloads, _ = line.tokens
     phrases: dict[int, list[int]] = {}
+    own_time = _own_time(line.tokens)
     for first, end in line.tokens.phrases():
-        phrases.setdefault(first, []).append(end)
+        if not first <= own_time < end or (first < own_time and end == len(texts)):
+            phrases.setdefault(first, []).append(end)
     name = ""
     payload_end = 0
-    has_own_time = False
     for at, text in enumerate(texts):
         if at in payloads:
             payload_end = payloads[at]
             name = text
             if texts[payload_end - 1] in "})]":
                 yield "{}", ValueForm.PAYLOAD, Mention("".join(texts[at:payload_end]), at, payload_end)
-        is_own_time = not (has_own_time or at < payload_end) and _is_a_time(text, at)
-        has_own_time |= is_own_time
-        for end in () if is_own_time else phrases.get(at, ()):
+        for end in phrases.get(at, ()):
             marks = "".join(each for each in texts[max(at - 2, 0) : at] if not each[0].isalnum())
             yield name + marks, ValueForm.PHRASE, Mention("".join(texts[at:end]), at, end)
         if not (text[0].isalnum() or text[0] == "_"):
@@ -243,17 +243,21 @@ def _in_text(line: SampleLine, frequent: Container[str]) -> Iterator[tuple[str, 
             if text not in frequent:
                 yield name, ValueForm.WORDS, Mention(text, at, at + 1)
             name = text if is_key or not is_in_payload else name
-        elif not is_own_time:
+        elif at != own_time:
             is_measure = _MEASURE.fullmatch(text) or (at + 2 < len(texts) and texts[at + 2] in _UNITS)
             yield name, ValueForm.MEASURE if is_measure else ValueForm.NAME, Mention(text, at, at + 1)
 
 
-def _is_a_time(token: str, at: int) -> bool:
-    """Return whether the token at a position of a line may be the time at which that line was written."""
-    if not token[0].isdigit():
-        return False
-    is_a_clock = (ANY_TIME.fullmatch(token) and TIMESTAMP.search(token)) or _SHORT_CLOCK.fullmatch(token)
-    return bool(is_a_clock or (at <= 1 and _SINCE_1970.fullmatch(token)))
+def _own_time(tokens: LineTokens) -> int:
+    """Return the position of the time at which a line was written: the first outside its payloads, or else -1."""
+    payload_end = 0
+    for at, text in enumerate(tokens.texts):
+        payload_end = tokens.payloads.get(at, payload_end)
+        if at >= payload_end and text[0].isdigit():
+            is_a_clock = (ANY_TIME.fullmatch(text) and TIMESTAMP.search(text)) or _SHORT_CLOCK.fullmatch(text)
+            if is_a_clock or (at <= 1 and _SINCE_1970.fullmatch(text)):
+                return at
+    return -1
 
 
 def _joined(anchor: Column, columns: Sequence[Column]) -> list[Column]:

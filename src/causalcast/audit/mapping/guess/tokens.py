@@ -64,7 +64,8 @@ class LineTokens(NamedTuple):
                 continue
             before = texts[at - 1] if at else ""
             is_a_name = depth or before in ("=", "'", '"') or text.upper() in LEVELS or side_named_by(text)
-            if texts[at + 1 : at + 3] == ["(", ")"]:  # the function that logs
+            after = "".join(texts[at + 1 : at + 3])
+            if after == "()" or (before == ":" == after[:1] and after[1:].isdecimal()):  # `send()` and `app:send:44`
                 continue
             if texts[at + 1 : at + 3] == [before, ":"] and not before.isspace():
                 words.add(f"{before}{text}{before}")
