@@ -88,7 +88,7 @@ def name_origins(by_file: Sequence[tuple[str, Sequence[SampleLine]]]) -> str:
 
     `orders/app.log` and `billing/app.log` differ by their folder, and `orders/logs/app.log` by the one above it.
     """
-    files = [_File(PurePath(path), lines) for path, lines in by_file if lines]
+    files = [_SampledFile(PurePath(path), lines) for path, lines in by_file if lines]
     alike = [(one.path, other.path) for one, other in itertools.combinations(files, 2) if _are_two_writers(one, other)]
     if not alike:
         return FILE
@@ -99,12 +99,12 @@ def name_origins(by_file: Sequence[tuple[str, Sequence[SampleLine]]]) -> str:
     return f"{{{PARENT if is_by_parent else FOLDER}}}/{{{FILE}}}"
 
 
-class _File(NamedTuple):
+class _SampledFile(NamedTuple):
     path: PurePath
     lines: Sequence[SampleLine]
 
 
-def _are_two_writers(one: _File, other: _File) -> bool:
+def _are_two_writers(one: _SampledFile, other: _SampledFile) -> bool:
     """Return whether two files of one name are no copies, and overlap in time or are mostly about different things."""
     if one.path.parent == other.path.parent or one.lines[0].origin != other.lines[0].origin:
         return False
