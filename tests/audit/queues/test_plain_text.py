@@ -112,6 +112,15 @@ def test_workers_that_cannot_be_told_apart_or_dated_are_refused_with_advice(tmp_
         run_audit(tmp_path / "rq.log", mapping="rq")
 
 
+def test_workers_whose_folders_have_one_name_are_told_apart_by_the_folder_above(tmp_path: Path) -> None:
+    for pod in "ab":
+        write(tmp_path / pod / "logs" / "0.log", (DATA / "celery.log").read_text())
+
+    with pytest.raises(InputUnusable, match=r'process = "\{\$parent\}/\{\$file\}"'):
+        run_audit(tmp_path, mapping="celery")
+    assert run_audit(tmp_path, mapping={"preset": "celery", "fields": {"process": "{$parent}/{$file}"}}).events
+
+
 @pytest.mark.parametrize(("sorters_of_each", "event"), [(1, "acknowledged"), (3, "deliver")])
 def test_a_guess_needs_no_known_word(tmp_path: Path, sorters_of_each: int, event: str) -> None:
     """Neither the fields' names nor the word for handling are known. Parcel 25 is never sorted."""

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from causalcast.audit.mapping.file import FILE, FOLDER
+from causalcast.audit.mapping.file import FILE, FOLDER, PARENT
 from causalcast.audit.mapping.patterns import TIMESTAMP
 from causalcast.audit.queues.findings import log_line
 from causalcast.audit.queues.quoting import with_texts
@@ -37,7 +37,7 @@ def doubts_on_processes(
 
     A field that the mapping names is trusted. So is a file of its own, where the group's other pods have theirs.
     """
-    if {FILE, FOLDER}.isdisjoint(mapping.paths("process")):
+    if {FILE, FOLDER, PARENT}.isdisjoint(mapping.paths("process")):
         return
     doubted = {row["process"] for row in database.rows(_OF_A_LONE_CONSUMER)}
     doubted.update(name for (_, _, tally), _ in pieces if len(tally.periods) > 1 for name in tally.periods)

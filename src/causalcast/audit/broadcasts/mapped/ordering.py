@@ -6,6 +6,7 @@ import itertools
 import re
 from collections import Counter
 from dataclasses import dataclass
+from pathlib import PurePath
 from typing import TYPE_CHECKING, Final
 
 import numpy as np
@@ -13,7 +14,7 @@ import numpy as np
 from causalcast.audit.arrays import keys_of, order_of
 from causalcast.audit.errors import InputUnusable
 from causalcast.audit.mapping.extraction import codes_of, joined, numbers_of
-from causalcast.audit.mapping.file import FILE, FOLDER
+from causalcast.audit.mapping.file import FILE, FOLDER, PARENT
 from causalcast.audit.reading import rotation
 
 if TYPE_CHECKING:
@@ -103,7 +104,10 @@ def _check(mapping: LogMapping, process: str, periods: Mapping[str, tuple[int, i
         if rotation.log_of(one) == rotation.log_of(other):
             continue
         both = f"{process} has events in {one} and in {other}"
-        named_by = FOLDER if FILE in mapping.paths("process") else mapping.paths("process")[0]
+        above = PurePath(one).parent
+        other_above = PurePath(other).parent
+        folder = PARENT if above != other_above and above.name == other_above.name else FOLDER
+        named_by = folder if FILE in mapping.paths("process") else mapping.paths("process")[0]
         apart = f'tell them apart, as with process = "{{{named_by}}}/{{$file}}"'
         if before is None or after is None:
             raise InputUnusable(

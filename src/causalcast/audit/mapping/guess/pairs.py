@@ -48,6 +48,7 @@ _OF_FORMS: Final = {ValueForm.MEASURE: 1 / 2, ValueForm.WORDS: 1 / 4}
 _EITHER: Final = "either"
 """The part of a line that leans to neither side."""
 _IN_ORDER: Final = 0.2
+"""The share of a pair's values that one log must show as sent before they are received."""
 _RUN: Final = 3
 """So many values in a row on both sides are no chance."""
 _SECOND: Final = 10**9
