@@ -20,7 +20,7 @@ from harness.limits import set_limits
 from tests.audit.local import run_audit
 from tests.audit.mapping.logs import json_lines, write
 from tests.audit.queues.brute_force import cases_in, judge
-from tests.audit.queues.runs import LIFETIME, Setting, faulty_run, healthy_run, mapping
+from tests.audit.queues.runs import LIFETIME, Setting, faulty_run, healthy_run, mapping, story
 from tests.effort import examples
 
 if TYPE_CHECKING:
@@ -110,6 +110,17 @@ def test_spark_finds_it_in_rows_of_any_order(spark: SparkSession, limits, seed: 
     handled = {(each["group"], each["id"]) for each in happened if each["event"] == "acknowledged"}
     assert sum(row.handled for row in audit.groups.collect()) == len(handled)
     assert sum(row.handled for row in audit.lag.collect()) == len(handled)
+
+
+@pytest.mark.thorough
+def test_spark_owes_a_message_without_a_topic_to_every_group(spark: SparkSession, limits) -> None:
+    limits(stages, SLICE_ROWS=10, BUCKET_ROWS=20, LOCAL_BUCKETS=1)
+    published = [f"{n} api published m{n} topic=" for n in range(40)]
+    logged = story(*published, *(f"{n + 0.1} billing-a acknowledged m{n}" for n in range(40) if n != 20))
+
+    audit = audit_in_session(spark, spark.createDataFrame(logged, COLUMNS), mapping=mapping(grace=0))
+
+    assert [(row.kind, row.message) for row in audit.findings.collect()] == [("lost", "m20")]
 
 
 @pytest.mark.thorough

@@ -175,6 +175,21 @@ def test_pods_that_share_a_name_get_no_pass_and_a_restarted_one_does(tmp_path: P
     assert verdict == "pass" or "begins m10 again during its own attempt" in result.doubts[0]
 
 
+@pytest.mark.parametrize("process", ["$file", "$folder", "$parent"])
+def test_pods_in_one_file_get_no_pass_whichever_part_of_its_path_names_them(tmp_path: Path, process: str) -> None:
+    steps = [
+        (n + at, 1, f"{verb} m{n}") for n in range(30) for at, verb in ((0, "Sent"), (0.1, "Began"), (5, "Billed"))
+    ]
+    lines = [
+        f"billing-{pod} app {stamp(second)} {text}" for second, pod, text in sorted([*steps, (12, 2, "Began m10")])
+    ]
+    log = write(tmp_path / "billing" / "logs" / "all.log", "\n".join(lines))
+
+    result = run_audit(log, mapping=SENTENCES | {"fields": {"process": process}})
+
+    assert "begins m10 again during its own attempt" in result.doubts[0]
+
+
 def test_a_log_that_ends_well_before_the_losses_begin_is_not_blamed_for_them() -> None:
     logs = orders(600, lost=range(151, 600, 4))
     for each in logs[:160]:

@@ -109,6 +109,17 @@ def test_a_pod_that_has_gone_is_reported_and_not_waited_for_and_a_loss_that_was_
     assert (monitor.named("withdrawn"), monitor.named("lost")) == (["m50"], ["m50", "m60"])
 
 
+@pytest.mark.parametrize("groups", [["billing"], {"orders": ["billing"]}])
+def test_a_message_that_never_arrives_is_lost_though_only_consumers_name_topics(groups) -> None:
+    monitor = Monitor(mapping(grace=10, groups=groups))
+
+    for start in range(0, 120, 30):
+        monitor.step([each | {"topic": None} for each in published(range(start, start + 30))])
+        monitor.step(handled(range(start, start + 30), without=[40]))
+
+    assert [(case["kind"], case["message"], case["status"]) for case in monitor.cases] == [("lost", "m40", "violated")]
+
+
 def test_withdrawing_an_undecided_loss_takes_nothing_from_the_certain_ones() -> None:
     monitor = Monitor(mapping(grace=10, groups=["billing"]))
     of_no_group = [each | {"group": None} for each in handled([40], "unknown")]
