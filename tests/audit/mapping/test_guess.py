@@ -324,6 +324,46 @@ def test_a_log_that_both_sides_write_gets_both_proposed(tmp_path, life) -> None:
     assert_that_the_saved_proposal_finds_one_loss(logs(tmp_path, among_requests, 12), 12)
 
 
+@pytest.mark.parametrize("marked", [0, 1])
+def test_a_word_of_the_data_does_not_narrow_a_side(tmp_path, marked: int) -> None:
+    def life(n):
+        lines = with_many_steps(n)
+        pod, text = lines[marked]
+        lines[marked] = (pod, text if n % 4 == 0 else f"{text} with a task")
+        return lines[:1] if n == 20 else lines
+
+    assert_that_the_saved_proposal_finds_one_loss(logs(tmp_path, life))
+
+
+def test_an_emoji_may_be_all_that_tells_the_event(tmp_path) -> None:
+    def life(n):
+        words = NAMES[n].lower()
+        return [("producer", f"INFO - \N{OUTBOX TRAY} {words}"), ("consumer", f"INFO - \N{INBOX TRAY} {words}")]
+
+    assert_that_the_saved_proposal_finds_one_loss(logs(tmp_path, lambda n: life(n)[: 1 + (n != 3)], 9), 9)
+
+
+@pytest.mark.parametrize("prefix", ["{ level=INFO }", "{main}", "{'level': 'INFO'}"])
+def test_a_line_that_begins_with_a_brace_and_is_no_json_keeps_its_text(tmp_path, prefix: str) -> None:
+    for name, verb, lost in (("a", "Sent", None), ("w", "Got", 20)):
+        lines = (f"{prefix} {verb} order r{n} size=1\n" for n in range(40) if n != lost)
+        (tmp_path / f"{name}.log").write_text("".join(lines))
+
+    patterns = {"published": "Sent order {id}", "acknowledged": "Got order {id}"}
+
+    assert tomllib.loads(guess_for([str(tmp_path)]).text)["patterns"] == patterns
+
+
+def test_the_few_customers_of_many_messages_are_no_ids(tmp_path) -> None:
+    def life(n):
+        pod, verb = ("producer", "Sent") if n < 100 else ("consumer", "Received")
+        return [(pod, f"{verb} message r{n} of customer-7f3a-{n % 4}-9b2c")]
+
+    patterns = tomllib.loads(guess_for([str(logs(tmp_path, life, 200))]).text)["patterns"]
+
+    assert patterns["published"] == "Sent message {id}"
+
+
 def test_a_consumer_that_hands_messages_on_does_not_publish_what_it_gets(tmp_path) -> None:
     folder = logs(tmp_path, lambda n: [("relay", f"Received order r{n}"), ("relay", f"Sent order r{n}")])
 
@@ -476,9 +516,22 @@ def test_few_messages_and_several_runs_are_found_among_a_clients_lines(tmp_path,
     assert patterns == {"published": "Sent event {id}", "acknowledged": "Received event {id}"}
 
 
-@pytest.mark.parametrize("number", [3, 40])
-def test_a_clients_lines_alone_get_no_proposal(tmp_path, number: int) -> None:
-    assert not guess_for([str(logs(tmp_path, start_up, number))]).is_complete
+def rebalancing(n: int) -> list[tuple[str, str]]:
+    """The members of a group come and go as messages do."""
+    client = "o.a.k.c.c.i.ConsumerCoordinator - [Consumer clientId=c-1, groupId=g]"
+    return [("w", f"{client} {words} c-1-5b55237d-{n}") for words in ("Started to join as", "Finished the sync of")]
+
+
+def with_the_same_sentences(n: int) -> list[tuple[str, str]]:
+    """Only the name of the application, before the sentence, tells its log from the other's."""
+    return [(pod, f"INFO --- [kafka-{pod}] o.s.Boot : {NAMES[n].lower()}") for pod in ("producer", "consumer")]
+
+
+@pytest.mark.parametrize(
+    ("life", "number"), [(start_up, 3), (start_up, 40), (rebalancing, 40), (with_the_same_sentences, 6)]
+)
+def test_a_clients_lines_alone_get_no_proposal(tmp_path, life, number: int) -> None:
+    assert not guess_for([str(logs(tmp_path, life, number))]).is_complete
 
 
 @pytest.mark.parametrize("has_times", [True, False])
@@ -635,6 +688,15 @@ def test_one_known_id_shows_its_lines_and_chooses_the_mapping(tmp_path, capsys, 
     assert re.findall(r"# \S+/(\w\.log:\d+): ", printed.err) == ["a.log:168", "w.log:167"]
     assert run_command([*command, "m5.5"]) == 2
     assert "no line has the id 'm5.5'" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("line", ["{verb} 7,r{n},3", "{verb} attic:r{n}:21"])
+def test_a_known_id_is_found_between_numbers(tmp_path, line: str) -> None:
+    folder = logs(
+        tmp_path, lambda n: [(pod, line.format(verb=verb, n=n)) for pod, verb in (("a", "Sent"), ("w", "Got"))]
+    )
+
+    assert re.findall(r"# \S+/(\w\.log:\d+): ", guess_for([str(folder)], known="r2").text) == ["a.log:3", "w.log:3"]
 
 
 def test_a_pod_without_the_known_id_is_read_at_the_same_time(tmp_path, limits) -> None:

@@ -141,7 +141,7 @@ def record_of(line: str) -> Any:
 def searched_text(record: Record, text: bytes | str | None) -> str:
     """Return the text in which patterns are looked for: the line, or the texts within a JSON object or a row."""
     line = text.decode(errors="replace") if isinstance(text, bytes) else text
-    if line is None or (line.startswith("{") and not line.startswith("{'")):
+    if line is None or _OBJECT.match(line):
         texts = " ".join(value.strip() for value in record.values() if isinstance(value, str))
         # An unknown export has many lines, of which a pattern would find only the first.
         return texts if texts or line is None or _INNER_ARRAY.search(line) else line

@@ -44,7 +44,7 @@ def guess_by_preset(chunks: Sequence[tuple[str, RecordChunk]]) -> MappingGuess |
         return MappingGuess(text)
     sample, jobs = _lines_and_jobs(name, chunks)
     has_other_logs = any(line.log not in jobs.logs for line in sample)
-    sent = sender_of(jobs, columns_in(sample, None)) if has_other_logs else None
+    sent = sender_of(jobs, sample, columns_in(sample, None)) if has_other_logs else None
     if sent is None:
         return MappingGuess(text)
     kind, *others = ShapeSorter(sample).around([sent.mentions])

@@ -74,7 +74,7 @@ def is_worth_proposing(reading: Reading, form: ValueForm, sample: Sequence[Sampl
 def _sequences(reading: Reading, *events: str) -> list[list[str]]:
     """Return the ids of some events for each process, in the order of its lines."""
     by_process: dict[str, list[str]] = {}
-    for message, line in sorted(reading.lines(*events), key=lambda each: (each[1].time, each[1].place)):
+    for message, line in sorted(reading.lines(*events), key=lambda each: each[1].moment):
         by_process.setdefault(line.process, []).append(message)
     return list(by_process.values())
 
@@ -196,7 +196,7 @@ def _echoes(reading: Reading) -> Iterator[tuple[str, str]]:
     values = {line: line.tokens.in_payloads() for line in ids}
     uses = Counter(value for some in values.values() for value in some)
     latest: dict[str, SampleLine] = {}
-    for line in sorted(labels, key=lambda each: (each.time, each.place)):
+    for line in sorted(labels, key=lambda each: each.moment):
         if line in ids:
             latest[line.process] = line
         elif (event := latest.get(line.process)) is not None:

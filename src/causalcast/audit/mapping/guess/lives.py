@@ -56,7 +56,7 @@ class Step:
         """For each id and process, the time and place of its last line on each topic."""
         places: dict[tuple[str, str], dict[str, tuple[int, int]]] = {}
         for message, lines in self.lines.items():
-            for line in sorted(lines, key=lambda line: (line.time, line.place)):
+            for line in sorted(lines, key=lambda line: line.moment):
                 topic = line.topic if self.by_topic else ""
                 places.setdefault((message, line.process), {})[topic] = line.time, line.place
         return places

@@ -7,6 +7,7 @@ import itertools
 import math
 import re
 from dataclasses import replace
+from operator import attrgetter
 from typing import TYPE_CHECKING, Any, Final
 
 import pyarrow as pa
@@ -29,7 +30,7 @@ from causalcast.audit.mapping.guess.evidence import (
 )
 from causalcast.audit.mapping.guess.kinds import ShapeSorter, event_fields, kinds_by_word
 from causalcast.audit.mapping.guess.lives import readings_of
-from causalcast.audit.mapping.guess.pairs import best_pairs, extends, has_the_lines, pairs_by_hints, reading_of_pair
+from causalcast.audit.mapping.guess.pairs import best_pairs, extends, has_the_lines, reading_of_pair
 from causalcast.audit.mapping.guess.proposal import EMPTY_FORM, LONGEST_SAMPLE, MappingGuess, as_comment, proposal_for
 from causalcast.audit.mapping.guess.sample import (
     MOST_RECORDS,
@@ -40,7 +41,7 @@ from causalcast.audit.mapping.guess.sample import (
     records_around,
     sample_lines,
 )
-from causalcast.audit.mapping.guess.shared import ValueForm, columns_in, id_candidates, says_sent
+from causalcast.audit.mapping.guess.shared import ValueForm, columns_in, id_candidates, largest, says_sent
 from causalcast.audit.mapping.guess.system import (
     add_sentence_fields,
     name_origins,
@@ -60,6 +61,7 @@ if TYPE_CHECKING:
     from causalcast.audit.mapping.file import LogMapping
     from causalcast.audit.mapping.guess.kinds import LineKind
     from causalcast.audit.mapping.guess.lives import Reading
+    from causalcast.audit.mapping.guess.pairs import Pair
     from causalcast.audit.mapping.guess.sample import SampleAround, SampleLine
     from causalcast.audit.mapping.guess.shared import Column
     from causalcast.audit.mapping.records import RecordChunk
@@ -73,6 +75,8 @@ _MOST_ATTEMPTS: Final = 3
 """The readings that are written out, until patterns set all events of one apart."""
 _MOST_PAIRS: Final = 6
 """The pairs that are written out, until each side of one has a pattern."""
+_CLOSE: Final = 1.0
+"""The points that a pair may lack, and still be preferred to one whose patterns also find other lines."""
 _MOST_QUOTED: Final = 60
 _RIVAL: Final = 0.5
 """The share of the best score from which on a reading of other lines raises a doubt."""
@@ -175,6 +179,7 @@ def _readings(
     """Yield each reading that is worth proposing, with its rank among those of nearly the same score."""
     fields = event_fields(sample)
     sorter = ShapeSorter(sample)
+    columns = largest(columns, known, attrgetter("process"))
     for mentions, is_called_id, form in id_candidates(columns, len(sample), known):
         ways: list[tuple[str | None, list[LineKind]]] = [
             (path, kinds_by_word(words, mentions)) for path, words in fields
@@ -270,29 +275,47 @@ def _reading_or_pair(
     columns = columns_in(sample, known)
     readings = _best_readings(sample, columns, known)
     guess, reading = _best_written(readings, process, probes)
-    pairs = list(itertools.islice(best_pairs(columns, known, reading), _MOST_PAIRS))
-    is_settled = pairs and pairs[0].says_sent and len({line.origin for line in sample}) > 1
-    by_hints = [] if is_settled else pairs_by_hints(sample, known, pairs[0].merit if pairs else 0)
-    pairs = by_hints[:_MOST_PAIRS] or pairs
-    if not pairs:
+    pairs = itertools.islice(best_pairs(sample, columns, known), _MOST_PAIRS)
+    if (best := next(pairs, None)) is None:
         has_sender = len({line.process for line in sample}) > 1 and any(map(says_sent, sample))
         may_be_numbered = known is None and has_sender and not any(map(crossing_ids, readings))
         if may_be_numbered and (numbered := _readings_of_numbers(sample)):
             guess, _ = _best_written(numbered, process, probes)
         return guess
     # A reading without doubts that lacks the pair's lines is about something else, and must not earn a verdict.
-    if reading is not None and has_the_lines(reading, pairs[0].taken[0]):
+    if reading is not None and has_the_lines(reading, best.taken[0]):
         # Within one log, only verbs tell a consumer's steps from those of the publisher.
-        has_verbs = not by_hints or all(step.kind.verb in TAKING for step in reading.of(*TAKING))
-        is_plain = guess.is_set_apart and has_verbs and extends(reading, pairs[0])
-        if is_plain or not guess.doubts:
+        has_verbs = not best.is_one_log or all(step.kind.verb in TAKING for step in reading.of(*TAKING))
+        knows_better = not best.is_told_by_words and has_the_lines(reading, best.sent) and bool(crossing_ids(reading))
+        if not guess.doubts or (guess.is_set_apart and has_verbs and (knows_better or extends(reading, best))):
             return guess
-    for line in sample:
-        line.process = line.origin if by_hints else line.log
+    return _written_pair(best, pairs, sample, (log, origin), probes)
+
+
+def _written_pair(
+    best: Pair,
+    others: Iterable[Pair],
+    sample: Sequence[SampleLine],
+    selectors: tuple[list[str], str],
+    probes: dict[str, list[str]],
+) -> MappingGuess:
+    """Return the best pair that has patterns, or one nearly as good if only its patterns find no other lines.
+
+    The `selectors` are those of a line's log and its origin.
+    """
+    log, origin = selectors
     sorter = ShapeSorter(sample)
-    written = (proposal_for(reading_of_pair(pair, sorter), [origin] if by_hints else log, probes) for pair in pairs)
-    first = next(written)
-    return next((each for each in itertools.chain([first], written) if each.is_complete), first)
+
+    def written(pair: Pair) -> tuple[MappingGuess, float]:
+        for line in sample:
+            line.process = line.origin if pair.is_one_log else line.log
+        return proposal_for(reading_of_pair(pair, sorter), [origin] if pair.is_one_log else log, probes), pair.score
+
+    first = written(best)
+    complete = (each for each in itertools.chain([first], map(written, others)) if each[0].is_complete)
+    guess, score = next(complete, first)
+    rivals = (each for each, _ in itertools.takewhile(lambda each: each[1] >= score - _CLOSE, complete))
+    return next((each for each in itertools.chain([guess], rivals) if each.is_set_apart), guess)
 
 
 def _best_written(

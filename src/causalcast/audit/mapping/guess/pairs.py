@@ -1,57 +1,50 @@
 """Finds the *pair*: the side that sends the messages, and the side that gets them.
 
-That is the two sides with the greatest `merit`: they share many values, few of which repeat, and their hints fit their
-parts. The pair is proposed where the full reading is in doubt, and does not extend it. It never earns a verdict.
+That is the two sides with the best score, if what they share is no chance. The pair is proposed where the full reading
+is in doubt, and does not extend it. It never earns a verdict.
 """
 
 from __future__ import annotations
 
+import heapq
 import itertools
 import math
-import re
 import statistics
+from functools import cache, partial
+from operator import attrgetter
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from causalcast.audit.mapping.guess.hints import BROKER, CONSUMER, PUBLISHER
+from causalcast.audit.mapping.guess.hints import PUBLISHER
 from causalcast.audit.mapping.guess.lives import ENDINGS, reading_with
-from causalcast.audit.mapping.guess.shared import ValueForm, columns_in, in_same_order, shared_values
-from causalcast.audit.mapping.guess.sides import NEARLY_ALL, Side, side_of, sides_in
-from causalcast.audit.mapping.guess.words import TAKING, TROUBLE, event_meant_by
+from causalcast.audit.mapping.guess.scores import AS_CONSUMER, AS_PUBLISHER, PairScorer, features_of_pair
+from causalcast.audit.mapping.guess.shared import in_same_order, largest, shared_values
+from causalcast.audit.mapping.guess.sides import NEARLY_ALL, Side, examples_of, side_of, sides_in
+from causalcast.audit.mapping.guess.words import TAKING, TROUBLE, side_of_log
 from causalcast.audit.mapping.patterns import VALUE
 from causalcast.audit.mapping.promise import QUEUE_EVENTS
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, KeysView, Sequence
+    from collections.abc import Iterator, Sequence
 
     from causalcast.audit.mapping.guess.kinds import ShapeSorter
     from causalcast.audit.mapping.guess.lives import Reading
     from causalcast.audit.mapping.guess.sample import SampleLine
     from causalcast.audit.mapping.guess.shared import Column
 
+_MOST_SIDES: Final = 45
+"""The most sides that are tried as the publisher's, and as a consumer's."""
 _MOST_PAIRS: Final = 200
-_MOST_TRIED: Final = 10
-"""The most pairs of one log whose order is looked at."""
-_AS_GOOD: Final = 0.95
-"""The share of the best merit from which on the plainer id is chosen."""
 _MOST: Final = 0.8
 _MOST_KINDS: Final = 2
 """The most kinds of lines for one event in a reading that is in doubt, and is still proposed in place of the pair."""
-_LEAST_VALUES: Final = 2.5
-"""The number of values up to which two sides may well share them by chance."""
-_SAYS_SENT: Final = 4
-_SAYS_TAKEN: Final = 2
-"""The factors by which those values count if the verbs of a side fit its part."""
-_COUNTER: Final = re.compile(r"\d{1,3}")
-_OF_COUNTERS: Final = 1 / 4
-"""The factor by which small numbers count, which any two counters share."""
-_OF_FORMS: Final = {ValueForm.MEASURE: 1 / 2, ValueForm.WORDS: 1 / 4}
-_EITHER: Final = "either"
-"""The part of a line that leans to neither side."""
+_LEAST_SCORE: Final = 4.5
+"""The score below which a pair is mostly chance. One short value reaches it only if both sides say what they do."""
+_LEAST_SHARED: Final = 1 / 3
+"""The result of `_shared_once` below which values are no ids, such as five customers who have 200 messages."""
 _IN_ORDER: Final = 0.2
 """The share of a pair's values that one log must show as sent before they are received."""
 _RUN: Final = 3
 """So many values in a row on both sides are no chance."""
-_SECOND: Final = 10**9
 
 
 class Pair(NamedTuple):
@@ -59,97 +52,97 @@ class Pair(NamedTuple):
 
     sent: Side
     taken: list[Side]
-    merit: float
+    score: float
 
     @property
     def says_sent(self) -> bool:
         """Whether the publisher's lines seem to say what they are."""
-        return not self.sent.hints.isdisjoint({"published", PUBLISHER})
+        return "published" in self.sent.verbs or (PUBLISHER in self.sent.hints and "received" not in self.sent.verbs)
 
     @property
-    def lines(self) -> list[KeysView[SampleLine]]:
-        """The lines of each side."""
-        return [side.mentions.keys() for side in (self.sent, *self.taken)]
+    def is_told_by_words(self) -> bool:
+        """Whether a verb or a name tells which side publishes. Else only the clocks do, which may differ."""
+        lines = (line for side in (self.sent, *self.taken) for line in side.mentions)
+        return any(line.direction or side_of_log(line.log) for line in lines)
+
+    @property
+    def is_one_log(self) -> bool:
+        """Whether both sides write one log."""
+        return not self.sent.logs.isdisjoint(self.taken[0].logs)
 
 
-def best_pairs(columns: Sequence[Column], known: str | None, reading: Reading | None) -> Iterator[Pair]:
+def best_pairs(sample: Sequence[SampleLine], columns: Sequence[Column], known: str | None) -> Iterator[Pair]:
     """Yield the pairs that show more than chance, the best first. No two have the same lines.
 
-    With the `known` id of one message, both sides have it, and any merit will do. Where neither verbs nor names tell
-    who publishes, the best `reading` does, since the clocks of two logs may differ by more than a message takes.
+    A word of the data may score well, as `OK` does in `Checked o1: OK`, and the messages without it would count as
+    lost. So each pair is widened to the sides that it is a part of, if those share more values.
+    With the `known` id of one message, both sides have it, and that is evidence enough.
     """
-    sides = sides_in([column for column in columns if known is None or known in column.first_lines], known)
+    scorer, sides = _sides(sample, columns, known)
+    senders = heapq.nlargest(_MOST_SIDES, sides, key=partial(scorer.best_score, weights=AS_PUBLISHER))
+    takers = heapq.nlargest(_MOST_SIDES, sides, key=partial(scorer.best_score, weights=AS_CONSUMER))
     found = [
-        Pair(sent, [taken], merit(sent, taken))
-        for one, other in itertools.combinations(sides, 2)
-        if _may_pair(one, other)
-        for sent, taken in ((one, other), (other, one))
+        Pair(sent, [taken], scorer.score(sent, taken))
+        for sent, taken in itertools.product(senders, takers)
+        if _may_pair(sent, taken)
     ]
-    found.sort(key=lambda pair: -pair.merit)
-    found = [pair for pair in found[:_MOST_PAIRS] if known is not None or _shows_enough(pair.sent, pair.taken[0])]
-    found = [pair for pair in found if is_no_chance(pair.sent, pair.taken[0])]
-    senders = set() if reading is None else side_of(reading, "published").logs
-    while found:
-        as_good = [pair for pair in found if pair.merit >= _AS_GOOD * found[0].merit]
-        best = max(as_good, key=lambda pair: _rank(pair, senders))
-        yield best._replace(taken=[*best.taken, *_other_step(best.taken[0], sides)])
-        found = [pair for pair in found if pair.lines != best.lines]
+    found.sort(key=_rank, reverse=True)
+    wholes = cache(lambda side: [side, *filter(side.is_part_of, sides)])
+    breadth = cache(_breadth)
+    seen = []
+    for narrow in (each for each in found[:_MOST_PAIRS] if _is_evident(each, known)):
+        ways = _ways(narrow, wholes(narrow.sent), wholes(narrow.taken[0]))
+        sent, taken = max(ways, key=lambda way: breadth(*way))
+        if (lines := (sent.mentions.keys(), taken.mentions.keys())) not in seen:
+            seen.append(lines)
+            yield Pair(sent, [taken, *_other_step(taken, sides)], narrow.score)
 
 
-def pairs_by_hints(sample: Sequence[SampleLine], known: str | None, to_beat: float) -> list[Pair]:
-    """Return the best pairs that only hints and the order of lines tell apart, as in a log that both sides write.
-
-    There are none unless the best clearly has more than some merit. Each line then keeps its part as its `log`.
-    """
-    names = {line: (line.process, line.log) for line in sample}
-    for line in sample:
-        line.process = line.log = PUBLISHER if line.leaning > 0 else CONSUMER if line.leaning < 0 else _EITHER
-    found = itertools.islice(best_pairs(columns_in(sample, known), known, None), _MOST_TRIED)
-    pairs = [pair for pair in found if (pair.says_sent or _precedes_a_receipt(pair)) and _is_in_order(pair)]
-    if pairs and _AS_GOOD * pairs[0].merit > to_beat:
-        return pairs
-    for line in sample:
-        line.process, line.log = names[line]
-    return []
-
-
-def sender_of(taken: Side, columns: Sequence[Column]) -> Side | None:
+def sender_of(taken: Side, sample: Sequence[SampleLine], columns: Sequence[Column]) -> Side | None:
     """Return the best of the sides that say that they publish what a consumer gets, if there is one."""
-    senders = (side for side in sides_in(columns, None) if "published" in side.verbs and _may_pair(side, taken))
-    pairs = [Pair(sent, [taken], merit(sent, taken)) for sent in senders]
-    return max(pairs, key=lambda pair: (pair.merit, _rank(pair, set()))).sent if pairs else None
+    scorer, sides = _sides(sample, columns, None)
+    of_other_logs = (side for side in sides if side.logs.isdisjoint(taken.logs))
+    senders = [side for side in of_other_logs if "published" in side.verbs and _may_pair(side, taken)]
+    return max(senders, key=lambda sent: scorer.score(sent, taken), default=None)
 
 
-def merit(sent: Side, taken: Side) -> float:
-    """Return the number of values that two sides share, weighed by what their words say."""
-    common = sent.first_lines.keys() & taken.first_lines.keys()
-    of_the_words = statistics.fmean(sent.as_sender[each] * taken.as_taker[each] for each in common)
-    return _evidence(sent, taken) * of_the_words * math.sqrt(sent.purity * taken.purity)
+def _sides(sample: Sequence[SampleLine], columns: Sequence[Column], known: str | None) -> tuple[PairScorer, list[Side]]:
+    columns = largest(columns, known, attrgetter("role"))
+    scorer = PairScorer(sample, columns)
+    return scorer, [side for side in sides_in(columns, scorer.crossing) if known is None or known in side.first_lines]
 
 
-def _shows_enough(sent: Side, taken: Side) -> bool:
-    """Return whether two sides share enough values. One will do if both say what they do, and a few if neither does."""
-    of_verbs = (_SAYS_SENT if "published" in sent.verbs else 1) * (1 if taken.verbs.isdisjoint(TAKING) else _SAYS_TAKEN)
-    return sent.verbs.isdisjoint(TROUBLE) and _evidence(sent, taken) * of_verbs > _LEAST_VALUES
+def _rank(pair: Pair) -> tuple[float, ...]:
+    """Order pairs by their score. Of a publisher's equal lines the last is the best, since it may be a confirmation."""
+    sent, (taken,), score = pair
+    place = sent.first_lines[min(sent.common_values(taken))].place
+    return round(score, 2), place, sent.leading_words + taken.leading_words
 
 
-def _evidence(sent: Side, taken: Side) -> float:
-    """Return the number of values that two sides share, where small numbers and words count less.
+def _ways(pair: Pair, senders: Sequence[Side], takers: Sequence[Side]) -> Iterator[tuple[Side, Side]]:
+    """Yield each two of some wider sides that stay as far apart as those of a pair are."""
+    for sent, taken in itertools.product(senders, takers):
+        if sent.logs.isdisjoint(taken.logs) != pair.is_one_log and sent.mentions.keys().isdisjoint(taken.mentions):
+            yield sent, taken
 
-    So does a value that a side repeats: it is no id, or the side holds several steps of one message.
-    """
-    common = sent.first_lines.keys() & taken.first_lines.keys()
-    form = min(sent.form, taken.form)
-    rests = {_COUNTER.sub("", value, count=1) for value in common}
-    # The phrase `order 17` shows no more than its number does.
-    are_counters = rests == {""} or (form is ValueForm.PHRASE and len(rests) == 1 < len(common))
-    of_values = _OF_COUNTERS if are_counters else _OF_FORMS.get(form, 1)
-    return _shared_once(sent, taken) * of_values
+
+def _breadth(sent: Side, taken: Side) -> tuple[int, ...]:
+    """Order two sides by their common values. Of equal ones, those that keep the most words add the fewest strays."""
+    words = sent.leading_words + taken.leading_words
+    return len(sent.common_values(taken)), sent.form + taken.form, words, len(sent.mentions) + len(taken.mentions)
+
+
+def _is_evident(pair: Pair, known: str | None) -> bool:
+    """Return whether a pair shows more than chance. Within one log, verbs and the order must tell its sides."""
+    sent, (taken,), score = pair
+    is_told = not pair.is_one_log or _precedes_a_receipt(pair) or (pair.says_sent and _is_in_order(pair))
+    is_enough = score >= _LEAST_SCORE and _shared_once(sent, taken) >= _LEAST_SHARED
+    return is_told and (is_enough or known is not None) and is_no_chance(sent, taken)
 
 
 def _shared_once(sent: Side, taken: Side) -> float:
     """Return the number of common values, divided by the geometric mean of how often the two sides repeat them."""
-    if not (common := sent.first_lines.keys() & taken.first_lines.keys()):
+    if not (common := sent.common_values(taken)):
         return 0
     repeats = math.prod(statistics.fmean(side.repeats[value] for value in common) for side in (sent, taken))
     return len(common) / math.sqrt(repeats)
@@ -192,7 +185,7 @@ def is_no_chance(sent: Side, taken: Side) -> bool:
     Values that repeat, such as temperatures, are also equal on both sides by chance. Where the logs hold different
     runs of a program, ids keep their order only a few at a time.
     """
-    common = sent.first_lines.keys() & taken.first_lines.keys()
+    common = sent.common_values(taken)
     if NEARLY_ALL * sum(sent.repeats[value] for value in common) <= len(common):
         return True
     if len(common) > 1 and in_same_order(sent.first_lines, taken.first_lines):
@@ -207,7 +200,10 @@ def _precedes_a_receipt(pair: Pair) -> bool:
 
     The later lines must say that they receive, and the ids must be no plain numbers, as those of processes are.
     """
-    return "received" in pair.taken[0].verbs and not any(map(str.isdecimal, pair.sent.first_lines))
+    sent, (taken,), _ = pair
+    if "received" not in taken.verbs or any(map(str.isdecimal, sent.first_lines)):
+        return False
+    return features_of_pair(sent, taken).follow_in_one_log >= NEARLY_ALL
 
 
 def _is_in_order(pair: Pair) -> bool:
@@ -216,51 +212,30 @@ def _is_in_order(pair: Pair) -> bool:
     A publisher may log its broker's confirmation late. But a consumer that hands messages on always gets them first.
     """
     sent, (taken, *_), _ = pair
-    moments = {value: (line.time, line.place) for value, line in sent.first_lines.items() if value in taken.first_lines}
+    moments = {value: line.moment for value, line in sent.first_lines.items() if value in taken.first_lines}
     later = {
         each.value
         for line, each in taken.mentions.items()
-        if each.value in moments and moments[each.value] < (line.time, line.place)
+        if each.value in moments and moments[each.value] < line.moment
     }
     return len(later) > _IN_ORDER * len(moments)
 
 
 def _may_pair(one: Side, other: Side) -> bool:
-    """Return whether two sides share values across logs, in other words than those of one client library."""
-    is_apart = one.logs.isdisjoint(other.logs) and one.words != other.words
-    shared = shared_values(one.first_lines, other.first_lines) if is_apart else 0
-    if shared != 1:
-        return shared > 1
-    (value,) = one.first_lines.keys() & other.first_lines.keys()
-    return bool(one.verbs and other.verbs and VALUE.fullmatch(value))
-
-
-def _rank(pair: Pair, senders: set[str]) -> tuple[float, ...]:
-    """Order pairs of nearly the same merit: by their direction, their lag, their id, and their lines.
-
-    Of a publisher's lines, the best names the broker, and comes last, as a confirmation does.
-    """
-    sent, (taken,), _ = pair
-    common = sent.first_lines.keys() & taken.first_lines.keys()
-    lag = statistics.median(taken.first_lines[value].time - sent.first_lines[value].time for value in common)
-    first = sent.first_lines[min(common)]
-    form = min(sent.form, taken.form)
-    is_called_id = sent.is_called_id or taken.is_called_id
-    of_the_direction = (sent.logs <= senders, lag >= 0)
-    slowness = int(math.log10(1 + abs(lag) / _SECOND))  # a later request may well name the same id
-    of_the_id = (form >= ValueForm.PHRASE, is_called_id, form)
-    has_verbs = sum(any(map(event_meant_by, side.words)) for side in (sent, taken))
-    are_fields = sum(isinstance(side.mentions[side.first_lines[min(common)]].slot, str) for side in (sent, taken))
-    of_the_sender = (BROKER in sent.hints, first.place, sent.leading_words, len(sent.first_lines))
-    of_the_taker = (taken.leading_words, len(taken.first_lines))
-    return *of_the_direction, -slowness, *of_the_id, has_verbs, len(common), *of_the_sender, *of_the_taker, are_fields
+    """Return whether two sides have other lines and share values, in other words than those of one client library."""
+    if not one.mentions.keys().isdisjoint(other.mentions) or not shared_values(one.first_lines, other.first_lines):
+        return False
+    common = examples_of(sorted(one.common_values(other)))
+    if len(common) == 1 and not (one.verbs and other.verbs and VALUE.fullmatch(common[0])):
+        return False
+    return 2 * sum(one.first_lines[value].words != other.first_lines[value].words for value in common) > len(common)
 
 
 def _other_step(taken: Side, sides: Sequence[Side]) -> list[Side]:
     """Return a side of the same consumer with most of its ids and another verb, as `Done` beside `Got`, if any."""
     steps = {}
     for side in sides:
-        common = side.first_lines.keys() & taken.first_lines.keys()
+        common = side.common_values(taken)
         is_a_step = 2 * len(common) > max(len(side.first_lines), len(taken.first_lines))
         says_more = side.verbs.intersection(TAKING) and side.verbs.isdisjoint(taken.verbs.union(TROUBLE))
         is_beside = side.logs <= taken.logs and side.mentions.keys().isdisjoint(taken.mentions)

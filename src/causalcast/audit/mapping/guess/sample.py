@@ -17,7 +17,7 @@ from causalcast.audit.mapping.envelopes.entry import ENVELOPE
 from causalcast.audit.mapping.extraction import Extractor
 from causalcast.audit.mapping.file import FILE, load_mapping
 from causalcast.audit.mapping.files import records_in
-from causalcast.audit.mapping.guess.hints import hints_of, leaning_of
+from causalcast.audit.mapping.guess.hints import direction_of, hints_of
 from causalcast.audit.mapping.guess.tokens import LineTokens, tokens_of
 from causalcast.audit.mapping.guess.words import named_like
 from causalcast.audit.mapping.patterns import SEARCHED, TIME, TIMESTAMP
@@ -61,6 +61,8 @@ _MOST_PATHS: Final = 200
 """Values that are looked at in one record."""
 _LONGEST_TITLE: Final = 6
 """The most words of a column's title."""
+_OF_A_TIME: Final = re.compile(r"\d{1,3}")
+"""Matches a number that may as well be the hours, minutes, seconds or milliseconds of a time."""
 _ANY_LOG: Final = load_mapping({"fields": {"process": FILE}, "patterns": {"acknowledged": "{id} has no such line"}})
 """A mapping that reads all columns of a table, and names a process as `$file` does."""
 
@@ -86,9 +88,14 @@ class SampleLine:
     process: str = ""
     """The process under the guessed mapping."""
     log: str = ""
-    """The origin, or the process if all lines have one origin, or else the part that the line's words suggest."""
+    """The origin, or the process if all lines have one origin."""
     head: SampleLine | None = None
     """For an indented line of a payload, the line on which that begins."""
+
+    @property
+    def moment(self) -> tuple[int, int]:
+        """The time and the place, which order the lines of a log."""
+        return self.time, self.place
 
     @cached_property
     def hints(self) -> frozenset[str]:
@@ -97,9 +104,14 @@ class SampleLine:
         return hints_of(line.text, line.words, line.tokens.outside_payloads())
 
     @cached_property
-    def leaning(self) -> float:
-        """How much the `hints` speak for a publisher's line, if that is positive, or else for a consumer's."""
-        return leaning_of(self.hints)
+    def direction(self) -> int:
+        """1 if the `hints` speak for a publisher's line, -1 if for a consumer's, and else 0."""
+        return direction_of(self.hints)
+
+    @cached_property
+    def role(self) -> tuple[str, int]:
+        """The log and the direction, which tell a publisher's lines from a consumer's even if both write one log."""
+        return self.log, self.direction
 
     @cached_property
     def words(self) -> frozenset[str]:
@@ -222,8 +234,9 @@ def _chunk_of(rows: Iterable[_Numbered]) -> RecordChunk:
 
 def around(path: str, chunks: Iterable[RecordChunk], message: str, most: int = MOST_RECORDS) -> SampleAround:
     """Return at most `most` unwrapped records of some chunks, with the first that has an id in their middle."""
-    # The id 10 is not in 110, 10.5 or 09:10:00.
-    whole = re.compile(rf"(?<![\w.-])(?<!\d[:,]){re.escape(message)}(?![\w-]|[.:,]\d)")
+    # The id 10 is not in 110, 10.5 or 09:10:00. But `r10` is in `7,r10,3`.
+    before, after = (r"(?<!\d[:,])", r"(?![:,]\d)") if _OF_A_TIME.fullmatch(message) else ("", "")
+    whole = re.compile(rf"(?<![\w.-]){before}{re.escape(message)}(?![\w-]|\.\d){after}")
     first: list[_Numbered] = []
     near: deque[_Numbered] = deque(maxlen=most)
     quoted: list[tuple[int, str]] = []

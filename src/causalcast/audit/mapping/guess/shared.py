@@ -29,7 +29,7 @@ from causalcast.audit.mapping.guess.words import event_meant_by, rank_of
 from causalcast.audit.mapping.patterns import TIMESTAMP
 
 if TYPE_CHECKING:
-    from collections.abc import Container, Iterator, Sequence
+    from collections.abc import Callable, Container, Hashable, Iterator, Sequence
 
     from causalcast.audit.mapping.guess.sample import SampleLine
     from causalcast.audit.mapping.guess.tokens import LineTokens
@@ -69,6 +69,8 @@ _OF_AN_OBJECT: Final = re.compile(r"^[^=]*[(\[]|^[^=]*=\S*,$")
 """Matches what logfmt makes of a part of `Order(id=7, size=2)`. The same value is also found in the text."""
 _NO_ID: Final = re.compile(r"[\d.]+[mµun]?s|\s*[\w.-]{0,60}(?:exec|[Tt]hread)-\d+")
 """Matches a duration and the name of a thread, which any two lines may share."""
+_OF_A_CLIENT: Final = re.compile(r"\[(?:Consumer|Producer|AdminClient) clientId=")
+"""Matches the mark of a line of Kafka's Java client, whose members and epochs change as ids do."""
 _UNITS: Final = frozenset({"ms", "seconds", "bytes"})
 _MEASURE: Final = re.compile(r"-?\d+\.\d+\w*|\d+[mµun]?s")
 
@@ -120,6 +122,11 @@ class Column:
         return _MOST_STEPS * len(self.uses) > len(self.mentions)
 
     @property
+    def is_by_position(self) -> bool:
+        """Whether the values have the same position in their lines, whatever their names."""
+        return self.name in (_ANY_NAME, _ANY_NUMBER)
+
+    @property
     def is_called_id(self) -> bool:
         """Whether the name is like that of an id."""
         return self.form is not ValueForm.PHRASE and rank_of(self.name, "id") is not None
@@ -139,7 +146,7 @@ def id_candidates(columns: Sequence[Column], sample_size: int, known: str | None
     With the `known` id of one message, yield only candidates that have it.
     """
     # A column by position mixes unrelated lines.
-    columns = [column for column in columns if column.name not in (_ANY_NAME, _ANY_NUMBER)]
+    columns = [column for column in columns if not column.is_by_position]
     processes = Counter(value for value, _ in set().union(*(column.uses for column in columns)))
 
     def promise(column: Column) -> int:
@@ -164,11 +171,11 @@ def says_sent(line: SampleLine) -> bool:
 
 
 def columns_in(sample: Sequence[SampleLine], known: str | None) -> list[Column]:
-    """Return the largest columns. One of words, phrases or measures counts only if two processes share its values."""
+    """Return all columns of a sample."""
     tokens = Counter(itertools.chain.from_iterable(line.tokens.texts for line in sample))
     frequent = {text for text, number in tokens.items() if number > _MOST_USES and text != known}
     columns: dict[tuple[str, int, ValueForm], Column] = {}
-    for line in sample:
+    for line in (each for each in sample if not _OF_A_CLIENT.search(each.text)):
         repeats = Counter[tuple[str, ValueForm]]()
         for name, form, mention in itertools.chain(_in_fields(line), _in_text(line, frequent)):
             if mention.value != known and _NO_ID.fullmatch(mention.value):
@@ -184,9 +191,14 @@ def columns_in(sample: Sequence[SampleLine], known: str | None) -> list[Column]:
                 if key not in columns:
                     columns[key] = Column(each, is_field, form)
                 columns[key].mentions[line] = mention
-    processes = Counter(value for value, _ in set().union(*(column.uses for column in columns.values())))
+    return list(columns.values())
 
-    shared = {column: sum(processes[value] > 1 for value in column.first_lines) for column in columns.values()}
+
+def largest(columns: Sequence[Column], known: str | None, writer_of: Callable[[SampleLine], Hashable]) -> list[Column]:
+    """Return the largest columns. One of words, phrases or measures counts only if two writers share its values."""
+    uses = {(each.value, writer_of(line)) for column in columns for line, each in column.mentions.items()}
+    writers = Counter(value for value, _ in uses)
+    shared = {column: sum(writers[value] > 1 for value in column.first_lines) for column in columns}
 
     def counts(column: Column) -> bool:
         if column.form >= ValueForm.PAYLOAD or known in column.first_lines:
@@ -302,7 +314,7 @@ def shared_values(one: dict[str, SampleLine], other: dict[str, SampleLine]) -> i
 def in_same_order(one: dict[str, SampleLine], other: dict[str, SampleLine]) -> bool:
     """Return whether the common values of two sets, each given with its first line, come in about the same order."""
     common = sorted(one.keys() & other.keys(), key=lambda value: (one[value].time, one[value].place, value))
-    places = [(other[value].time, other[value].place) for value in common]
+    places = [other[value].moment for value in common]
     pairs = list(zip(places, places[len(places) // 2 :], strict=False))
     return sum(a < b for a, b in pairs) >= _IN_ORDER * len(pairs)
 

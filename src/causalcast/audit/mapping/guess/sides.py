@@ -12,14 +12,13 @@ with `order`. Where the word before the value varies, the column is the first va
 
 from __future__ import annotations
 
-import math
+import re
 from collections import Counter
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from functools import cached_property
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, TypeVar
 
 from causalcast.audit.mapping.guess.shared import Mention, ValueForm
-from causalcast.audit.mapping.guess.words import TROUBLE, side_named_by
 from causalcast.audit.mapping.patterns import service_of
 from causalcast.audit.mapping.promise import QUEUE_EVENTS
 
@@ -30,29 +29,30 @@ if TYPE_CHECKING:
     from causalcast.audit.mapping.guess.sample import SampleLine
     from causalcast.audit.mapping.guess.shared import Column
 
+_Item = TypeVar("_Item")
+_Mentions = dict["SampleLine", Mention]
+
 _MOST_WORDS: Final = 20
 """The most words by which the lines of one column are divided."""
-_MOST_SIDES: Final = 300
+_MOST_EXAMPLES: Final = 30
 NEARLY_ALL: Final = 0.9
-_AS_SENDER: Final = 4.0
-_AS_TAKER: Final = 2.0
-"""The factors by which each point of a line's leaning speaks for its being the publisher's, and a consumer's."""
-_OF_A_REPLY: Final = 1 / 3
-_OF_TROUBLE: Final = 1 / 32
-"""The factors for a line that follows its own log's publication of the value, and for one that speaks of failure."""
-_OF_THE_OTHER_NAME: Final = 1 / 8
-"""The factor for a log that is named like the other part. A `receiver` of requests may well publish."""
+_NAME: Final = re.compile(r"(?=\D*\d)[\w-]+")
+
+
+def examples_of(items: Iterable[_Item]) -> list[_Item]:
+    """Return a few of some items, evenly spread, so that a share costs the same however many there are."""
+    items = list(items)
+    return items[:: len(items) // _MOST_EXAMPLES + 1]
 
 
 @dataclass(eq=False)
 class Side:
     """Lines that say the same about their values, in the order of the sample."""
 
-    mentions: dict[SampleLine, Mention]
+    mentions: _Mentions
     form: ValueForm = ValueForm.NAME
     is_called_id: bool = False
-    replies: Container[tuple[SampleLine, str]] = ()
-    """The lines that have a value after their own log has published it, each with that value."""
+    is_by_position: bool = False
 
     @cached_property
     def first_lines(self) -> dict[str, SampleLine]:
@@ -64,6 +64,11 @@ class Side:
         """How often each value stands in one log, at most."""
         uses = Counter((mention.value, line.log) for line, mention in self.mentions.items())
         return {value: number for (value, _), number in reversed(uses.most_common())}
+
+    @cached_property
+    def mean_repeats(self) -> float:
+        """How often a value stands in one log, on average. It is high where several steps or runs are mixed."""
+        return len(self.mentions) / len({(each.value, line.log) for line, each in self.mentions.items()})
 
     @cached_property
     def logs(self) -> set[str]:
@@ -79,9 +84,8 @@ class Side:
     def leading_words(self) -> int:
         """How many of the `words` stand before the value. Those name the type of a message, and later ones its data."""
         line, mention = next(iter(self.mentions.items()))
-        return len(
-            self.words.intersection(line.tokens.texts[: mention.slot if isinstance(mention.slot, int) else None])
-        )
+        end = mention.slot if isinstance(mention.slot, int) else None
+        return len(self.words.intersection(line.tokens.texts[:end]))
 
     @cached_property
     def hints(self) -> set[str]:
@@ -94,29 +98,9 @@ class Side:
         """The events among the `hints`."""
         return self.hints.intersection(QUEUE_EVENTS)
 
-    @cached_property
-    def as_sender(self) -> dict[str, float]:
-        """The factor by which the line of each value counts as the publisher's."""
-        return self._fits(_AS_SENDER, -1)
-
-    @cached_property
-    def as_taker(self) -> dict[str, float]:
-        """The factor by which the line of each value counts as a consumer's."""
-        fits = self._fits(1 / _AS_TAKER, 1)
-        replies = (value for value, line in self.first_lines.items() if (line, value) in self.replies)
-        return fits | {value: _OF_A_REPLY * fits[value] for value in replies}
-
-    def _fits(self, factor: float, other_part: int) -> dict[str, float]:
-        of_the_name = _OF_THE_OTHER_NAME if all(_part_named_by(log) == other_part for log in self.logs) else 1
-        return {
-            value: of_the_name * factor**line.leaning * (1 if line.hints.isdisjoint(TROUBLE) else _OF_TROUBLE)
-            for value, line in self.first_lines.items()
-        }
-
-    @cached_property
-    def purity(self) -> float:
-        """The share of the lines that bring a new value to their log. It is low where unrelated lines are mixed in."""
-        return len({(each.value, line.log) for line, each in self.mentions.items()}) / len(self.mentions)
+    def common_values(self, other: Side) -> set[str]:
+        """Return the values that another side has too."""
+        return self.first_lines.keys() & other.first_lines.keys()
 
     def runs(self, length: int) -> set[tuple[str, ...]]:
         """Return each `length` values that follow each other in one log."""
@@ -125,10 +109,22 @@ class Side:
             by_log.setdefault(line.log, []).append(self.mentions[line].value)
         return {tuple(some[at : at + length]) for some in by_log.values() for at in range(len(some) - length + 1)}
 
+    def is_part_of(self, other: Side) -> bool:
+        """Return whether another side has all these lines, and more that seem to be the same step of other messages.
 
-def _part_named_by(log: str) -> int:
-    """Return what `side_named_by` does. `worker` may be any thread in a line, but its log is a consumer's."""
-    return side_named_by(log) or -("worker" in log.lower())
+        `Checked o1: OK` is a part of the lines with `Checked`. It is no part of those with `o1` if they also have
+        `Got o1`, which repeats the value, or `Sent o2`, which has the opposite verb.
+        """
+        if len(other.mentions) <= len(self.mentions) or next(iter(self.mentions)) not in other.mentions:
+            return False
+        keeps_the_verbs = other.verbs >= self.verbs and bool(other.words or not self.verbs)
+        if not keeps_the_verbs or NEARLY_ALL * other.mean_repeats > self.mean_repeats:
+            return False
+        directions = {line.direction for line in self.mentions} - {0}
+        if directions and any(line.direction not in (0, *directions) for line in other.mentions):
+            return False
+        theirs = other.mentions
+        return all(line in theirs and theirs[line].value == each.value for line, each in self.mentions.items())
 
 
 def side_of(reading: Reading, *events: str) -> Side:
@@ -136,38 +132,32 @@ def side_of(reading: Reading, *events: str) -> Side:
     return Side({line: Mention(message, 0) for message, line in reading.lines(*events)})
 
 
-def sides_in(columns: Sequence[Column], known: str | None) -> list[Side]:
-    """Return the sides that have the most values of two logs, and the `known` id of one message if there is one."""
-    pairs = {(mention.value, line.log) for column in columns for line, mention in column.mentions.items()}
-    crossing = {value for value, logs in Counter(value for value, _ in pairs).items() if logs > 1}
-
-    def promise(side: Side) -> float:
-        values = crossing.intersection(side.first_lines)
-        fits = (max(side.as_sender[each], side.as_taker[each]) / math.sqrt(side.repeats[each]) for each in values)
-        return sum(fits) * math.sqrt(side.purity)
-
-    replies = _replies(columns, crossing)
-    sides = (replace(side, replies=replies) for column in columns for side in _divided(column, crossing))
-    return sorted((side for side in sides if known is None or known in side.first_lines), key=promise)[-_MOST_SIDES:]
+def sides_in(columns: Sequence[Column], crossing: Container[str]) -> list[Side]:
+    """Return the sides that have a `crossing` value. Of those with the same lines and values, the plainest is kept."""
+    sides: dict[frozenset[tuple[SampleLine, str]], Side] = {}
+    for column in sorted(columns, key=lambda each: (not each.is_called_id, -each.form, each.is_by_position)):
+        for mentions in _divided(column, crossing):
+            side = Side(mentions, column.form, column.is_called_id, column.is_by_position)
+            if any(each.value in crossing for each in mentions.values()) and not _only_wraps_a_name(side):
+                sides.setdefault(frozenset((line, each.value) for line, each in mentions.items()), side)
+    return list(sides.values())
 
 
-def _replies(columns: Sequence[Column], crossing: set[str]) -> set[tuple[SampleLine, str]]:
-    """Return each line with a `crossing` value that its own log has published before, and has not got before that."""
-    mentions = {
-        (line, each.value) for column in columns for line, each in column.mentions.items() if each.value in crossing
-    }
-    has_sent: dict[tuple[str, str], bool] = {}
-    replies = set()
-    for line, value in sorted(mentions, key=lambda each: (each[0].time, each[0].place)):
-        if has_sent.get((line.log, value)):
-            replies.add((line, value))
-        elif not line.hints.isdisjoint({"published", "received"}):
-            has_sent.setdefault((line.log, value), line.leaning > 0)
-    return replies
+def _only_wraps_a_name(side: Side) -> bool:
+    """Return whether a side has phrases such as `order 17`, which tell no more than the side with `17` does."""
+    if side.form is not ValueForm.PHRASE:
+        return False
+    phrases = [value.split() for value in examples_of(side.first_lines)]
+    wordings = [tuple(filter(str.isalpha, parts)) for parts in phrases]
+    has_one_name = all(
+        words and len(words) + 1 == len(parts) and any(map(_NAME.fullmatch, parts))
+        for words, parts in zip(wordings, phrases, strict=True)
+    )
+    return has_one_name and 2 * len(set(wordings)) <= len(phrases)
 
 
-def _divided(column: Column, crossing: set[str]) -> Iterator[Side]:
-    """Yield the lines of a column that have one word, for the words of most lines with a `crossing` value.
+def _divided(column: Column, crossing: Container[str]) -> Iterator[_Mentions]:
+    """Yield the lines of a column that have one word, for the words of most lines with a `crossing` value, and all.
 
     Where several services use a word, the lines of each are a side too, if another word sets them apart.
     """
@@ -179,16 +169,20 @@ def _divided(column: Column, crossing: set[str]) -> Iterator[Side]:
         if common in seen:
             continue
         if len(seen) == _MOST_WORDS:
-            return
+            break
         seen.add(common)
-        whole = {line: mention for line, mention in column.mentions.items() if word in line.words}
-        yield Side(whole, column.form, column.is_called_id)
-        services = {log: service_of(log) for log in {line.log for line in whole}}
-        for service in sorted(set(services.values())) if 1 < len(set(services.values())) <= _MOST_WORDS else ():
-            own = {line: mention for line, mention in whole.items() if services[line.log] == service}
-            side = Side(own, column.form, column.is_called_id)
-            if not any(side.words <= line.words for line in whole if line not in own):
-                yield side
+        yield from _by_service({line: mention for line, mention in column.mentions.items() if word in line.words})
+    yield from _by_service(column.mentions)
+
+
+def _by_service(whole: _Mentions) -> Iterator[_Mentions]:
+    yield whole
+    services = {log: service_of(log) for log in {line.log for line in whole}}
+    for service in sorted(set(services.values())) if 1 < len(set(services.values())) <= _MOST_WORDS else ():
+        own = {line: mention for line, mention in whole.items() if services[line.log] == service}
+        words = Side(own).words
+        if not any(words <= line.words for line in whole if line not in own):
+            yield own
 
 
 def _word_uses(lines: Iterable[SampleLine]) -> Counter[str]:

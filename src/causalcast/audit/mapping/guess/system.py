@@ -269,7 +269,7 @@ def _short_logs(sent: _Lines, handled: _Lines, system: GuessedSystem) -> Iterato
     opens = min(times) + margin
     closes = max(times) - margin
     streams: dict[tuple[str, str | None], list[str]] = {}
-    for message, line in sorted(sent, key=lambda each: (each[1].time, each[1].place)):
+    for message, line in sorted(sent, key=lambda each: each[1].moment):
         if opens <= line.time <= closes:
             streams.setdefault((line.process, _first(line, system.fields["topic"])), []).append(message)
     members: dict[str, set[str]] = {}
@@ -306,10 +306,10 @@ def _add_order(system: GuessedSystem, reading: Reading) -> None:
         known = {name: value for name in ("key", "partition", "offset") if (value := _first(line, fields[name]))}
         for key in ((message, None), (message, _first(line, fields["topic"]))):
             facts[key] = facts.get(key, {}) | known
-    born = {message: (line.time, line.place) for message, line in reading.lines("published")}
+    born = {message: line.moment for message, line in reading.lines("published")}
     for lane in ("partition", "key"):
         handlings: dict[tuple[str | None, ...], dict[str, tuple[int, int]]] = {}
-        for message, line in sorted(reading.lines("acknowledged"), key=lambda each: (each[1].time, each[1].place)):
+        for message, line in sorted(reading.lines("acknowledged"), key=lambda each: each[1].moment):
             known = facts[message, _first(line, fields["topic"])]
             rank = (int(known["offset"]), 0) if "offset" in known else born.get(message)
             if lane in known and rank and (lane == "key" or "offset" in known):

@@ -25,7 +25,8 @@ _UNSPACED: Final = re.compile("[\u3041-\u30fa\u30fc\u3400-\u9fff\uac00-\ud7a3]")
 _MASK: Final = "\ue000"
 """Stands for such a letter while a line is cut, and is no letter itself."""
 _TOKEN: Final = re.compile(rf"{ANY_TIME.pattern}|{VALUE.pattern}|\w(?:[\w.-]*\w)?|\s+|{_MASK}+|.")
-_WORD: Final = re.compile(r"[^\W\d_](?:[^\W\d]|-)*")
+_WORD: Final = re.compile(r"[^\W\d_](?:[^\W\d]|-)*|[\u2600-\u27bf\U0001f300-\U0001faff]")
+"""Matches a word, or an emoji, which may be all that tells what happened."""
 _NUMBERED: Final = re.compile(r"([^\W\d]+)(-?)(\d+)|(\d+(?:\.\d+)?)([^\W\d]+)")
 _DATA: Final = re.compile(r"""[{(\[]['"{]|[{(\[]\w+=|\{ ?\w+:|b['"]\\""")
 """Matches the start of a dictionary, tuple or list with text in it, of an object as Java prints it, or of bytes."""

@@ -51,6 +51,8 @@ _SIDES: Final = {
     1: re.compile(r"produc(er|tor)|publish|sender|(?<![a-z])pub(?![a-z])"),
     -1: re.compile(r"consum|subscrib|receiver|listener|(?<![a-z])sub(?![a-z])"),
 }
+_SIDES_OF_LOGS: Final = {1: re.compile(r"generator|emitter|simulator|talker"), -1: re.compile(r"worker|processor")}
+"""More such names. In a line they may be any thread or class."""
 LEVELS: Final = frozenset(
     {"TRACE", "DEBUG", "INFO", "SUCCESS", "NOTICE", "WARN", "WARNING", "ERROR", "CRITICAL", "FATAL"}
 )
@@ -67,6 +69,12 @@ def event_meant_by(text: str) -> str | None:
 def side_named_by(process: str) -> int:
     """Return 1 if a process is named like a publisher, -1 if like a consumer, and else 0."""
     return sum(side for side, names in _SIDES.items() if names.search(process.lower()))
+
+
+@lru_cache(maxsize=4096)
+def side_of_log(log: str) -> int:
+    """Return 1 if a log is named like a publisher's, -1 if like a consumer's, and else 0."""
+    return side_named_by(log) or sum(side for side, names in _SIDES_OF_LOGS.items() if names.search(log.lower()))
 
 
 @lru_cache(maxsize=4096)
