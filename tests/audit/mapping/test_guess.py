@@ -335,6 +335,14 @@ def test_a_word_of_the_data_does_not_narrow_a_side(tmp_path, marked: int) -> Non
     assert_that_the_saved_proposal_finds_one_loss(logs(tmp_path, life))
 
 
+def test_each_type_of_message_may_be_handled_in_its_own_words(tmp_path) -> None:
+    def life(n):
+        kind, handling = (("order", "Processing order"), ("fee", "Booked for"), ("parcel", "Shipping"))[n % 3]
+        return [("producer", f"Sent {kind} event: e{n}"), *[("consumer", f"{handling} e{n}")] * (n != 20)]
+
+    assert_that_the_saved_proposal_finds_one_loss(logs(tmp_path, life))
+
+
 def test_an_emoji_may_be_all_that_tells_the_event(tmp_path) -> None:
     def life(n):
         words = NAMES[n].lower()

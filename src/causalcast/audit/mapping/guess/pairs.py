@@ -35,7 +35,7 @@ _MOST_SIDES: Final = 45
 """The most sides that are tried as the publisher's, and as a consumer's."""
 _MOST_PAIRS: Final = 200
 _MOST: Final = 0.8
-_MOST_KINDS: Final = 2
+_MOST_KINDS: Final = 4
 """The most kinds of lines for one event in a reading that is in doubt, and is still proposed in place of the pair."""
 _LEAST_SCORE: Final = 4.5
 """The score below which a pair is mostly chance. One short value reaches it only if both sides say what they do."""
