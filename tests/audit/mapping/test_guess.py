@@ -442,6 +442,14 @@ def test_a_preset_gives_no_pass_while_another_log_publishes_its_jobs(tmp_path, s
     assert_that_the_saved_proposal_finds_one_loss(folder)
 
 
+def test_a_presets_publisher_is_found_though_the_guess_takes_no_value_from_the_workers_lines(tmp_path) -> None:
+    ends = ("received", "succeeded in 0.1s: None")
+    (tmp_path / "w.log").write_text("".join(f"    Task mail[j{n}] {end}\n" for n in range(30) for end in ends))
+    (tmp_path / "web.log").write_text("".join(f"Queued job j{n}\n" for n in range(31)) + "Looked at j30\n")
+
+    assert tomllib.loads(guess_for([str(tmp_path)]).text)["patterns"] == {"published": "Queued job {id}"}
+
+
 def test_a_preset_keeps_its_verdict_beside_a_log_that_only_mentions_its_jobs(tmp_path) -> None:
     def life(n):
         ends = ("received", "succeeded in 0.1s: None")
@@ -469,6 +477,13 @@ def test_without_verbs_or_names_a_clock_that_is_ahead_does_not_make_a_consumer_p
     patterns = tomllib.loads(guess_for([str(logs(tmp_path, life))]).text)["patterns"]
 
     assert patterns == {"published": "Paket {id}", "received": "Waage {id}", "acknowledged": "Lager {id}"}
+
+
+@pytest.mark.parametrize(("sender", "taker"), [("generator", "b"), ("a", "processor")])
+def test_without_verbs_the_name_of_one_log_outweighs_a_wrong_clock(tmp_path, sender: str, taker: str) -> None:
+    folder = logs(tmp_path, lambda n: [(taker, f"Received parcel p{n}"), (sender, f"Received label p{n}")], 6)
+
+    assert "label" in tomllib.loads(guess_for([str(folder)]).text)["patterns"]["published"]
 
 
 def test_values_that_two_runs_share_by_chance_are_no_pair(tmp_path) -> None:
@@ -698,13 +713,17 @@ def test_one_known_id_shows_its_lines_and_chooses_the_mapping(tmp_path, capsys, 
     assert "no line has the id 'm5.5'" in capsys.readouterr().err
 
 
-@pytest.mark.parametrize("line", ["{verb} 7,r{n},3", "{verb} attic:r{n}:21"])
-def test_a_known_id_is_found_between_numbers(tmp_path, line: str) -> None:
-    folder = logs(
-        tmp_path, lambda n: [(pod, line.format(verb=verb, n=n)) for pod, verb in (("a", "Sent"), ("w", "Got"))]
-    )
+@pytest.mark.parametrize(
+    ("text", "known"),
+    [("7,r{n},3", "r2"), ("attic:r{n}:21", "r2"), ("77,{n},33", "2"), ("77,{n},33", "10"), ("{n:03}", "000")],
+)
+def test_a_known_id_is_found_between_numbers_and_not_within_a_time(tmp_path, text: str, known: str) -> None:
+    folder = logs(tmp_path, lambda n: [("a", f"Sent {text.format(n=n)}"), ("w", f"Got {text.format(n=n)}")])
+    line = int(known.removeprefix("r")) + 1
 
-    assert re.findall(r"# \S+/(\w\.log:\d+): ", guess_for([str(folder)], known="r2").text) == ["a.log:3", "w.log:3"]
+    quoted = re.findall(r"# \S+/(\w\.log:\d+): ", guess_for([str(folder)], known=known).text)
+
+    assert quoted == [f"a.log:{line}", f"w.log:{line}"]
 
 
 def test_a_pod_without_the_known_id_is_read_at_the_same_time(tmp_path, limits) -> None:

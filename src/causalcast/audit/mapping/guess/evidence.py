@@ -157,7 +157,7 @@ def _of_earlier_runs(reading: Reading) -> Iterator[str]:
     """A consumer's log may begin with an earlier run of the publisher, which used the same ids."""
 
     def moment(each: tuple[str, SampleLine]) -> tuple[int, int]:
-        return each[1].time, each[1].place
+        return each[1].moment
 
     first_id, first_sent = min(reading.lines("published"), key=moment)
     ends = sorted(reading.lines(*ENDINGS), key=moment)

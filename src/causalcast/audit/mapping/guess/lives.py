@@ -58,7 +58,7 @@ class Step:
         for message, lines in self.lines.items():
             for line in sorted(lines, key=lambda line: line.moment):
                 topic = line.topic if self.by_topic else ""
-                places.setdefault((message, line.process), {})[topic] = line.time, line.place
+                places.setdefault((message, line.process), {})[topic] = line.moment
         return places
 
     @cached_property

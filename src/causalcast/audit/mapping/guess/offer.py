@@ -75,8 +75,6 @@ _MOST_ATTEMPTS: Final = 3
 """The readings that are written out, until patterns set all events of one apart."""
 _MOST_PAIRS: Final = 6
 """The pairs that are written out, until each side of one has a pattern."""
-_CLOSE: Final = 1.0
-"""The points that a pair may lack, and still be preferred to one whose patterns also find other lines."""
 _MOST_QUOTED: Final = 60
 _RIVAL: Final = 0.5
 """The share of the best score from which on a reading of other lines raises a doubt."""
@@ -286,36 +284,20 @@ def _reading_or_pair(
     if reading is not None and has_the_lines(reading, best.taken[0]):
         # Within one log, only verbs tell a consumer's steps from those of the publisher.
         has_verbs = not best.is_one_log or all(step.kind.verb in TAKING for step in reading.of(*TAKING))
-        knows_better = not best.is_told_by_words and has_the_lines(reading, best.sent) and bool(crossing_ids(reading))
-        if not guess.doubts or (guess.is_set_apart and has_verbs and (knows_better or extends(reading, best))):
+        # Without words, a pair has only the clocks to tell who publishes. A reading also has the order of steps.
+        has_both_sides = has_the_lines(reading, best.sent) and bool(crossing_ids(reading))
+        is_better = extends(reading, best) or (has_both_sides and not best.is_told_by_words)
+        if not guess.doubts or (guess.is_set_apart and has_verbs and is_better):
             return guess
-    return _written_pair(best, pairs, sample, (log, origin), probes)
-
-
-def _written_pair(
-    best: Pair,
-    others: Iterable[Pair],
-    sample: Sequence[SampleLine],
-    selectors: tuple[list[str], str],
-    probes: dict[str, list[str]],
-) -> MappingGuess:
-    """Return the best pair that has patterns, or one nearly as good if only its patterns find no other lines.
-
-    The `selectors` are those of a line's log and its origin.
-    """
-    log, origin = selectors
     sorter = ShapeSorter(sample)
 
-    def written(pair: Pair) -> tuple[MappingGuess, float]:
+    def written(pair: Pair) -> MappingGuess:
         for line in sample:
             line.process = line.origin if pair.is_one_log else line.log
-        return proposal_for(reading_of_pair(pair, sorter), [origin] if pair.is_one_log else log, probes), pair.score
+        return proposal_for(reading_of_pair(pair, sorter), [origin] if pair.is_one_log else log, probes)
 
     first = written(best)
-    complete = (each for each in itertools.chain([first], map(written, others)) if each[0].is_complete)
-    guess, score = next(complete, first)
-    rivals = (each for each, _ in itertools.takewhile(lambda each: each[1] >= score - _CLOSE, complete))
-    return next((each for each in itertools.chain([guess], rivals) if each.is_set_apart), guess)
+    return next((each for each in itertools.chain([first], map(written, pairs)) if each.is_complete), first)
 
 
 def _best_written(

@@ -38,7 +38,7 @@ _MOST: Final = 0.8
 _MOST_KINDS: Final = 4
 """The most kinds of lines for one event in a reading that is in doubt, and is still proposed in place of the pair."""
 _LEAST_SCORE: Final = 4.5
-"""The score below which a pair is mostly chance. One short value reaches it only if both sides say what they do."""
+"""The score below which a pair is mostly chance."""
 _LEAST_SHARED: Final = 1 / 3
 """The result of `_shared_once` below which values are no ids, such as five customers who have 200 messages."""
 _IN_ORDER: Final = 0.2
@@ -103,7 +103,7 @@ def sender_of(taken: Side, sample: Sequence[SampleLine], columns: Sequence[Colum
     scorer, sides = _sides(sample, columns, None)
     of_other_logs = (side for side in sides if side.logs.isdisjoint(taken.logs))
     senders = [side for side in of_other_logs if "published" in side.verbs and _may_pair(side, taken)]
-    return max(senders, key=lambda sent: scorer.score(sent, taken), default=None)
+    return max(senders, key=lambda sent: scorer.score_as_publisher(sent, taken), default=None)
 
 
 def _sides(sample: Sequence[SampleLine], columns: Sequence[Column], known: str | None) -> tuple[PairScorer, list[Side]]:
@@ -127,7 +127,7 @@ def _ways(pair: Pair, senders: Sequence[Side], takers: Sequence[Side]) -> Iterat
 
 
 def _breadth(sent: Side, taken: Side) -> tuple[int, ...]:
-    """Order two sides by their common values. Of equal ones, those that keep the most words add the fewest strays."""
+    """Order two sides by their common values. Of equal ones, those with more words have fewer unrelated lines."""
     words = sent.leading_words + taken.leading_words
     return len(sent.common_values(taken)), sent.form + taken.form, words, len(sent.mentions) + len(taken.mentions)
 
@@ -211,7 +211,7 @@ def _is_in_order(pair: Pair) -> bool:
 
     A publisher may log its broker's confirmation late. But a consumer that hands messages on always gets them first.
     """
-    sent, (taken, *_), _ = pair
+    sent, (taken,), _ = pair
     moments = {value: line.moment for value, line in sent.first_lines.items() if value in taken.first_lines}
     later = {
         each.value

@@ -18,7 +18,7 @@ from causalcast.audit.mapping.extraction import Extractor
 from causalcast.audit.mapping.file import FILE, load_mapping
 from causalcast.audit.mapping.files import records_in
 from causalcast.audit.mapping.guess.hints import direction_of, hints_of
-from causalcast.audit.mapping.guess.tokens import LineTokens, tokens_of
+from causalcast.audit.mapping.guess.tokens import ANY_TIME, LineTokens, tokens_of
 from causalcast.audit.mapping.guess.words import named_like
 from causalcast.audit.mapping.patterns import SEARCHED, TIME, TIMESTAMP
 from causalcast.audit.mapping.times import time_of
@@ -61,8 +61,8 @@ _MOST_PATHS: Final = 200
 """Values that are looked at in one record."""
 _LONGEST_TITLE: Final = 6
 """The most words of a column's title."""
-_OF_A_TIME: Final = re.compile(r"\d{1,3}")
-"""Matches a number that may as well be the hours, minutes, seconds or milliseconds of a time."""
+_TIME: Final = re.compile(rf"{ANY_TIME.pattern}|\b\d?\d:\d\d:\d\d(?:[.,]\d+)?")
+"""Matches what `ANY_TIME` does, or a time of day such as `9:08:10`."""
 _ANY_LOG: Final = load_mapping({"fields": {"process": FILE}, "patterns": {"acknowledged": "{id} has no such line"}})
 """A mapping that reads all columns of a table, and names a process as `$file` does."""
 
@@ -234,16 +234,14 @@ def _chunk_of(rows: Iterable[_Numbered]) -> RecordChunk:
 
 def around(path: str, chunks: Iterable[RecordChunk], message: str, most: int = MOST_RECORDS) -> SampleAround:
     """Return at most `most` unwrapped records of some chunks, with the first that has an id in their middle."""
-    # The id 10 is not in 110, 10.5 or 09:10:00. But `r10` is in `7,r10,3`.
-    before, after = (r"(?<!\d[:,])", r"(?![:,]\d)") if _OF_A_TIME.fullmatch(message) else ("", "")
-    whole = re.compile(rf"(?<![\w.-]){before}{re.escape(message)}(?![\w-]|\.\d){after}")
+    whole = re.compile(rf"(?<![\w.-]){re.escape(message)}(?![\w-]|\.\d)")  # the id 10 is not in 110 or 10.5
     first: list[_Numbered] = []
     near: deque[_Numbered] = deque(maxlen=most)
     quoted: list[tuple[int, str]] = []
     wanted = most // 2 + 1
     for some in map(Unwrapper().unwrapped, chunks):
         for index, row in enumerate(zip(some.lines, some.records, some.texts, strict=True)):
-            if message in (text := some.text(index)) and whole.search(text) and len(quoted) < MOST_QUOTED:
+            if len(quoted) < MOST_QUOTED and message in (text := some.text(index)) and _has_the_id(text, whole):
                 quoted.append((row[0], text))
             if len(first) < most:
                 first.append(row)
@@ -251,6 +249,11 @@ def around(path: str, chunks: Iterable[RecordChunk], message: str, most: int = M
                 near.append(row)
                 wanted -= bool(quoted)
     return SampleAround(path, _chunk_of(near if quoted else first), quoted)
+
+
+def _has_the_id(text: str, whole: re.Pattern[str]) -> bool:
+    """Return whether a text has an id other than as a mere part of a time, as 10 is of 09:10:00."""
+    return whole.search(_TIME.sub(lambda time: time[0] if whole.fullmatch(time[0]) else " ", text)) is not None
 
 
 def sample_lines(path: str, some: RecordChunk, size: int) -> list[SampleLine]:

@@ -1,12 +1,11 @@
 """Scores two sides as the publisher's lines and a consumer's. The score is a weighted sum of features.
 
-The weights are those of a conditional logit model with an L2 penalty. It was fitted to choose the labelled pair among
-the candidates in model-labelled logs of about 110 public repositories, and at a lower weight in variants of those and
-in logs that a model wrote. None of these logs is part of this project.
+The weights come from a conditional logit model with an L2 penalty, and are rounded. It was fitted to choose the
+labelled pair among the candidates in model-labelled logs of about 110 public repositories, and at a lower weight in
+variants of those and in logs that a model wrote. None of these logs is part of this project.
 
-A feature that tells the direction has opposite weights for the two sides, and one that tells a side's quality has equal
-ones. One point is a factor of e in the odds. In cross-validation, leaving out any one feature cost at most 6 of 129
-pairs. So no exact weight matters, and one may be changed by hand.
+The weight of a log's name is raised by hand, so that one name outweighs a wrong clock.
+One point is a factor of e in the odds. `AS_CONSUMER` differs from `AS_PUBLISHER` in the features that tell a direction.
 """
 
 from __future__ import annotations
@@ -85,7 +84,7 @@ AS_PUBLISHER: Final = SideFeatures(
     names_a_consumer=0,
     names_a_message=1.2,
     says_trouble=-1.2,
-    name_of_log=1.2,
+    name_of_log=1.6,
     log_sends_value=1.6,
     log_has_value_first=0.8,
     follows_receipt=-0.9,
@@ -100,7 +99,7 @@ AS_CONSUMER: Final = AS_PUBLISHER._replace(
     says_received=1.4,
     names_a_publisher=-1.2,
     names_a_consumer=0.8,
-    name_of_log=-1.2,
+    name_of_log=-1.6,
     log_sends_value=-1.6,
     log_has_value_first=-0.8,
 )
@@ -142,8 +141,11 @@ class PairScorer:
 
     def score(self, sent: Side, taken: Side) -> float:
         """Return the score of two sides that have a crossing value in common."""
-        of_the_sides = _weighed(self.features(sent), AS_PUBLISHER) + _weighed(self.features(taken), AS_CONSUMER)
-        return of_the_sides + _weighed(features_of_pair(sent, taken), _AS_PAIR)
+        return self.score_as_publisher(sent, taken) + _weighed(self.features(taken), AS_CONSUMER)
+
+    def score_as_publisher(self, sent: Side, taken: Side) -> float:
+        """Return the part of the score that differs between the publishers of one consumer, which may be any side."""
+        return _weighed(self.features(sent), AS_PUBLISHER) + _weighed(features_of_pair(sent, taken), _AS_PAIR)
 
     def best_score(self, side: Side, weights: SideFeatures) -> float:
         """Return what a side adds to the score if the other has all its crossing values."""

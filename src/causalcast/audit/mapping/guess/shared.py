@@ -313,7 +313,7 @@ def shared_values(one: dict[str, SampleLine], other: dict[str, SampleLine]) -> i
 
 def in_same_order(one: dict[str, SampleLine], other: dict[str, SampleLine]) -> bool:
     """Return whether the common values of two sets, each given with its first line, come in about the same order."""
-    common = sorted(one.keys() & other.keys(), key=lambda value: (one[value].time, one[value].place, value))
+    common = sorted(one.keys() & other.keys(), key=lambda value: (one[value].moment, value))
     places = [other[value].moment for value in common]
     pairs = list(zip(places, places[len(places) // 2 :], strict=False))
     return sum(a < b for a, b in pairs) >= _IN_ORDER * len(pairs)

@@ -12,14 +12,13 @@ with `order`. Where the word before the value varies, the column is the first va
 
 from __future__ import annotations
 
-import re
 from collections import Counter
 from dataclasses import dataclass
 from functools import cached_property
 from typing import TYPE_CHECKING, Final, TypeVar
 
 from causalcast.audit.mapping.guess.shared import Mention, ValueForm
-from causalcast.audit.mapping.patterns import service_of
+from causalcast.audit.mapping.patterns import VALUE, service_of
 from causalcast.audit.mapping.promise import QUEUE_EVENTS
 
 if TYPE_CHECKING:
@@ -36,7 +35,6 @@ _MOST_WORDS: Final = 20
 """The most words by which the lines of one column are divided."""
 _MOST_EXAMPLES: Final = 30
 NEARLY_ALL: Final = 0.9
-_NAME: Final = re.compile(r"(?=\D*\d)[\w-]+")
 
 
 def examples_of(items: Iterable[_Item]) -> list[_Item]:
@@ -150,7 +148,7 @@ def _only_wraps_a_name(side: Side) -> bool:
     phrases = [value.split() for value in examples_of(side.first_lines)]
     wordings = [tuple(filter(str.isalpha, parts)) for parts in phrases]
     has_one_name = all(
-        words and len(words) + 1 == len(parts) and any(map(_NAME.fullmatch, parts))
+        words and len(words) + 1 == len(parts) and any(map(VALUE.fullmatch, parts))
         for words, parts in zip(wordings, phrases, strict=True)
     )
     return has_one_name and 2 * len(set(wordings)) <= len(phrases)
