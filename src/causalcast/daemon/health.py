@@ -9,14 +9,12 @@ import contextlib
 import logging
 import os
 import socket
-import threading
 from concurrent.futures import CancelledError, Future
-from socketserver import TCPServer, ThreadingMixIn
-from typing import TYPE_CHECKING, Any, Final
-from wsgiref.simple_server import WSGIRequestHandler, WSGIServer
+from typing import TYPE_CHECKING, Final
 
 from causalcast.daemon.errors import ListenError
 from causalcast.extras import require
+from causalcast.http_server import BoundedHttpServer
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Iterable
@@ -31,11 +29,9 @@ if TYPE_CHECKING:
 logger = logging.getLogger("causalcast")
 
 ANSWER_SECONDS: Final = 5.0
-"""How long a probe waits for the event loop, and the server for a request."""
-REQUESTS: Final = 64
-"""How many requests are served at once. Further connections are closed."""
+"""How long a probe waits for the event loop."""
 TICK_S: Final = 0.2
-"""How often the server looks whether it is to end, and the notifier whether anything has changed."""
+"""How often the notifier looks whether anything has changed."""
 _PAGE_HEADERS: Final = (
     ("Content-Type", "text/html; charset=utf-8"),
     ("Content-Security-Policy", "default-src 'none'; style-src 'unsafe-inline'; img-src data:"),
@@ -64,42 +60,6 @@ def readiness(group: Observable) -> str:
         return "starting"
 
 
-class _Handler(WSGIRequestHandler):
-    timeout = ANSWER_SECONDS
-
-    def log_message(self, format: str, *args: Any) -> None:
-        """Probes are not logged."""
-
-
-class _HealthServer(ThreadingMixIn, WSGIServer):
-    """An HTTP server that runs in threads of its own, so that it can report an event loop that is stuck."""
-
-    daemon_threads = True
-    request_queue_size = REQUESTS
-
-    def __init__(self, address: Address) -> None:
-        self.address_family = socket.AF_INET6 if ":" in address.host else socket.AF_INET
-        self._room = threading.Semaphore(REQUESTS)
-        super().__init__(address, _Handler)
-
-    def server_bind(self) -> None:
-        # Without the base class's reverse look-up, which waits for a dead name server.
-        TCPServer.server_bind(self)
-        self.server_name, self.server_port = self.socket.getsockname()[:2]
-        self.setup_environ()
-
-    def verify_request(self, request: Any, client_address: Any) -> bool:
-        return self._room.acquire(blocking=False)
-
-    def finish_request(self, request: Any, client_address: Any) -> None:
-        try:
-            # The client has gone, or says nothing.
-            with contextlib.suppress(OSError):
-                super().finish_request(request, client_address)
-        finally:
-            self._room.release()
-
-
 @contextlib.asynccontextmanager
 async def serving(
     group: Observable,
@@ -117,17 +77,14 @@ async def serving(
     """
     application = _application(group, _metrics(group, collectors) if metrics else None, loading, page)
     try:
-        server = _HealthServer(address)
+        server = BoundedHttpServer(address.host, address.port, application)
     except OSError as error:
         what = "metrics" if metrics else "health probes"
         raise ListenError(f"cannot serve {what} on {address}: {error.strerror or error}") from error
-    with server:
-        server.set_app(application)
-        threading.Thread(target=server.serve_forever, args=(TICK_S,), name="http", daemon=True).start()
-        try:
-            yield
-        finally:
-            await asyncio.to_thread(server.shutdown)
+    try:
+        yield
+    finally:
+        await asyncio.to_thread(server.stop)
 
 
 def _metrics(group: Observable, collectors: Iterable[Collector]) -> WSGIApplication:

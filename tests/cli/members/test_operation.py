@@ -12,6 +12,7 @@ import pytest
 import causalcast
 from causalcast.cli.app import _run
 from causalcast.daemon import health
+from causalcast.http_server import REQUESTS
 from causalcast.runtime.transport.address import Address
 from harness.ports import free_ports
 from harness.processes import SyncChild
@@ -81,7 +82,7 @@ def test_a_stuck_loop_is_not_alive_and_a_mute_client_harms_nobody(limits):
             health.serving(group, Address("127.0.0.1", port), metrics=True),
         ):
             with socket.create_connection(("127.0.0.1", port)):
-                for _ in range(2 * health.REQUESTS):
+                for _ in range(2 * REQUESTS):
                     assert await asyncio.to_thread(get, port, "/livez") == (200, "ok")
             limits(health, ANSWER_SECONDS=0.05)
             assert get(port, "/livez")[0] == 503

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 from causalcast.audit.errors import InputUnusable
 from causalcast.audit.queues.checks import MICROS
 from causalcast.extras import require
+from causalcast.http_server import BoundedHttpServer
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -59,16 +60,15 @@ class MonitorFigures:
 def serving(figures: MonitorFigures, host: str, port: int) -> Iterator[int]:
     """Serve the figures over HTTP while the block runs, and yield the port. Raises `InputUnusable` if it is taken."""
     require("--metrics", "metrics", "prometheus_client")
-    from prometheus_client import CollectorRegistry, start_http_server  # noqa: PLC0415 - optional
+    from prometheus_client import CollectorRegistry, make_wsgi_app  # noqa: PLC0415 - optional
 
     registry = CollectorRegistry()
     registry.register(figures)
     try:
-        server, _ = start_http_server(port, host, registry)
+        server = BoundedHttpServer(host, port, make_wsgi_app(registry))
     except OSError as error:
         raise InputUnusable(f"--metrics {host}:{port}: {error.strerror}: choose another address") from None
     try:
         yield server.server_port
     finally:
-        server.shutdown()
-        server.server_close()
+        server.stop()
