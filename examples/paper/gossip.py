@@ -1,7 +1,7 @@
 """Infect-and-die gossip: a process passes each new message to `fanout` others, chosen at random, once."""
 
 from causalcast.model import Event, Message, ProcessId, Roster, Tag
-from causalcast.protocols import BroadcastMessage, Dissemination, Port, Stack, Timer, WireMessage
+from causalcast.protocols import BroadcastMessage, CarriedMessage, Dissemination, Port, Stack, Timer, WireMessage
 from causalcast.protocols.membership import StaticMembership
 from causalcast.protocols.ordering import Ordering
 
@@ -11,6 +11,9 @@ NOBODY = Roster(())
 class Rumour(BroadcastMessage, frozen=True, array_like=True, gc=False, tag=500):
     counter: int
     payload: bytes
+
+    def carries(self, roster: Roster) -> list[CarriedMessage]:
+        return [CarriedMessage(self.origin, self.counter, len(self.payload))]
 
 
 class Gossip(Dissemination):

@@ -1,7 +1,7 @@
 """Sans-I/O protocols: membership, dissemination, ordering, and the port to their host."""
 
 from causalcast.protocols.layers import BaseProcess, Dissemination, Layer, Membership
-from causalcast.protocols.port import BroadcastMessage, Port, Process, Random, Timer, WireMessage
+from causalcast.protocols.port import BroadcastMessage, CarriedMessage, Port, Process, Random, Timer, WireMessage
 from causalcast.protocols.registry import DEFAULT_STACK, STACKS, stack
 from causalcast.protocols.stack import PROPERTIES, Stack, StackProcess
 
@@ -11,6 +11,7 @@ __all__ = [
     "STACKS",
     "BaseProcess",
     "BroadcastMessage",
+    "CarriedMessage",
     "Dissemination",
     "Layer",
     "Membership",

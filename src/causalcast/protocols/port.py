@@ -22,21 +22,51 @@ those it wants to hear of, messages arrive in the order sent while the link last
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Protocol, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, TypeAlias, TypeVar
 
 import msgspec
 
 if TYPE_CHECKING:
     from collections.abc import Hashable, MutableSequence, Sequence
 
-    from causalcast.model import Event, Message, ProcessId, Tag
+    from causalcast.model import Event, Message, ProcessId, Roster, Tag
 
 Timer: TypeAlias = "Hashable"
 T = TypeVar("T")
 
+_SCALARS: Final = frozenset({int, str, bytes, bool, float, type(None)})
+
+
+class CarriedMessage(NamedTuple):
+    """An application's message within a frame."""
+
+    origin: ProcessId
+    counter: int
+    payload_bytes: int
+    topic: str = ""
+
 
 class WireMessage(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """Base of every message between processes: typed, immutable, shared by all who receive it."""
+
+    def carries(self, roster: Roster) -> list[CarriedMessage]:
+        """Return the application's messages of which this frame is a copy. Link rows and probes count by it.
+
+        A class with a payload of its own overrides this. Any other frame carries what the frames within it carry,
+        in whichever structs and collections they lie. `roster` names the places of version vectors. Costs O(fields).
+        """
+        found: list[CarriedMessage] = []
+        parts: list[Any] = [msgspec.structs.astuple(self)]
+        for part in parts:
+            if isinstance(part, WireMessage):
+                found += part.carries(roster)
+            elif isinstance(part, msgspec.Struct):
+                parts.append(msgspec.structs.astuple(part))
+            elif isinstance(part, dict):
+                parts += part.items()
+            elif isinstance(part, tuple | list | set | frozenset):
+                parts += [each for each in part if type(each) not in _SCALARS]
+        return found
 
 
 class BroadcastMessage(WireMessage, frozen=True, array_like=True, gc=False):
@@ -44,6 +74,18 @@ class BroadcastMessage(WireMessage, frozen=True, array_like=True, gc=False):
 
     origin: str
     """Who broadcast it; for what is disseminated directly, also who sent it."""
+
+    def carries(self, roster: Roster) -> list[CarriedMessage]:
+        """Return the messages in this frame. A class with a payload overrides this.
+
+        Protocols that were written before 0.5 cannot have done so. For them the contract of those releases holds:
+        the fields `counter` and `payload`, with an optional `topic`, declare one message.
+        """
+        found = super().carries(roster)
+        own: Any = self
+        if isinstance(getattr(own, "payload", None), bytes) and hasattr(own, "counter"):
+            found.insert(0, CarriedMessage(own.origin, own.counter, len(own.payload), getattr(own, "topic", "")))
+        return found
 
 
 class Random(Protocol):

@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from functools import reduce
 from operator import or_
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
     from causalcast.model import Event, ProcessId, Roster, Tag
-    from causalcast.protocols.port import Port, Random, Timer
+    from causalcast.protocols.port import CarriedMessage, Port, Random, Timer
     from causalcast.protocols.stack import Stack, StackProcess
 
 TOPICS: Final = 65_536
@@ -52,6 +52,10 @@ def any_of(wire_types: Sequence[type[WireMessage]]) -> type[WireMessage]:
     return reduce(or_, wire_types)
 
 
+def _carries_of_topic(frame: Any, roster: Roster) -> list[CarriedMessage]:
+    return [each._replace(topic=frame.topic) for each in frame.message.carries(roster)]
+
+
 def topical(wire_types: Sequence[type[WireMessage]]) -> type[WireMessage]:
     """The message that carries one of `wire_types` of a topic."""
     message: type[WireMessage] = msgspec.defstruct(  # type: ignore[assignment] # the base says it
@@ -59,6 +63,7 @@ def topical(wire_types: Sequence[type[WireMessage]]) -> type[WireMessage]:
         [("topic", str), ("message", any_of(wire_types))],
         bases=(WireMessage,),
         module=__name__,
+        namespace={"carries": _carries_of_topic},
         frozen=True,
         array_like=True,
         gc=False,

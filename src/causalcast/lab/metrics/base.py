@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from numbers import Real
-from typing import TYPE_CHECKING, Any, ClassVar, TypeAlias, TypeGuard
+from typing import TYPE_CHECKING, Any, ClassVar, Final, TypeAlias, TypeGuard
 
 import msgspec
 
@@ -20,6 +20,10 @@ if TYPE_CHECKING:
 
 Measured: TypeAlias = float | str | Histogram | None
 """`None`: it did not occur in this run."""
+MessageName: TypeAlias = tuple[str, str, int]
+"""The topic, origin and counter of a message."""
+
+UNDECLARED: Final = "messages are delivered that no frame carries: give the frame with the payload a method `carries`"
 
 
 class Metric(msgspec.Struct, frozen=True):
@@ -63,6 +67,23 @@ class Hooks:
 
     def taken(self, process: ProcessId, event: Event) -> None:
         """The application has received an event."""
+
+
+class Copies:
+    """Names the messages of a run, and those that a frame `carries`, as the link rows of a trace do."""
+
+    def __init__(self, simulator: Simulator) -> None:
+        self._roster = simulator.members
+        self._has_topics = not simulator.stack.one_order
+
+    def name(self, tag: Tag, topic: str) -> MessageName:
+        """Return the name of a message. Where all topics share one order, they also share the counters."""
+        return (topic if self._has_topics else "", tag.origin, tag.counter)
+
+    def within(self, frame: WireMessage) -> list[MessageName]:
+        """Return the names of the messages in `frame`."""
+        carried = frame.carries(self._roster)
+        return [(each.topic if self._has_topics else "", each.origin, each.counter) for each in carried]
 
 
 def is_list_of_integers(value: object) -> TypeGuard[Sequence[int]]:

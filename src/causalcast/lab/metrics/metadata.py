@@ -10,7 +10,6 @@ import msgspec
 from causalcast.lab.errors import MeasurementError
 from causalcast.lab.histogram import Histogram
 from causalcast.lab.metrics.base import Measured, Metric, Probe, numbers
-from causalcast.protocols.link_rows import carried
 from causalcast.protocols.port import BroadcastMessage
 from causalcast.protocols.wire import FRAME_HEADER_BYTES
 
@@ -72,7 +71,7 @@ class MetadataBytes(Probe):
         self._roster = simulator.members
 
     def sent(self, process: ProcessId, destinations: Sequence[ProcessId], message: WireMessage) -> None:
-        if inside := carried(message, self._roster):
+        if inside := message.carries(self._roster):
             size = FRAME_HEADER_BYTES + len(msgspec.msgpack.encode(message))
             self._bytes[size - sum(each.payload_bytes for each in inside)] += len(destinations)
             # Further messages of a frame share the bytes of the first.

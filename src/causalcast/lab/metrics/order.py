@@ -3,17 +3,15 @@
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from typing import TYPE_CHECKING, Any, ClassVar, Final
-
-import msgspec
+from typing import TYPE_CHECKING, ClassVar, Final
 
 from causalcast.lab.errors import MeasurementError
 from causalcast.lab.histogram import Histogram
-from causalcast.lab.metrics.base import Measured, Metric, Probe
+from causalcast.lab.metrics.base import UNDECLARED, Copies, Measured, MessageName, Metric, Probe
 from causalcast.model import Delivered
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping
+    from collections.abc import Mapping
 
     from causalcast.model import Event, Message, ProcessId, Tag
     from causalcast.protocols import WireMessage
@@ -95,11 +93,7 @@ class Order(Probe):
 
 
 class CauseWait(Probe):
-    """How long a process holds a message back, from the first arrival of its payload until it is delivered.
-
-    A payload is recognised wherever it lies in a wire message. It must have two bytes or more, and be delivered as it
-    came, not as a copy.
-    """
+    """How long a process holds a message back, from the first frame that `carries` it until it is delivered."""
 
     metrics: ClassVar = (
         Metric("cause_wait_ns", "ns", "from the first arrival of a message to its delivery", distribution=True),
@@ -108,8 +102,9 @@ class CauseWait(Probe):
     tallies = ("_waits", "_waited")
 
     def __init__(self) -> None:
-        self._arrived: dict[tuple[ProcessId, int], tuple[int, int, bytes]] = {}
-        """By process and `id`: the time, the number of the arrival, and the payload, so that its `id` stays its own."""
+        self._arrived: dict[MessageName, dict[ProcessId, tuple[int, int]]] = defaultdict(dict)
+        """By message and process, the time and the number of its first arrival."""
+        self._delivers = False
         self._arrivals = 0
         self._handling: dict[ProcessId, int] = {}
         self._waits: Counter[float] = Counter()
@@ -117,40 +112,36 @@ class CauseWait(Probe):
 
     def begin(self, simulator: Simulator) -> None:
         self._queue = simulator.queue
+        self._names = Copies(simulator)
+
+    def published(self, process: ProcessId, tag: Tag, topic: str) -> None:
+        # After a rollback a number is used again, and the arrivals under it were those of another message.
+        self._arrived.pop(self._names.name(tag, topic), None)
 
     def received(self, process: ProcessId, sender: ProcessId, message: WireMessage) -> None:
         self._arrivals += 1
         self._handling[process] = self._arrivals
-        for payload in _payloads(message):
-            self._arrived.setdefault((process, id(payload)), (self._queue.now, self._arrivals, payload))
+        for name in self._names.within(message):
+            self._arrived[name].setdefault(process, (self._queue.now, self._arrivals))
 
     def handled(self, process: ProcessId) -> None:
         self._handling.pop(process, None)
 
     def delivered(self, process: ProcessId, message: Message) -> None:
-        arrived = self._arrived.pop((process, id(message.payload)), None)
-        if arrived is not None and message.tag.origin != process:
+        if message.tag.origin == process:
+            return
+        self._delivers = True
+        if arrived := self._arrived.get(self._names.name(message.tag, message.topic), {}).pop(process, None):
             # On sockets, handling takes time, which is no wait.
             waited = arrived[1] != self._handling.get(process)
             self._waited += waited
             self._waits[self._queue.now - arrived[0] if waited else 0] += 1
 
     def result(self) -> Mapping[str, Measured]:
+        if self._delivers and not self._arrived:
+            raise MeasurementError(UNDECLARED)
         total = self._waits.total()
         return {
             "cause_wait_ns": Histogram(self._waits),
             "waited_percent": 100 * self._waited / total if total else None,
         }
-
-
-def _payloads(message: WireMessage) -> Iterator[bytes]:
-    """The byte strings in a message. Python has one object for each that is shorter than two bytes."""
-    parts: list[Any] = [message]
-    for part in parts:
-        if isinstance(part, bytes):
-            if len(part) > 1:
-                yield part
-        elif isinstance(part, msgspec.Struct):
-            parts += msgspec.structs.astuple(part)
-        elif isinstance(part, tuple | list | dict):
-            parts += [each for each in (part.values() if isinstance(part, dict) else part) if type(each) is not int]

@@ -9,9 +9,8 @@ from typing import TYPE_CHECKING, Any, ClassVar, Final
 
 from causalcast.lab.errors import MeasurementError
 from causalcast.lab.histogram import Histogram
-from causalcast.lab.metrics.base import Measured, Metric, Probe, is_list_of_integers
+from causalcast.lab.metrics.base import UNDECLARED, Copies, Measured, MessageName, Metric, Probe, is_list_of_integers
 from causalcast.model import Delivered
-from causalcast.protocols import BroadcastMessage
 from causalcast.protocols.dissemination.pc import Pong
 from causalcast.protocols.dissemination.prc import Ack
 from causalcast.protocols.dissemination.safelinks import Along, Ask, Broken
@@ -38,7 +37,7 @@ def relative_redundancy(copies: int, receivers: int) -> float:
 
 
 class Redundancy(Probe):
-    """How often each message is sent, and who gets it. A copy is a `BroadcastMessage` with `counter` and `payload`.
+    """How often each message is sent, and who gets it. Each frame that `carries` it is a copy.
 
     `skip`: so many broadcasts at the beginning of the run are not counted, for trees that they make.
     """
@@ -55,30 +54,33 @@ class Redundancy(Probe):
         if skip < 0:
             raise ValueError(f"skip: {skip} is negative")
         self._skip = skip
-        self._copies: Counter[tuple[str, int]] = Counter()
-        self._acknowledged: Counter[tuple[str, int]] = Counter()
-        self._sent_at: dict[tuple[str, int], int] = {}
-        self._taken_at: dict[tuple[str, int], dict[ProcessId, int]] = {}
+        self._copies: Counter[MessageName] = Counter()
+        self._acknowledged: Counter[MessageName] = Counter()
+        self._sent_at: dict[MessageName, int] = {}
+        self._taken_at: dict[MessageName, dict[ProcessId, int]] = {}
         self._simulator: Simulator
 
     def begin(self, simulator: Simulator) -> None:
         self._simulator = simulator
+        self._names = Copies(simulator)
 
-    def broadcast(self, process: ProcessId, tag: Tag) -> None:
-        self._sent_at[tag.origin, tag.counter] = self._simulator.queue.now
+    def published(self, process: ProcessId, tag: Tag, topic: str) -> None:
+        self._sent_at[self._names.name(tag, topic)] = self._simulator.queue.now
 
     def sent(self, process: ProcessId, destinations: Sequence[ProcessId], message: WireMessage) -> None:
         if isinstance(message, Ack):
-            self._acknowledged[message.origin, message.counter] += len(destinations)
-        elif isinstance(message, BroadcastMessage) and hasattr(message, "counter") and hasattr(message, "payload"):
-            self._copies[message.origin, message.counter] += len(destinations)
+            self._acknowledged["", message.origin, message.counter] += len(destinations)
+        for name in self._names.within(message):
+            self._copies[name] += len(destinations)
 
     def taken(self, process: ProcessId, event: Event) -> None:
         if isinstance(event, Delivered):
-            tag = event.message.tag
-            self._taken_at.setdefault((tag.origin, tag.counter), {})[process] = self._simulator.queue.now
+            name = self._names.name(event.message.tag, event.message.topic)
+            self._taken_at.setdefault(name, {})[process] = self._simulator.queue.now
 
     def result(self) -> Mapping[str, Measured]:
+        if not self._copies and any(taken.keys() - {name[1]} for name, taken in self._taken_at.items()):
+            raise MeasurementError(UNDECLARED)
         here = members(self._simulator)
         rmr: list[float] = []
         acknowledged: list[float] = []
@@ -87,12 +89,12 @@ class Redundancy(Probe):
         for name, at in list(self._sent_at.items())[self._skip :]:
             taken = self._taken_at.get(name, {})
             if taken and (copies := self._copies[name]):
-                receivers = len(taken) + (name[0] not in taken)
+                receivers = len(taken) + (name[1] not in taken)
                 rmr.append(relative_redundancy(copies, max(receivers, 2)))
                 acknowledged.append(relative_redundancy(copies + self._acknowledged[name], max(receivers, 2)))
             if taken:
                 last[max(taken.values()) - at] += 1
-            reached = sum(process in taken or process == name[0] for process in here)
+            reached = sum(process in taken or process == name[1] for process in here)
             reliability.append(100 * reached / len(here))
         return {
             "rmr": _mean(rmr),

@@ -27,7 +27,7 @@ from abc import ABC, abstractmethod
 from typing import TYPE_CHECKING, ClassVar, Final
 
 from causalcast.model import Delivered, Message, ProtocolViolationError, Tag
-from causalcast.protocols.port import BroadcastMessage
+from causalcast.protocols.port import BroadcastMessage, CarriedMessage
 
 if TYPE_CHECKING:
     from causalcast.model import Event, ProcessId, Roster
@@ -46,6 +46,9 @@ class CausalMessage(BroadcastMessage, frozen=True, array_like=True, gc=False, ta
     past: tuple[int, ...]
     """Slot, counter, slot, counter, ...: at most one for each slot, the source's own left out."""
     payload: bytes
+
+    def carries(self, roster: Roster) -> list[CarriedMessage]:
+        return [CarriedMessage(self.origin, self.counter, len(self.payload))]
 
 
 def check_message(message: BroadcastMessage, roster: Roster) -> int:

@@ -23,10 +23,10 @@ import msgspec
 
 from causalcast.model import Delivered, Message, ProtocolViolationError, Tag
 from causalcast.protocols.ordering.meter import Meter
-from causalcast.protocols.port import BroadcastMessage
+from causalcast.protocols.port import BroadcastMessage, CarriedMessage
 
 if TYPE_CHECKING:
-    from causalcast.model import Event, ProcessId
+    from causalcast.model import Event, ProcessId, Roster
     from causalcast.protocols.dissemination import Direct
     from causalcast.protocols.membership import StaticMembership
     from causalcast.protocols.port import Port, Timer
@@ -37,6 +37,9 @@ class VectorMessage(BroadcastMessage, frozen=True, array_like=True, gc=False, ta
 
     counts: tuple[int, ...]
     payload: bytes
+
+    def carries(self, roster: Roster) -> list[CarriedMessage]:
+        return [CarriedMessage(self.origin, self.counts[roster.slot(self.origin)], len(self.payload))]
 
 
 class CBCASTState(msgspec.Struct, frozen=True, array_like=True, gc=False):

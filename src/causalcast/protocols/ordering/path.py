@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, ClassVar
 
 from causalcast.model import Message, ProtocolViolationError, Roster, Tag
 from causalcast.protocols.ordering import Ordering
-from causalcast.protocols.port import BroadcastMessage
+from causalcast.protocols.port import BroadcastMessage, CarriedMessage
 
 if TYPE_CHECKING:
     from causalcast.model import Event, ProcessId
@@ -29,6 +29,9 @@ class PathMessage(BroadcastMessage, frozen=True, array_like=True, gc=False, tag=
 
     counter: int
     payload: bytes
+
+    def carries(self, roster: Roster) -> list[CarriedMessage]:
+        return [CarriedMessage(self.origin, self.counter, len(self.payload))]
 
 
 class Path(Ordering):

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final
 import msgspec
 
 from causalcast.model import RawDot, Tag
-from causalcast.protocols.port import BroadcastMessage
+from causalcast.protocols.port import BroadcastMessage, CarriedMessage
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence
@@ -25,6 +25,9 @@ class TaggedMessage(BroadcastMessage, frozen=True, array_like=True, gc=False, ta
     counter: int
     context: tuple[RawDot, ...]
     payload: bytes
+
+    def carries(self, roster: Roster) -> list[CarriedMessage]:
+        return [CarriedMessage(self.origin, self.counter, len(self.payload))]
 
 
 class Phantom(BroadcastMessage, frozen=True, array_like=True, gc=False, tag=2):

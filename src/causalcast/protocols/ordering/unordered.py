@@ -13,10 +13,10 @@ import msgspec
 
 from causalcast.model import Message, ProtocolViolationError, Tag
 from causalcast.protocols.ordering.meter import Meter
-from causalcast.protocols.port import BroadcastMessage
+from causalcast.protocols.port import BroadcastMessage, CarriedMessage
 
 if TYPE_CHECKING:
-    from causalcast.model import Event, ProcessId
+    from causalcast.model import Event, ProcessId, Roster
     from causalcast.protocols.dissemination import Direct
     from causalcast.protocols.membership import StaticMembership
     from causalcast.protocols.port import Port, Timer
@@ -27,6 +27,9 @@ class PlainMessage(BroadcastMessage, frozen=True, array_like=True, gc=False, tag
 
     counter: int
     payload: bytes
+
+    def carries(self, roster: Roster) -> list[CarriedMessage]:
+        return [CarriedMessage(self.origin, self.counter, len(self.payload))]
 
 
 class UnorderedState(msgspec.Struct, frozen=True, array_like=True, gc=False):

@@ -7,7 +7,7 @@ from operator import itemgetter
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, cast
 
 from causalcast.model import Message, ProtocolViolationError, Tag
-from causalcast.protocols.port import BroadcastMessage, WireMessage
+from causalcast.protocols.port import BroadcastMessage, CarriedMessage, WireMessage
 from causalcast.protocols.topics import MAX_TOPIC_BYTES
 
 if TYPE_CHECKING:
@@ -107,6 +107,11 @@ class Publication(BroadcastMessage, frozen=True, array_like=True, gc=True, dict=
         made = Message(self.payload, tag, self.topic)
         beside["_message"] = made
         return made
+
+    def carries(self, roster: Roster) -> list[CarriedMessage]:
+        return [
+            CarriedMessage(each.origin, each.counter, len(each.payload), each.topic) for each in (self, *self.earlier)
+        ]
 
 
 class Notice(WireMessage, frozen=True, array_like=True, gc=False, tag=44):

@@ -42,14 +42,14 @@ from causalcast.model import (
 )
 from causalcast.protocols.layers import Dissemination
 from causalcast.protocols.membership.hypercube import cluster, dimension, everyone, first_child
-from causalcast.protocols.port import WireMessage
+from causalcast.protocols.port import CarriedMessage, WireMessage
 from causalcast.protocols.pubsub.messages import PUB, SUB, UNS, check_number, check_topic, set_of, slot_of
 from causalcast.protocols.topics import MAX_TOPIC_BYTES, TOPICS
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from causalcast.model import Event, ProcessId
+    from causalcast.model import Event, ProcessId, Roster
     from causalcast.protocols.membership.vcube import VCube
     from causalcast.protocols.port import Port
 
@@ -65,6 +65,9 @@ class Routed(WireMessage, frozen=True, array_like=True, gc=False, tag=54):
     link: int
     """The message's number on the link that it comes over, counted for each topic."""
     payload: bytes
+
+    def carries(self, roster: Roster) -> list[CarriedMessage]:
+        return [CarriedMessage(self.origin, self.counter, len(self.payload), self.topic)] if self.kind == PUB else []
 
 
 class RoutedAck(WireMessage, frozen=True, array_like=True, gc=False, tag=69):

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Final, TypeAlias
+from typing import TYPE_CHECKING, Annotated, Final, TypeAlias
 
 import msgspec
 
-from causalcast.protocols.port import BroadcastMessage, WireMessage
+from causalcast.protocols.port import BroadcastMessage, CarriedMessage, WireMessage
+
+if TYPE_CHECKING:
+    from causalcast.model import Roster
 
 Row: TypeAlias = tuple[str, str]
 """An origin and a topic. The messages of a row are numbered from 1."""
@@ -32,6 +35,9 @@ class Copy(BroadcastMessage, frozen=True, array_like=True, gc=False, tag=90):
     def row(self) -> Row:
         """The row of this message."""
         return (self.origin, self.topic)
+
+    def carries(self, roster: Roster) -> list[CarriedMessage]:
+        return [CarriedMessage(self.origin, self.counter, len(self.payload), self.topic)]
 
 
 class PathCopy(Copy, frozen=True, array_like=True, gc=False, tag=159):

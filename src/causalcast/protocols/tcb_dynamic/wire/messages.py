@@ -12,7 +12,7 @@ from typing import Final, TypeAlias
 import msgspec
 
 from causalcast.model import InvalidNameError, ProcessId, RawDot, Roster, Tag
-from causalcast.protocols.port import BroadcastMessage, WireMessage
+from causalcast.protocols.port import BroadcastMessage, CarriedMessage, WireMessage
 
 CONTROL: Final = "/"
 """Ends the name of a member's second column, which numbers its changes. No name of a process contains it."""
@@ -33,6 +33,9 @@ class DottedMessage(BroadcastMessage, frozen=True, array_like=True, gc=False, ta
     """Stands for the content and the whole past of the dot: see `digests`. 0 from a release without digests."""
     run: int = 0
     """In the first dot of a column after each start of its origin, the number of that run; otherwise 0."""
+
+    def carries(self, roster: Roster) -> list[CarriedMessage]:
+        return [CarriedMessage(self.origin, self.counter, len(self.payload), self.topic)]
 
 
 class JoinDot(BroadcastMessage, frozen=True, array_like=True, gc=False, tag=151):
