@@ -107,13 +107,9 @@ nav:
       - How it works: internals/index.md
       - Design: design.md
       - One broadcast through the code: internals/broadcast.md
-      - One SET through the code: internals/set.md
-      - One log line through the audit: internals/log-line.md
       - Links and backpressure: internals/runtime.md
       - The tcb-dynamic protocol: internals/tcb-dynamic.md
-      - Words of the code: internals/vocabulary.md
       - What is tested: internals/tested.md
-      - The simulator of sites: internals/simulator.md
 
 markdown_extensions:
   - admonition

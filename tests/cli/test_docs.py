@@ -26,6 +26,9 @@ from causalcast.trace import EVENTS, TraceEvent
 
 ROOT = Path(__file__).resolve().parents[2]
 PAGES = sorted([*(ROOT / "docs").rglob("*.md"), *ROOT.glob("*.md")])
+GUIDES_BESIDE_CODE = sorted(
+    path for folder in ("deploy", "src", "tests", "tools") for path in (ROOT / folder).rglob("README.md")
+)
 
 
 def page(name: str) -> str:
@@ -112,9 +115,9 @@ def test_the_page_renders_whole_and_is_in_the_navigation(path: Path) -> None:
     )
 
 
-@pytest.mark.parametrize("name", ["broadcast", "set"])
+@pytest.mark.parametrize("name", ["internals/broadcast.md", "../src/causalcast/store/README.md"])
 def test_every_method_on_the_way_of_a_write_is_in_its_class(name: str) -> None:
-    text = page(f"internals/{name}.md")
+    text = page(name).partition("## Design decisions")[0]
     methods = set()
     for file in re.findall(r"`([\w/]+\.py)`", text):  # from the source, since a compiled class hides its C methods
         for node in ast.parse((ROOT / "src/causalcast" / file).read_text(encoding="utf-8")).body:
@@ -126,7 +129,7 @@ def test_every_method_on_the_way_of_a_write_is_in_its_class(name: str) -> None:
 
 
 def test_every_module_and_function_on_the_way_of_a_log_line_exists() -> None:
-    text = page("internals/log-line.md")
+    text = page("../src/causalcast/audit/README.md").partition("## Design decisions")[0]
     audit = ROOT / "src/causalcast/audit"
     assert [path for path in re.findall(r"`(\w+\.py|\w+/[\w/.]*)`", text) if not (audit / path).exists()] == []
     named = re.findall(r"`(stages|checks|batch|verdict)\.(\w+)`", text)
@@ -146,7 +149,7 @@ def test_the_pages_of_the_mapping_name_every_field_event_and_preset() -> None:
 
 
 def test_every_link_between_pages_and_from_the_readme_leads_somewhere() -> None:
-    for source in (*PAGES, ROOT / "tests/README.md", ROOT / "tools/chaos/README.md"):
+    for source in (*PAGES, *GUIDES_BESIDE_CODE):
         for file, anchor in re.findall(r'(?:href|src)="([^"#:]*)(?:#([^"]*))?"', rendered(source)):
             target = source.parent / file if file else source
             assert target.exists(), f"{source.name}: {file}"

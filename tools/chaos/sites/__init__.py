@@ -13,5 +13,5 @@ library replace no disk. A run counts how often it reaches what only large value
 writes and condensed transactions.
 
 `runner` gives each run a process of its own, and `shrink` cuts a failing plan down. `planted`, `mutants` and
-`unreached` test the simulator itself. docs/internals/simulator.md is the manual.
+`unreached` test the simulator itself. README.md in this folder is the manual.
 """
