@@ -15,8 +15,8 @@ import causalcast
 from causalcast.daemon import control
 from causalcast.protocols.tcb_dynamic.protocol import DynamicProtocol
 from causalcast.runtime.hosts.dynamic.bootstrap import Bootstrap
-from causalcast.runtime.hosts.dynamic.failure_detector import FailureDetector
 from causalcast.runtime.hosts.dynamic.host import DynamicHost
+from causalcast.runtime.hosts.dynamic.reachability.failure_detector import FailureDetector
 from causalcast.runtime.hosts.overlay.host import SessionHost
 from causalcast.runtime.journal import database, tail
 from causalcast.runtime.journal.journal import Journal

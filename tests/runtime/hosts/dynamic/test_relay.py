@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from causalcast.protocols.tcb_dynamic.delivery.repair import DotRepair
-from causalcast.runtime.hosts.dynamic.repair_pacing import RepairPacing
+from causalcast.runtime.hosts.dynamic.reachability.repair_pacing import RepairPacing
 from causalcast.testing import Cluster
 from tests.runtime.internals import host_of
 from tests.runtime.takers import Takers, noise

@@ -15,7 +15,7 @@ import asyncio
 from typing import TYPE_CHECKING
 
 from causalcast.protocols.ordering.idle import gathering_ns
-from causalcast.runtime.hosts.dynamic.relay import RELAY_PART, RelayPart
+from causalcast.runtime.hosts.dynamic.reachability.relay import RELAY_PART, RelayPart
 from causalcast.runtime.journal.inputs import AskedToBeSpared, Relayed
 from causalcast.runtime.limits import (
     ABSENT_S,
@@ -34,7 +34,7 @@ if TYPE_CHECKING:
     from causalcast.model import ProcessId
     from causalcast.protocols.tcb_dynamic.delivery.relay import RelayCursor
     from causalcast.runtime.hosts.dynamic.core import MemberCore
-    from causalcast.runtime.hosts.dynamic.last_heard import LastHeard
+    from causalcast.runtime.hosts.dynamic.reachability.last_heard import LastHeard
     from causalcast.runtime.links.rpc import Rpc
 
 

@@ -1,4 +1,4 @@
-"""This module says whether a peer can be reached, and by which way: its own link, a relay, or the collector.
+"""This package says whether a peer can be reached, and by which way: its own link, a relay, or the collector.
 
 `Reachability` owns the parts that find this out, and the rest of the host asks only it:
 
@@ -6,6 +6,7 @@
 * `failure_detector` looks at those periodically, reports silent members, and votes.
 * `relay` gets around a bad link, and `collector` is the relay by which the idle links of a large group rest.
 * `repair_pacing` keeps the protocol from fetching what one of these ways still brings.
+* `link_report` tells an operator what a peer lacks, and why.
 """
 
 from __future__ import annotations
@@ -13,11 +14,11 @@ from __future__ import annotations
 import asyncio
 from typing import TYPE_CHECKING
 
-from causalcast.runtime.hosts.dynamic.collector import Collector, Subscription
-from causalcast.runtime.hosts.dynamic.failure_detector import FailureDetector, is_patient
-from causalcast.runtime.hosts.dynamic.last_heard import LastHeard
-from causalcast.runtime.hosts.dynamic.relay import Relays
-from causalcast.runtime.hosts.dynamic.repair_pacing import RepairPacing
+from causalcast.runtime.hosts.dynamic.reachability.collector import Collector, Subscription
+from causalcast.runtime.hosts.dynamic.reachability.failure_detector import FailureDetector, is_patient
+from causalcast.runtime.hosts.dynamic.reachability.last_heard import LastHeard
+from causalcast.runtime.hosts.dynamic.reachability.relay import Relays
+from causalcast.runtime.hosts.dynamic.reachability.repair_pacing import RepairPacing
 from causalcast.waiting import QUICK_POLL_S, poll_until
 
 if TYPE_CHECKING:

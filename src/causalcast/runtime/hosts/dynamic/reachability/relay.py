@@ -59,7 +59,7 @@ if TYPE_CHECKING:
     from causalcast.model import ProcessId
     from causalcast.protocols.tcb_dynamic.delivery.relay import RelayCursor
     from causalcast.runtime.hosts.dynamic.core import MemberCore
-    from causalcast.runtime.hosts.dynamic.last_heard import LastHeard
+    from causalcast.runtime.hosts.dynamic.reachability.last_heard import LastHeard
     from causalcast.runtime.links.member_link import MemberLink
     from causalcast.runtime.links.rpc import Rpc
     from causalcast.runtime.transport.connection import Connection

@@ -20,9 +20,9 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from causalcast.model import ProcessId
-    from causalcast.runtime.hosts.dynamic.collector import Subscription
     from causalcast.runtime.hosts.dynamic.core import MemberCore
-    from causalcast.runtime.hosts.dynamic.last_heard import LastHeard
+    from causalcast.runtime.hosts.dynamic.reachability.collector import Subscription
+    from causalcast.runtime.hosts.dynamic.reachability.last_heard import LastHeard
     from causalcast.runtime.hosts.settings import Settings
 
 

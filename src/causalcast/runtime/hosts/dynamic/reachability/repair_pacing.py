@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 
     from causalcast.model import ProcessId
     from causalcast.runtime.hosts.dynamic.core import MemberCore
-    from causalcast.runtime.hosts.dynamic.relay import Relays
+    from causalcast.runtime.hosts.dynamic.reachability.relay import Relays
 
 
 class RepairPacing:
