@@ -130,11 +130,9 @@ async def _answer(group: Group, leave: asyncio.Event, question: str) -> ControlA
     if question == "moved":
         return ControlAnswer(moved=await group.confirm_move())
     if word == "evict" and name:
-        # Operators know names; a member that has joined again has a longer identity.
-        identities = [each for each in group.members if member_name(each) == name]
-        identity = identities[0] if len(identities) == 1 else name
-        group.evict(identity)
-        return ControlAnswer(evicted=await _soon(lambda: identity not in group.members))
+        meant = {each for each in group.members if name in (each, member_name(each))} - {group.identity}
+        group.evict(name)
+        return ControlAnswer(evicted=await _soon(lambda: meant.isdisjoint(group.members)))
     if word == "resync" and name:
         await group.resync(name)
         return ControlAnswer()

@@ -86,7 +86,7 @@ class MembershipChanged(msgspec.Struct, frozen=True, gc=False):
     evicted: tuple[ProcessId, ...] = ()
     """Members that the other members have removed by force."""
     silent: tuple[ProcessId, ...] = ()
-    """Members from which this member has heard nothing for ten seconds. They are still members."""
+    """Members that this member's failure detector has begun to suspect. They are still members."""
     back: tuple[ProcessId, ...] = ()
     """Members that were silent and are heard again; in an overlay also those that no longer lag or are alone."""
     again: bool = False

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Annotated
+from typing import Annotated, Any
 
 import msgspec
 import typer
@@ -12,7 +12,8 @@ from causalcast.cli.common.console import stdout_console
 from causalcast.cli.common.errors import CommandError
 from causalcast.daemon.control import ask_status, ask_to_evict, ask_to_found, ask_to_leave, ask_to_resync, confirm_move
 from causalcast.printable import printable
-from causalcast.runtime import Status
+from causalcast.runtime import PeerStatus, Status
+from causalcast.runtime.hosts.peers import DOWN
 from causalcast.runtime.journal.database import forget_address
 
 ControlSocket = Annotated[
@@ -22,7 +23,10 @@ AsJson = Annotated[bool, typer.Option("--json", help="Print one JSON object and 
 
 
 def members(path: ControlSocket, *, json: AsJson = False) -> None:
-    """List the members that a running node knows, and the state of its links to them.
+    """List the members that a running node knows, and how each is doing.
+
+    A member is up, relayed by a third member, down (silent or refused), or not watched. A node of a large VCube group
+    keeps connections to a few members only, and does not watch the others.
 
     Exits with 2 if no node answers there.
 
@@ -32,14 +36,32 @@ def members(path: ControlSocket, *, json: AsJson = False) -> None:
     """
     answer = ask_status(path)
     if json:
-        print(msgspec.json.encode({"members": answer["members"], "links": answer["links"]}).decode())
+        print(msgspec.json.encode({key: answer.get(key, {}) for key in ("members", "links", "peers")}).decode())
         return
-    state = msgspec.convert(answer, Status)
-    up = {link.peer: link.connected for link in state.links}
+    state = read_status(answer)
     console = stdout_console()
     for name in state.members:
-        shown = "this node" if name == (state.identity or state.name) else "up" if up.get(name) else "down"
+        peer = state.peers.get(name)
+        shown = "this node" if peer is None else f"down ({peer.state})" if peer.state in DOWN else peer.state
         console.print(f"{printable(name)}  {shown}", markup=False, highlight=False, soft_wrap=True)
+
+
+def read_status(answer: dict[str, Any]) -> Status:
+    """Return the status in a member's answer. For release 0.4 and earlier, the peers' records come from the links."""
+    state = msgspec.convert(answer, Status)
+    if "peers" in answer:
+        return state
+    peers = {name: PeerStatus("not watched") for name in state.members if name != (state.identity or state.name)}
+    for link in state.links:
+        relay = state.relayed.get(link.peer)
+        is_up = link.connected or relay is not None
+        peers[link.peer] = PeerStatus(
+            "silent" if link.peer in state.silent or not is_up else "relayed" if relay else "up",
+            heard_s=state.heard_s.get(link.peer),
+            relayed_by=relay,
+            reason=link.obstacle or ("" if is_up else link.reason or ""),
+        )
+    return msgspec.structs.replace(state, peers=peers)
 
 
 def found(
@@ -65,7 +87,7 @@ def evict(
         Path, typer.Option(metavar="PATH", help="The control socket of a node that is well; see `causalcast node`.")
     ],
 ) -> None:
-    """Have a group go on without a member that has crashed, on the stack `tcb-dynamic`.
+    """Have a group go on without a member that has crashed, on `tcb-dynamic` and `locamu`.
 
     The other members agree on what it has sent: what any of them has, all get. Then nobody waits for it any more, and
     messages become stable again. One that is alive after all is told, and ends with status 4.

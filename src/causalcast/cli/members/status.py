@@ -16,7 +16,7 @@ from rich.text import Text
 
 from causalcast.cli.common.console import stdout_console
 from causalcast.cli.common.errors import EXIT_FAILED, EXIT_NO_NODE, CommandError
-from causalcast.cli.members.admin import AsJson
+from causalcast.cli.members.admin import AsJson, read_status
 from causalcast.cli.members.credentials import SecretFile, TlsAuthority, TlsCertificate, TlsKey, tls_from
 from causalcast.daemon.control import ask_status
 from causalcast.daemon.errors import ControlError
@@ -24,6 +24,7 @@ from causalcast.daemon.health import why_not_ready
 from causalcast.printable import printable
 from causalcast.runtime import Status
 from causalcast.runtime.api.opening import dialable
+from causalcast.runtime.hosts.peers import DOWN
 from causalcast.runtime.limits import GOODBYE_S, SILENCE_S
 from causalcast.runtime.links.clients import STATUS, ClientDialler
 from causalcast.runtime.transport.frames import PARTED, LinkError
@@ -118,7 +119,7 @@ def _keep_asking(ask: Callable[[], dict[str, Any]], report: Callable[[dict[str, 
 
 
 def _report(answer: dict[str, Any], *, json: bool, check: bool, tables: bool) -> Status:
-    state = msgspec.convert(answer, Status)
+    state = read_status(answer)
     if json:
         print(msgspec.json.encode(answer).decode())
     elif check:
@@ -130,7 +131,7 @@ def _report(answer: dict[str, Any], *, json: bool, check: bool, tables: bool) ->
 
 def _has_trouble(state: Status) -> bool:
     # A member of an overlay that has lost all its neighbours has no links left that could be down.
-    is_out_of_reach = state.alone or any(not link.connected and link.peer not in state.relayed for link in state.links)
+    is_out_of_reach = state.alone or any(peer.state in DOWN for peer in state.peers.values())
     return bool(why_not_ready(state) or is_out_of_reach or state.silent or state.conflict or state.difference)
 
 
@@ -142,14 +143,14 @@ def _show(state: Status, *, tables: bool) -> None:
         ("phase", f"{state.phase}: {state.waiting}" if state.waiting else state.phase),
         ("members", f"{len(state.members)}, {state.connected} of {len(state.links)} links up"),
         ("followers", f"{state.followers:,} at this member" if state.followers else ""),
-        *((name, f"{getattr(state, name):,}") for name in _COUNTS),
+        *((name, f"{getattr(state, name):,}") for name in _COUNTS if state.has_stability or "stable" not in name),
         ("waits for", state.obstacle),
         ("conflict", state.conflict),
         ("isolated", state.isolation and f"{state.isolation}; see `causalcast moved --help`"),
         ("exposed", state.exposure),
         ("difference", state.difference),
         *(("given up", f"{gap.origin}:{gap.first} to {gap.last}") for gap in state.given_up),
-        ("alone", "it has no neighbour, and looks for others" if state.alone else ""),
+        ("alone", "it reaches no other member, and keeps trying" if state.alone else ""),
         ("lagging", ", ".join(state.lagging)),
         *(("silent", f"{name} for {seconds:,.0f} s") for name, seconds in state.silent.items()),
         *(("table", f"{table} {size:,}") for table, size in state.tables.items() if tables),
@@ -163,20 +164,16 @@ def _show(state: Status, *, tables: bool) -> None:
 def _members(state: Status) -> Table:
     """Return one row for each other member. A dash stands for what the stack or the release does not know."""
     table = Table("member", "last heard", "route", "writes it lacks", "its clock", "what holds it up")
-    for link in state.links:
-        relay = state.relayed.get(link.peer)
-        offset = state.clock_offsets.get(link.peer)
+    lacks = {link.peer: link.lacks for link in state.links if link.lacks is not None}
+    for name, peer in state.peers.items():
+        offset = state.clock_offsets.get(name)
         cells = (
-            link.peer,
-            f"{state.heard_s[link.peer]:,.0f} s ago" if link.peer in state.heard_s else "-",
-            f"by {relay}" if relay else "direct" if link.connected else "none",
-            "-" if link.lacks is None else f"{link.lacks:,}",
+            name,
+            "-" if peer.heard_s is None else f"{peer.heard_s:,.0f} s ago",
+            {"up": "direct", "relayed": f"by {peer.relayed_by}"}.get(peer.state, peer.state),
+            f"{lacks[name]:,}" if name in lacks else "-",
             "-" if offset is None else f"{round(offset, 1) + 0:+.1f} s",
-            link.obstacle or ("" if link.connected or relay else link.reason or ""),
+            peer.reason,
         )
         table.add_row(*(Text(printable(cell)) for cell in cells))
-    linked = {state.identity or state.name, *(link.peer for link in state.links)}
-    for name in state.members:
-        if name not in linked:
-            table.add_row(Text(printable(name)), "-", "no link", "-", "-", "")
     return table

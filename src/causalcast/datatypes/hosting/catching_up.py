@@ -70,7 +70,7 @@ def _lacking(host: GroupHost, probe: Tag) -> list[str]:
     """Return the members that are reachable, and are not known to have an own batch."""
     sent_since = host.document.timeline.seen[probe.origin] - probe.counter
     reachable = host.group.reachable()
-    return [link.peer for link in host.group.links() if link.peer in reachable and link.lag > sent_since]
+    return [link.peer for link in host.group.links() if link.peer in reachable and (link.lag or 0) > sent_since]
 
 
 async def _apply_what_is_delivered(host: GroupHost) -> None:

@@ -38,7 +38,7 @@ from causalcast.runtime.links.sparse_mesh import SparseMesh
 
 if TYPE_CHECKING:
     import asyncio
-    from collections.abc import Sequence
+    from collections.abc import Collection, Sequence
 
     from causalcast.model import ProcessId, Tag
     from causalcast.protocols import Stack
@@ -188,6 +188,12 @@ class SparseCubeHost(CubeHost):
         self._detector = Detector(mesh.heard)
         mesh.silent = self._detector.silent
         return mesh
+
+    @property
+    def watched(self) -> Collection[ProcessId]:
+        # A connection that is being made on demand says nothing yet. If it does not come about, the peer is suspected.
+        known = (peer for peer, link in self._links.items() if link.connected or link.departed or link.refusal)
+        return {*self._mesh.neighbours, *known}
 
     def _listen(self) -> None:
         cast("StackProcess", self._process).route(Rumour, self._hear)

@@ -7,6 +7,7 @@ from typing import Any, Literal, TypeAlias
 import msgspec
 
 from causalcast.model import Gap, ProcessId
+from causalcast.runtime.hosts.peers import PeerStatus
 from causalcast.runtime.transport.endpoint import LinkState
 
 Phase: TypeAlias = Literal["joining", "member", "leaving", "evicted", "failed", "closed"]
@@ -34,7 +35,10 @@ class Status(msgspec.Struct, frozen=True):
     unstable: int
     """Own messages that are not known to be stable."""
     obstacle: str
-    """The cause of backpressure: what a broadcast would wait for now. Empty if a broadcast would not wait."""
+    """The cause of backpressure: what a broadcast would wait for now. Empty if a broadcast would not wait.
+
+    A member that all its peers refuse has an obstacle too, since its messages reach nobody.
+    """
     tables: dict[str, int]
     """The number of entries in each table of the stack, if the stack tells."""
     links: tuple[LinkState, ...]
@@ -47,7 +51,7 @@ class Status(msgspec.Struct, frozen=True):
     """What the member waits for: a step of its join, the members that must confirm a subscription, a multicast's
     payload, a topic's handover, or to be dialled."""
     silent: dict[ProcessId, float] = {}
-    """For each member from which nothing was heard for ten seconds or more, the seconds of silence."""
+    """For each member that the failure detector suspects, the seconds of silence."""
     conflict: str = ""
     """A split brain for an operator to resolve: another group of the same name, or a member with another history."""
     backlog_bytes: int = 0
@@ -55,7 +59,7 @@ class Status(msgspec.Struct, frozen=True):
     lagging: tuple[ProcessId, ...] = ()
     """In an overlay: the neighbours that do not keep up, and this member if it does not keep up."""
     alone: bool = False
-    """In an overlay: whether the member has lost all its neighbours."""
+    """Whether the member has lost all its peers, or in an overlay all its neighbours."""
     given_up: tuple[Gap, ...] = ()
     """Stable messages that the member discarded in a `resync`. The journal `FILE.previous` has their effects."""
     isolation: str = ""
@@ -80,9 +84,13 @@ class Status(msgspec.Struct, frozen=True):
     clock_offsets: dict[ProcessId, float] = {}
     """For each member whose clock was measured over a link, the seconds by which it is ahead of this member's."""
     heard_s: dict[ProcessId, float] = {}
-    """On `tcb-dynamic`, for each member that was ever heard by any way, the seconds since it last was."""
+    """For each member that is known to have been heard, the seconds since it last was."""
     followers: int = 0
     """How many followers this member serves."""
+    peers: dict[ProcessId, PeerStatus] = {}
+    """How each other member is doing. `silent`, `relayed` and `heard_s` are extracts of these records."""
+    has_stability: bool = True
+    """Whether the stack has `Stable` events. If it has none, `stable` and `unstable` say nothing."""
 
     def keys(self) -> tuple[str, ...]:
         """Return the names of the fields. So `dict(status)` is plain data for JSON, and FastAPI can return a status."""

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from causalcast.runtime.limits import ASK_S, REDIAL_FIRST_S, REDIAL_MOST_S, SUSPECT_S, UNUSED_S
-from causalcast.runtime.links.mesh import FixedLink, HelloProbe, Mesh
+from causalcast.runtime.links.mesh import FixedLink, Mesh
 from causalcast.runtime.transport.frames import CROSSED, PARTED, LinkError
 from causalcast.waiting import Backoff
 
@@ -143,13 +143,6 @@ class SparseMesh(Mesh):
             demand.task.cancel()
             demand.task = self._connect(link)
             demand.used = self._loop.time()
-
-    def ended(self, connection: Connection[FixedLink], error: LinkError) -> None:
-        if isinstance(probe := connection.link, HelloProbe) and error.code != CROSSED:
-            link = self.links[probe.peer]
-            if not link.connected and not link.departed:
-                self._report(link, error, was_up=False)
-        super().ended(connection, error)
 
     def _connect(self, link: FixedLink) -> asyncio.Task[None]:
         work = self._dial(link) if self._name < link.peer else self._call(link)

@@ -5,9 +5,9 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Protocol
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Collection
 
-    from causalcast.model import ProcessId
+    from causalcast.model import MembershipChanged, ProcessId
     from causalcast.protocols.tcb_dynamic.protocol import DynamicProtocol
     from causalcast.runtime.hosts.settings import Settings
     from causalcast.runtime.journal.inputs import AnyInput
@@ -39,6 +39,9 @@ class MemberCore(Protocol):
 
     def perform(self, entry: AnyInput) -> None:
         """Act on an input now, and record it so that a replay repeats it."""
+
+    def announce_suspicions(self, unstarted: Collection[ProcessId] = ()) -> MembershipChanged | None:
+        """Tell the application who has become silent or is back, and return that event."""
 
     def log(self, level: int, text: str, error: BaseException | None = None) -> None:
         """Write one line that names the member and its group."""

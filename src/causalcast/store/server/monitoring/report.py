@@ -104,7 +104,7 @@ class CausalReport:
 
     def _links(self, status: Status, connected: list[str]) -> list[dict[str, Any]]:
         """Return the fields about each other site."""
-        batches = {link.peer: link.lag for link in status.links}
+        batches = {link.peer: link.lag or 0 for link in status.links}
         kept = {link.peer: max(link.resend_bytes, link.backlog_bytes) for link in status.links}
         links: list[dict[str, Any]] = []
         for peer in self._sites.others():

@@ -11,8 +11,7 @@ import asyncio
 import logging
 from typing import TYPE_CHECKING
 
-from causalcast.model import MembershipChanged
-from causalcast.runtime.journal.inputs import Noticed, Suspected, Voted, Withdrawn
+from causalcast.runtime.journal.inputs import Suspected, Voted, Withdrawn
 from causalcast.runtime.limits import CALM_S, DETECTIONS, HEARTBEAT_S, SILENCE_S
 from causalcast.runtime.transport.identity import is_expected_back, member_name
 
@@ -53,8 +52,6 @@ class FailureDetector:
         self._settings = host.settings
         self._silence: dict[ProcessId, float] = {}
         """The seconds of silence of every member and joiner, counting only time in which this process was running."""
-        self._announced: set[ProcessId] = set()
-        """The silent members that the application was told of."""
         self._looked = 0.0
         self._ticking: asyncio.TimerHandle | None = None
         self._patience = min(SILENCE_S, host.settings.grace_period or SILENCE_S)
@@ -123,22 +120,20 @@ class FailureDetector:
         host = self._host
         before = self.silent
         self.silent = {name: self._silence[name] for name in present if self._silence[name] > self._patience}
-        silent = []
-        back = sorted(self._announced.intersection(present).difference(self.silent))
-        for name in sorted(self.silent.keys() - self._announced):
-            mesh = self._mesh
-            has_started = mesh.book.incarnation(name) or mesh.is_refused(name) or host.protocol.delivered(name)
-            if has_started:
-                silent.append(name)
-                text = f"{name} is silent: nothing was heard for {self.silent[name]:.0f} s; what it lacks is kept"
-                host.log_news(text)
-            elif name not in before:
-                host.log(logging.INFO, f"waits for {name}, which has not started yet")
-        for name in back:
-            host.log_news(f"{name} is back")
-        self._announced = self._announced.union(silent).intersection(self.silent)
-        if silent or back:
-            host.perform(Noticed(MembershipChanged(silent=tuple(silent), back=tuple(back))))
+        unstarted = {name for name in self.silent if not self._has_started(name)}
+        for name in sorted(unstarted.difference(before)):
+            host.log(logging.INFO, f"waits for {name}, which has not started yet")
+        if (news := host.announce_suspicions(unstarted)) is not None:
+            for name in news.silent:
+                host.log_news(
+                    f"{name} is silent: nothing was heard for {self.silent[name]:.0f} s; what it lacks is kept"
+                )
+            for name in news.back:
+                host.log_news(f"{name} is back")
+
+    def _has_started(self, name: ProcessId) -> bool:
+        mesh = self._mesh
+        return bool(mesh.book.incarnation(name) or mesh.refusal(name) or self._host.protocol.delivered(name))
 
     def _judge(self, present: list[ProcessId]) -> None:
         """Evict the members that need no vote, and bring this member's vote up to date."""

@@ -27,20 +27,9 @@ def described(link: LinkState, host: MemberCore, reachability: Reachability, bac
     )
 
 
-def heard_s(host: MemberCore, reachability: Reachability) -> dict[ProcessId, float]:
-    """Return `Status.heard_s`."""
-    last_heard = reachability.last_heard
-    heard = (
-        name for name in host.protocol.present() if last_heard.was_ever_heard(name) or last_heard.was_relayed(name)
-    )
-    return {name: round(max(last_heard.silence_s(name), 0.0), 3) for name in heard}
-
-
 def _obstacle(link: LinkState, host: MemberCore, reachability: Reachability, origins: list[ProcessId]) -> str:
-    """Return the most likely reason why a peer lacks messages of `origins`, or would lack new ones."""
+    """Return the most likely reason why a reachable peer lacks messages of `origins`, or would lack new ones."""
     peer = link.peer
-    if not reachability.is_reachable(peer):
-        return f"it is out of reach: {'it is silent' if link.connected else link.reason or 'it has not connected'}"
     if link.connected and reachability.last_heard.has_missed_heartbeats(peer):
         return "it has stopped answering"
     if not origins:

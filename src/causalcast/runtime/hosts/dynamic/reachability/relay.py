@@ -171,7 +171,7 @@ class Relays:
         self._down = {name: self._down.get(name, now) for name in down}
         self._resting_until = {name: until for name, until in self._resting_until.items() if until > now}
         for name in others:
-            if name in self._routes or name in self._mesh.barred or self._mesh.is_refused(name):
+            if name in self._routes or name in self._mesh.barred or self._mesh.refusal(name):
                 continue
             if name in self._down:
                 # One look is not enough, and a link that has never been up gets the time that it takes to open.
@@ -251,7 +251,7 @@ class Relays:
         origin = route.origin
 
         def is_over() -> bool:
-            is_unwanted = origin in mesh.barred or mesh.is_refused(origin)
+            is_unwanted = origin in mesh.barred or mesh.refusal(origin)
             return is_unwanted or not (self._host.is_member and self._host.protocol.listens_to(origin))
 
         route.was_down |= mesh.health(origin).is_silent

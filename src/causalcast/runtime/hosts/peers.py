@@ -1,0 +1,150 @@
+"""How each other member is doing, in the same terms on every stack.
+
+The four kinds of host have four failure detectors, because their links differ. What they report must not differ. So
+each host states only a few facts (`PeerFacts`), and `PeerTable` derives one `PeerStatus` for each peer from them.
+`Group.status`, `Group.reachable`, the events `silent` and `back`, readiness, the metrics and the commands read that.
+
+For example, tokyo loses power at 0 s while it has a link to paris. Paris calls it "up" for as long as the connection
+seems to stand, with a growing `heard_s`. When the connection breaks or the detector's threshold has passed, tokyo is
+"silent". Only the threshold sets `suspected_s` and causes an event, so that a link which is back at once is no news.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final, Literal, Protocol, TypeAlias
+
+import msgspec
+
+from causalcast.model import MembershipChanged, ProcessId
+
+if TYPE_CHECKING:
+    from collections.abc import Collection, Iterable, Mapping
+
+    from causalcast.runtime.transport.endpoint import LinkState
+
+PeerState: TypeAlias = Literal["up", "relayed", "silent", "refused", "not watched"]
+
+REACHABLE: Final = frozenset(("up", "relayed"))
+"""The states of a peer whose messages arrive."""
+DOWN: Final = frozenset(("silent", "refused"))
+"""The states of a peer whose messages should arrive, and do not."""
+
+
+class PeerStatus(msgspec.Struct, frozen=True):
+    """How one other member is doing, as this member sees it. A value that the stack does not know is `None`.
+
+    The states:
+
+    * "up": the link has a connection, and the failure detector does not suspect the peer.
+    * "relayed": the peer's messages come through a third member.
+    * "silent": the link has no connection, or the failure detector suspects the peer.
+    * "refused": the last attempt to connect has failed because of a setting, such as the group, stack or secret.
+    * "not watched": this member keeps no connection to the peer by design, and so knows nothing about it.
+    """
+
+    state: PeerState
+    heard_s: float | None = None
+    """The seconds since the peer was last heard, by any way."""
+    suspected_s: float | None = None
+    """The seconds of silence, once the failure detector suspects the peer."""
+    relayed_by: ProcessId | None = None
+    """The third member through which the peer's messages come."""
+    lag: int | None = None
+    """How many messages of this member the peer is not known to have consumed."""
+    reason: str = ""
+    """Why the peer is silent or refused, or what keeps messages from it. Empty if nothing is known to."""
+
+
+class PeerFacts(Protocol):
+    """What a host knows of its peers. Each question about one peer costs O(1)."""
+
+    @property
+    def suspects(self) -> Mapping[ProcessId, float]:
+        """The peers that the failure detector suspects, each with its seconds of silence."""
+
+    @property
+    def watched(self) -> Collection[ProcessId]:
+        """The peers to which this member keeps a connection, or tries to."""
+
+    def is_connected(self, name: ProcessId) -> bool:
+        """Return whether the link to `name` has a connection."""
+
+    def refusal(self, name: ProcessId) -> str:
+        """Return why the last attempt to connect to `name` was refused; empty if it was not."""
+
+    def relay_of(self, name: ProcessId) -> ProcessId | None:
+        """Return the member through which the messages of `name` come, if there is one."""
+
+    def heard_s(self, name: ProcessId) -> float | None:
+        """Return the seconds since `name` was last heard, or `None` if that is not known."""
+
+
+class PeerTable:
+    """The states of one member's peers, and which silences its application was told of."""
+
+    def __init__(self, facts: PeerFacts) -> None:
+        self.announced: set[ProcessId] = set()
+        """The peers that an event has called silent, and no later event has called back."""
+        self._facts = facts
+
+    def reachable(self) -> list[ProcessId]:
+        """Return the peers whose messages arrive now, in order of name."""
+        return sorted(name for name, state in self._states().items() if state in REACHABLE)
+
+    def records(self, names: Iterable[ProcessId], links: Iterable[LinkState]) -> dict[ProcessId, PeerStatus]:
+        """Return the record of each of `names` and of each watched peer, in order of name."""
+        facts = self._facts
+        suspects = facts.suspects
+        by_peer = {link.peer: link for link in links}
+        states: dict[ProcessId, PeerState] = dict.fromkeys(names, "not watched")
+        records = {}
+        for name, state in sorted((states | self._states()).items()):
+            link = by_peer.get(name)
+            heard_s = facts.heard_s(name)
+            records[name] = PeerStatus(
+                state,
+                heard_s=None if heard_s is None else round(max(heard_s, 0.0), 3),
+                suspected_s=suspects.get(name),
+                relayed_by=facts.relay_of(name),
+                lag=None if link is None else link.lag,
+                reason=self._reason(name, state, link),
+            )
+        return records
+
+    def news(self, unstarted: Collection[ProcessId] = ()) -> MembershipChanged | None:
+        """Return the event for the suspicions that have begun or ended since the last call, if there are any.
+
+        The suspects in `unstarted` are left out, since a founder that has not started yet has not fallen silent. A peer
+        that is no longer watched is forgotten without an event.
+        """
+        suspects = self._facts.suspects
+        if not (suspects or self.announced):
+            return None
+        silent = suspects.keys() - self.announced - set(unstarted)
+        back = (self.announced - suspects.keys()).intersection(self._facts.watched)
+        self.announced = (self.announced | silent) & suspects.keys()
+        return MembershipChanged(silent=tuple(sorted(silent)), back=tuple(sorted(back))) if silent or back else None
+
+    def _states(self) -> dict[ProcessId, PeerState]:
+        """Return the state of each peer that is watched or suspected."""
+        facts = self._facts
+        suspects = facts.suspects
+        states: dict[ProcessId, PeerState] = {}
+        for name in (*facts.watched, *suspects):
+            is_connected = facts.is_connected(name)
+            if name not in suspects and facts.relay_of(name):
+                states[name] = "relayed"
+            elif name not in suspects and is_connected:
+                states[name] = "up"
+            else:
+                states[name] = "refused" if not is_connected and facts.refusal(name) else "silent"
+        return states
+
+    def _reason(self, name: ProcessId, state: PeerState, link: LinkState | None) -> str:
+        if state == "refused":
+            return self._facts.refusal(name)
+        if state != "silent":
+            return "" if link is None else link.obstacle
+        if link is None or link.connected:
+            return "it is silent"
+        return link.reason or "it has not connected"
