@@ -35,6 +35,14 @@ def set_limits(
             assign(module, name, value)
 
 
+def set_limits_by_path(limits: dict[str, float], assign: Callable[[object, str, object], None] = setattr) -> None:
+    """Do what `set_limits` does, for limits that are named with their module, such as `runtime.limits.JOIN_S`."""
+    for path, value in limits.items():
+        module, _, name = path.rpartition(".")
+        number = int(value) if value == int(value) else value
+        set_limits(importlib.import_module(f"causalcast.{module}"), assign=assign, **{name: number})  # type: ignore[arg-type]
+
+
 @functools.cache
 def _holders(name: str, owner: str | None) -> list[ModuleType]:
     mention = {module: text for module, text in _sources().items() if name in text}

@@ -18,9 +18,10 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
+from chaos.forking import fix_hash_seed
 from chaos.sites import drills
 from chaos.sites.plan import FEATURES, GRAVE_FAULTS, MILD_FAULTS, Plan, draw
-from chaos.sites.runner import fix_hash_seed, run_each, run_for_real, simulate
+from chaos.sites.runner import run_each, run_for_real, simulate
 from chaos.sites.shrink import shrink
 
 if TYPE_CHECKING:

@@ -8,7 +8,7 @@ import time
 from pathlib import Path
 
 from causalcast.cli import main
-from chaos.sites.world import apply_limits
+from harness.limits import set_limits_by_path
 
 
 def _skew_clock(file: Path) -> None:
@@ -24,5 +24,5 @@ def _skew_clock(file: Path) -> None:
 if __name__ == "__main__":
     orders = json.loads(sys.argv.pop(1))
     _skew_clock(Path(orders["clock_file"]))
-    apply_limits(orders["limits"])
+    set_limits_by_path(orders["limits"])
     main()

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Final
 import coverage
 
 import causalcast
+from chaos.forking import fix_hash_seed
 
 if TYPE_CHECKING:
     from chaos.sites.plan import Plan
@@ -57,7 +58,7 @@ def main() -> int:
     with (measurement := _measurement()).collect():
         from causalcast.testing.site import import_store  # noqa: PLC0415
         from chaos.sites.plan import draw  # noqa: PLC0415
-        from chaos.sites.runner import fix_hash_seed, run_each  # noqa: PLC0415
+        from chaos.sites.runner import run_each  # noqa: PLC0415
 
         import_store()
     fix_hash_seed("chaos.sites.unreached")

@@ -2,10 +2,7 @@
 
 from __future__ import annotations
 
-import importlib
 from typing import TYPE_CHECKING, NamedTuple, Protocol, TypeAlias
-
-from harness.limits import set_limits
 
 if TYPE_CHECKING:
     import asyncio
@@ -114,11 +111,3 @@ class World(Protocol):
 
     def add_latency(self, sender: str, receiver: str, seconds: float) -> bool:
         """Make a link slower, or with a negative time faster again. Returns whether this world can."""
-
-
-def apply_limits(limits: dict[str, float], assign: Callable[[object, str, object], None] = setattr) -> None:
-    """Set the limits of a plan in this process."""
-    for path, value in limits.items():
-        module, _, name = path.rpartition(".")
-        number = int(value) if value == int(value) else value
-        set_limits(importlib.import_module(f"causalcast.{module}"), assign=assign, **{name: number})  # type: ignore[arg-type]
