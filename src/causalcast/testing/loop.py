@@ -218,7 +218,8 @@ class VirtualLoop(asyncio.BaseEventLoop):
         return self.network.listen(host, port, protocol_factory)
 
     async def getaddrinfo(self, host: Any, port: Any, **_: Any) -> Any:
-        return [(socket.AF_INET, socket.SOCK_STREAM, 0, "", (self.network.look_up(host), port))]
+        hosts = self.network.names.get(host, [host])
+        return [(socket.AF_INET, socket.SOCK_STREAM, 0, "", (self.network.look_up(each), port)) for each in hosts]
 
     async def sock_connect(self, sock: Any, address: Any) -> None:
         if not isinstance(sock, VirtualSocket):

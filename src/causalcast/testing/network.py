@@ -281,6 +281,8 @@ class VirtualNetwork:
         """The bytes that have left one host for another."""
         self.dial_only: set[str] = set()
         """The hosts to which no other member can open a connection, as behind NAT. An attempt hangs."""
+        self.names: dict[str, list[str]] = {}
+        """Host names that stand for other hosts, as a headless service stands for its pods."""
         self.socket_bytes = SOCKET_BYTES
         self._outdated_until: dict[str, float] = {}
         self._chance = chance

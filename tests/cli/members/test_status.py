@@ -73,7 +73,7 @@ def test_prometheus_gets_counters_tables_and_links(pair: Pair) -> None:
     pair.paris.say(b"who is there?")
     pair.paris.wait_for(lambda _: 'causalcast_unstable{group="default",member="paris"} 1.0' in pair.scrape())
     pair.paris.wait_for(lambda _: 'member="paris",peer="london"} 0.0' in pair.scrape())
-    assert run("members", str(pair.control)).stdout == "london  down\nparis  this node\n"
+    assert run("members", str(pair.control)).stdout == "london  down (silent)\nparis  this node\n"
     assert pair.paris.end(signal.SIGTERM).count("Traceback") == 0
 
 

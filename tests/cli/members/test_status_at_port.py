@@ -36,7 +36,7 @@ def test_a_worker_tells_those_with_the_secret_what_an_absent_member_lacks(tmp_pa
         wait_until(lambda: not replica.status().connected)
         shown = run(*ask, "--tables")
         assert shown.returncode == 1
-        assert re.search(r"tokyo .* none +. 7 .* out of reach", shown.stdout)
+        assert re.search(r"tokyo .* silent +. 7 .* tokyo closes its group", shown.stdout)
         assert "graph" in shown.stdout
         answer = json.loads(run(*ask, "--json").stdout)
         assert (answer["links"][0]["lacks"], answer["followers"], answer["tables"]) == (7, 1, {})

@@ -150,7 +150,7 @@ def _show(state: Status, *, tables: bool) -> None:
         ("exposed", state.exposure),
         ("difference", state.difference),
         *(("given up", f"{gap.origin}:{gap.first} to {gap.last}") for gap in state.given_up),
-        ("alone", "it reaches no other member, and keeps trying" if state.alone else ""),
+        ("alone", "it has no neighbour, and looks for others" if state.alone else ""),
         ("lagging", ", ".join(state.lagging)),
         *(("silent", f"{name} for {seconds:,.0f} s") for name, seconds in state.silent.items()),
         *(("table", f"{table} {size:,}") for table, size in state.tables.items() if tables),

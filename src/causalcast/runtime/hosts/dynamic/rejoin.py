@@ -63,6 +63,7 @@ class Rejoin:
         backoff = Backoff(REDIAL_FIRST_S, ASK_AGAIN_S, jitter=0)
         before = set[int]()
         while True:
+            await self._host.join_list.look_up()
             replies = await bootstrap.ask_all(
                 self._addresses(), lifecycle.donor_address and Address(*lifecycle.donor_address)
             )
@@ -110,8 +111,9 @@ class Rejoin:
         """
         answers = [reply for reply in replies.values() if isinstance(reply, PeerAnswer)]
         names = {member_name(answer.identity) for answer in answers}
-        needed = (*self._host.seeds, *(address for name, address in self._contacts().items() if name not in names))
-        if not all(isinstance(replies.get(address), PeerAnswer) for address in needed):
+        unheard = (address for name, address in self._contacts().items() if name not in names)
+        has_heard_fellows = all(isinstance(replies.get(address), PeerAnswer) for address in unheard)
+        if not (has_heard_fellows and self._bootstrap.has_heard_seeds(replies)):
             return False
         own_rank = (self._host.state_rank, self._host.name)
         with_group = [answer for answer in answers if answer.stage != "seeking"]

@@ -251,7 +251,7 @@ class Relays:
         origin = route.origin
 
         def is_over() -> bool:
-            is_unwanted = origin in mesh.barred or mesh.refusal(origin)
+            is_unwanted = origin in mesh.barred or bool(mesh.refusal(origin))
             return is_unwanted or not (self._host.is_member and self._host.protocol.listens_to(origin))
 
         route.was_down |= mesh.health(origin).is_silent
