@@ -41,8 +41,9 @@ conformance: $(VENV)/.has-dev $(VENV)/.has-clients $(VENV)/.has-redis build/node
 	$(BIN)/python -m conformance.queues_on_bad_links
 
 SECONDS := 600
-simulate: $(VENV)/.has-dev $(VENV)/.has-redis compile ## Whole sites on fresh seeds under faults, on all cores, for SECONDS=600
-	@$(BIN)/python -m chaos.sites --seconds $(SECONDS)
+simulate: $(VENV)/.has-dev $(VENV)/.has-redis compile ## The five systems, and then whole sites, on fresh seeds under faults, on all cores, for SECONDS=600 in all
+	@$(BIN)/python -m chaos.groups --seconds $$(( ($(SECONDS) + 1) / 2 )); failed=$$?; \
+		$(BIN)/python -m chaos.sites --seconds $$(( ($(SECONDS) + 1) / 2 )) && exit $$failed
 
 simulate-planted: $(VENV)/.has-dev $(VENV)/.has-redis compile ## Plant faults in a copy of the product, and see that the simulator finds each
 	@$(BIN)/python -m chaos.sites.planted

@@ -32,17 +32,18 @@ def simulate(*runs, **variables):
 
 
 @contextlib.contextmanager
-def simulating(folder):
+def simulating(folder, line=LINE):
     """Give a function that returns the outcome of a plan. One process serves all calls: its start costs a second."""
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
-    with SyncChild([*LINE, "--json", "--stdin"], cwd=ROOT, env=_environment(), text=True, **pipes) as child:
+    with SyncChild([*line, "--json", "--stdin"], cwd=ROOT, env=_environment(), text=True, **pipes) as child:
 
         def outcome_of(plan):
             file = folder / "plan.json"
             file.write_bytes(msgspec.json.encode(plan))
             print(file, file=child.stdin, flush=True)
             outcome = json.loads(child.stdout.readline())
-            assert (outcome["seed"], outcome["drills"]) == (plan.seed, plan.drills), "an earlier test has timed out"
+            asked = plan.seed, getattr(plan, "drills", None)
+            assert (outcome["seed"], outcome.get("drills")) == asked, "an earlier test has timed out"
             return outcome
 
         yield outcome_of

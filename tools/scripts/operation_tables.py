@@ -90,7 +90,8 @@ class SampleMember:
 
     def __init__(self) -> None:
         self.tables = {"graph": 1}
-        self.links = [SimpleNamespace(peer="tokyo", connected=True, lag=1)]
+        self.links = [SimpleNamespace(peer="tokyo", connected=True)]
+        self.peers = {"tokyo": SimpleNamespace(state="up", lag=1)}
         self.silent = {"tokyo": 1}
         self.lagging = ["tokyo"]
 

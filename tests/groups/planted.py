@@ -1,0 +1,65 @@
+"""This program plants faults in the product, one in each run, and prints what the oracle finds of each."""
+
+import json
+from unittest.mock import patch
+
+from causalcast.protocols.dissemination.ledger import Ledger
+from causalcast.runtime.hosts.base import BaseHost
+from causalcast.runtime.hosts.durable import DurableHost
+from chaos.forking import run_forked
+from chaos.groups.plan import Fault, Plan
+from chaos.groups.run import shrink, simulate
+
+NAMES = ("m0", "m1", "m2")
+OVERLAY = Plan(1, "pc", NAMES, seeds=NAMES[:1])
+KILL = Fault("kill", 8, 40, ("m2",))
+CUBE = Plan(1, "vcube-ps", NAMES, (Fault("reset", 5, 1, ("m0",)), KILL, Fault("stuck", 9, 1, ("m1",))), NAMES)
+deliver = BaseHost.deliver
+held = {}
+
+
+def deliver_twice(host, message):
+    for _ in range(2 if message.tag.counter == 3 else 1):
+        deliver(host, message)
+
+
+def drop(host, message):
+    if message.tag.counter != 3:
+        deliver(host, message)
+
+
+def swap(host, message):
+    if message.tag.counter == 3:
+        held[host.name, message.tag.origin] = message
+        return
+    deliver(host, message)
+    if late := held.pop((host.name, message.tag.origin), None):
+        deliver(host, late)
+
+
+def call_all_up():
+    patch.object(DurableHost, "is_connected", lambda *_: True).start()
+    patch("causalcast.runtime.hosts.fixed.FixedHost.suspects", {}).start()
+
+
+PLANTED = {
+    "nothing": (OVERLAY, lambda: None),
+    "twice": (OVERLAY, patch.object(BaseHost, "deliver", deliver_twice).start),
+    "lost": (OVERLAY, patch.object(BaseHost, "deliver", drop).start),
+    "order": (OVERLAY, patch.object(BaseHost, "deliver", swap).start),
+    "memory": (OVERLAY, patch.object(Ledger, "age", lambda *_: False).start),
+    "status": (CUBE, call_all_up),
+}
+
+
+def run(name):
+    plan, plant = PLANTED[name]
+    plant()
+    return name, sorted(simulate(plan).kinds)
+
+
+if __name__ == "__main__":
+    found = dict(run_forked(PLANTED, run, 1, lambda name, why: (name, [why])))
+    call_all_up()
+    small = shrink(simulate(CUBE), "status", 1).plan
+    print(json.dumps({"found": found, "faults": [fault.kind for fault in small.faults], "names": small.names}))

@@ -1,0 +1,59 @@
+"""The gate's share of the five systems' random faults: fixed seeds, and the plans that once showed a fault.
+
+`python -m chaos.groups SEED --shrink` keeps the log of a failure, and cuts its plan down.
+"""
+
+import sys
+from pathlib import Path
+
+import msgspec
+import pytest
+
+from chaos.groups.plan import FAULTS, SYSTEMS, Plan, draw
+from tests.effort import examples
+from tests.sites.simulator import simulating
+
+SEEDS = range(examples(gate=10, full=200))
+PLANS = sorted(Path(__file__).with_name("plans").glob("*.json"))
+
+KNOWN_FAULTS = {
+    9: {"status"},
+    "the_only_seed_of_an_overlay_returns_late": {"split"},
+    "a_cut_off_site_has_a_backlog": {"evicted"},
+    "the_parent_of_a_node_behind_nat_moves": {"status"},
+    "a_subscription_on_a_cube_is_made_in_a_long_partition": {"order", "lost"},
+}
+"""By seed or plan, the kinds of failure that it shows until the product is fixed. Each must show."""
+
+
+@pytest.fixture(scope="module")
+def outcome_of(tmp_path_factory):
+    line = [sys.executable, "-m", "chaos.groups", "--workers=1"]
+    with simulating(tmp_path_factory.mktemp("plans"), line) as function:
+        yield function
+
+
+def check(name, outcome):
+    known = KNOWN_FAULTS.get(name, set())
+    assert {kind: text for kind, text in outcome["failures"].items() if kind not in known} == {}, name
+    assert outcome["failures"].keys() == known, f"{name} no longer shows its known fault: remove the mark"
+
+
+def test_the_gates_seeds_have_every_system_and_every_fault():
+    plans = [draw(seed) for seed in SEEDS]
+    assert {plan.system for plan in plans} == set(SYSTEMS)
+    assert {fault.kind for plan in plans for fault in plan.faults} == set(FAULTS)
+
+
+@pytest.mark.parametrize("seed", SEEDS, ids=lambda seed: f"{seed}-{SYSTEMS[seed % len(SYSTEMS)]}")
+def test_each_system_keeps_its_promises_under_random_faults(outcome_of, seed):
+    outcome = outcome_of(draw(seed))
+    check(seed, outcome)
+    assert outcome["counts"]["deliveries"] >= 30
+    assert outcome["counts"]["statuses judged"] >= 10
+    assert outcome["counts"].get("recoveries judged") == 1 or seed in KNOWN_FAULTS
+
+
+@pytest.mark.parametrize("file", PLANS, ids=lambda file: file.stem)
+def test_a_plan_that_once_failed(outcome_of, file):
+    check(file.stem, outcome_of(msgspec.json.decode(file.read_bytes(), type=Plan)))

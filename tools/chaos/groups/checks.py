@@ -1,0 +1,100 @@
+"""These checks compare `Group.status` with what the run has done. Each returns what is wrong, or nothing."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from chaos.groups.plan import OVERLAYS
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from causalcast import Status
+    from chaos.groups.members import Member, Run, World
+
+NOTICED_S: Final = {"tcb-dynamic": 15, "vcube-ps": 10, "pc": 200, "cptcast": 200, "locamu": 200}
+"""For so long a dead member may be called up. The idle links of overlays and trees carry only rare heartbeats."""
+
+STANDING: Final = {
+    "tcb-dynamic": set[str](),
+    "pc": {"neighbours", "safe", "arcs", "theirs", "heard", "lost", "origins", "dormant"},
+    "cptcast": {"neighbours", "safe", "passive", "in", "lazy", "lost", "origins", "dormant"},
+    "vcube-ps": {"topics", "left topics"},
+    "locamu": {"near", "routes"},
+}
+"""The tables that describe members and topics. All others hold messages or steps under way, and must become empty."""
+
+
+def _statuses(world: World) -> Iterator[tuple[Member, Run, Status]]:
+    for member in world.members.values():
+        if (active := member.active) is not None:
+            run, group, _ = active
+            yield member, run, run.process.call(group.status)
+
+
+def untrue_at_any_time(world: World, attentive_since: dict[str, float]) -> str:
+    """Check what must hold during faults too. `attentive_since` says since when each member has run and read."""
+    now = world.loop.time()
+    for member, run, status in _statuses(world):
+        assert run.group is not None
+        me = status.identity
+        reachable = [name for name, peer in status.peers.items() if peer.state in ("up", "relayed")]
+        if reachable != run.process.call(run.group.reachable) or status.silent.keys() & reachable:
+            return f"{me} has the peers {status.peers}, but reachable() is {run.group.reachable()}"
+        for name in reachable:
+            dead_s = now - max(world.ended_at.get(name, now), attentive_since.get(member.name, now))
+            if dead_s > NOTICED_S[world.plan.system]:
+                return f"{me} calls {name} {status.peers[name].state}, which has been dead for {dead_s:.0f} s"
+        if (status.broadcasts, status.deliveries) != (run.sent, run.delivered):
+            return f"{me} has sent {run.sent} and got {run.delivered}, but says {status.broadcasts, status.deliveries}"
+    return ""
+
+
+def not_all_in(world: World) -> str:
+    """Check that every member is in its group, and has the topics that it has asked for."""
+    for name, member in world.members.items():
+        if (active := member.active) is None:
+            group = member.run and member.run.group
+            return f"{name} is not in: {member.why_not_in or (group and group.status().waiting)}"
+        _, group, life = active
+        if life.asked - life.since.keys():
+            return f"{name} still waits for {group.status().waiting}"
+    return ""
+
+
+def untrue_at_rest(world: World) -> str:
+    """Check that no status reports trouble, long after the last fault."""
+    running = {status.identity for _, _, status in _statuses(world)}
+    for _, run, status in _statuses(world):
+        me = status.identity
+        if trouble := status.obstacle or status.conflict or status.waiting or status.lagging or status.alone:
+            return f"{me} reports {trouble!r}"
+        for name, peer in status.peers.items():
+            is_wrong = peer.state in ("silent", "refused") if name in running else peer.state != "not watched"
+            if is_wrong and not {name, me} <= _behind_nat(world):
+                return (
+                    f"{me} calls {name} {peer.state}, which {'runs' if name in running else 'is gone'}: {peer.reason}"
+                )
+        if world.plan.system in ("tcb-dynamic", "vcube-ps") and set(status.members) != running:
+            return f"{me} lists the members {status.members}, but {sorted(running)} run"
+        # An overlay tells only of neighbours, and a former one need not become one again.
+        if world.plan.system not in OVERLAYS and (untold := run.silent - status.silent.keys()):
+            return f"{me} was told that {min(untold)} is silent, and not that it is back"
+    return ""
+
+
+def _behind_nat(world: World) -> set[str]:
+    lives = (world.members[name].life for name in world.plan.behind_nat)
+    return {life.identity for life in lives if life is not None}
+
+
+def memory_in_use(world: World) -> str:
+    """Check that nothing is kept any more, apart from what describes the members and topics."""
+    for _, _, status in _statuses(world):
+        sizes = {name: size for name, size in status.tables.items() if name not in STANDING[world.plan.system]}
+        for name in ("untaken", "pending", "unstable", "backlog_bytes", "resend_bytes"):
+            sizes[name] = getattr(status, name)
+        sizes["links beyond the members"] = max(len(status.links) - len(world.members) + 1, 0)
+        if kept := {name: size for name, size in sizes.items() if size}:
+            return f"{status.identity} keeps {kept}"
+    return ""

@@ -1,0 +1,157 @@
+"""A plan is all that a run is given: the system, the members and the faults. `draw` makes one from a seed."""
+
+from __future__ import annotations
+
+import random
+from typing import Final
+
+from msgspec import Struct
+
+SYSTEMS: Final = ("tcb-dynamic", "pc", "cptcast", "vcube-ps", "locamu")
+"""The system of a seed is the one at `seed % 5`."""
+OVERLAYS: Final = ("pc", "cptcast")
+
+BRIEF_S: Final = (0.05, 0.5, 2, 7, 14, 40, 70)
+"""How long faults last: below and above the thresholds of the detectors, and the grace period."""
+LONG_S: Final = (400, 400, 700, 1500, 2 * 3600)
+"""How long an absence lasts: beyond the time for which overlays keep messages, and remember their origins."""
+
+FAULTS: Final = {
+    "kill": "kill -9, and a start with what the disk has",
+    "crash": "as kill, but the connections end without a word, as when a machine is switched off",
+    "wipe": "a kill, and a start with an empty disk",
+    "move": "a kill, and a start at another address",
+    "deploy": "all members are closed and started again, one after another",
+    "partition": "two sides, whose connections break at once",
+    "blackhole": "two sides, between which packets vanish",
+    "one-way": "packets vanish from one side to the other only",
+    "reset": "the connections between two sides break once",
+    "freeze": "SIGSTOP, and later SIGCONT",
+    "stuck": "the application takes no events",
+    "jobs": "several members join, send, and leave",
+}
+ABSENCES: Final = ("kill", "partition", "blackhole", "freeze")
+"""The faults that may last `LONG_S`."""
+
+LIMITS: Final[dict[str, tuple[float, ...]]] = {
+    "runtime.limits.QUEUED_EVENTS": (8, 64),
+    "runtime.limits.QUEUED_BYTES": (2048,),
+    "runtime.limits.JOURNAL_INPUTS": (40, 300),
+    "runtime.limits.WRITE_CHUNK": (512,),
+    "runtime.limits.COLLECTED_MEMBERS": (3,),
+    "protocols.tcb_dynamic.state.backlog.MARKS": (4,),
+    "protocols.tree.locamu.KEPT_BYTES": (4096,),
+}
+"""Small values that make rare paths common. A plan has some of them."""
+FIXED_LIMITS: Final[dict[str, float]] = {
+    "runtime.limits.TAIL_BYTES": 16 * 1024,
+    "runtime.journal.writer.KEPT_BYTES": 64 * 1024,
+}
+"""Every run has these, because a simulated sync reads the whole file."""
+
+
+class Fault(Struct, frozen=True):
+    """One fault. Faults overlap freely."""
+
+    kind: str
+    at: float
+    """The seconds after the first start."""
+    seconds: float
+    names: tuple[str, ...]
+    """The member that it strikes, or one of the two sides, or the order of a deploy."""
+
+
+class Plan(Struct, frozen=True):
+    """One run."""
+
+    seed: int
+    stack: str
+    names: tuple[str, ...]
+    """The members that run at the start and at the end. In a tree, parents come before their children."""
+    faults: tuple[Fault, ...] = ()
+    journals: tuple[str, ...] = ()
+    """The members that have a journal."""
+    seeds: tuple[str, ...] = ()
+    """The members of the `join` list, on the default stack and in overlays."""
+    one_name: bool = False
+    """Whether `join` is one DNS name for all seeds, or for all nodes of a tree."""
+    behind_nat: tuple[str, ...] = ()
+    """The members that nobody can dial."""
+    limits: dict[str, float] = {}
+    kept_messages: int = 0
+    """If not 0, an overlay keeps about twice so many messages in place of thousands."""
+
+    @property
+    def system(self) -> str:
+        """The name of the stack without its parameters."""
+        return self.stack.partition("(")[0]
+
+    @property
+    def seconds(self) -> float:
+        """When the last fault ends."""
+        return max((fault.at + fault.seconds for fault in self.faults), default=0.0)
+
+
+def parent(name: str) -> str:
+    """Return the name of the node above `name` in a tree; empty for the root."""
+    return name.rpartition(".")[0]
+
+
+def draw(seed: int, kinds: tuple[str, ...] = ()) -> Plan:
+    """Return the plan of a seed. With `kinds`, it has only these faults.
+
+    A plan asks nothing that the manual rules out. So a fixed member never loses its journal, `cptcast` has no member
+    behind NAT, and a tree loses no two disks in a row.
+    """
+    chance = random.Random(f"plan {seed}")
+    system = SYSTEMS[seed % len(SYSTEMS)]
+    size = chance.randint(3, 6 if system == "tcb-dynamic" else 9)
+    names = _tree(chance, size) if system == "locamu" else [f"m{number}" for number in range(size)]
+    seeds = names[: chance.randint(1, 3)] if system in OVERLAYS else names[: size - chance.randint(0, 1)]
+    if system == "locamu":
+        seeds = [name for name in names if name in map(parent, names)]
+    lasting = {"tcb-dynamic": names[:1], "vcube-ps": names, "locamu": seeds}.get(system, [])
+    journals = [name for name in names if name in lasting or (system not in OVERLAYS and chance.random() < 0.6)]
+    has_nat = system in ("tcb-dynamic", "pc", "locamu") and chance.random() < 0.3
+    behind_nat = [name for name in names if name not in seeds][-2:] if has_nat else []
+    # A tree survives the loss of one inner node, and the default stack needs one disk that knows the group.
+    wiped = [chance.choice(names)] if system == "locamu" else [name for name in names if name not in lasting]
+    offered = [kind for kind in kinds or FAULTS if system != "vcube-ps" or kind not in ("wipe", "jobs")]
+    # Some plans have few kinds of faults, which then overlap each other more often.
+    offered = chance.sample(offered, min(len(offered), chance.choice((2, 4, len(FAULTS)))))
+    faults = [
+        _fault(chance, chance.choice(offered), names, wiped) for _ in range(chance.randint(2, 10) * bool(offered))
+    ]
+    if chance.random() < 0.3 and (absences := [kind for kind in ABSENCES if kind in (kinds or FAULTS)]):
+        faults.append(_fault(chance, chance.choice(absences), names, wiped, LONG_S))
+    return Plan(
+        seed,
+        chance.choice(("locamu", "locamu(routed=true)")) if system == "locamu" else system,
+        tuple(names),
+        tuple(sorted(faults, key=lambda fault: fault.at)),
+        tuple(journals),
+        tuple(seeds) if system in ("tcb-dynamic", *OVERLAYS) else (),
+        one_name=system != "vcube-ps" and chance.random() < 0.3,
+        behind_nat=tuple(behind_nat),
+        limits={name: chance.choice(values) for name, values in LIMITS.items() if chance.random() < 0.4},
+        kept_messages=chance.choice((0, 4, 16)) if system in OVERLAYS else 0,
+    )
+
+
+def _tree(chance: random.Random, size: int) -> list[str]:
+    names = ["r"]
+    for number in range(1, size):
+        names.append(f"{chance.choice(names)}.{number}")
+    return names
+
+
+def _fault(
+    chance: random.Random, kind: str, names: list[str], wiped: list[str], durations: tuple[float, ...] = BRIEF_S
+) -> Fault:
+    if kind == "deploy":
+        struck = chance.sample(names, len(names))
+    elif kind in ("partition", "blackhole", "one-way", "reset"):
+        struck = sorted(chance.sample(names, chance.randint(1, len(names) - 1)))
+    else:
+        struck = [chance.choice(wiped if kind == "wipe" else names)]
+    return Fault(kind, round(chance.uniform(8, 70), 2), chance.choice(durations), tuple(struck))

@@ -1,0 +1,254 @@
+"""One run of a plan: the members start, suffer their faults under load, and must then come to rest as one group."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import tempfile
+import time
+import traceback
+from pathlib import Path
+from typing import TYPE_CHECKING, Final, NamedTuple, cast
+
+from msgspec.structs import replace
+
+from causalcast.protocols.dissemination.retention import DEFAULT_RETENTION
+from causalcast.testing import Cluster
+from chaos.forking import run_forked
+from chaos.groups import checks
+from chaos.groups.faults import Faults
+from chaos.groups.members import World
+from chaos.groups.oracle import Oracle
+from chaos.groups.plan import FIXED_LIMITS, LIMITS, OVERLAYS, parent
+from chaos.groups.workload import Workload
+from chaos.shrinking import reduced, shrunk
+from harness.limits import set_limits_by_path
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Generator, Iterable, Iterator
+
+    from causalcast.testing.loop import VirtualLoop
+    from chaos.groups.plan import Plan
+
+TIME_OF_DAY: Final = 1_800_000_000
+HEALING_S: Final = 150.0
+"""How long the group has for each step of its recovery. The slowest, a vote against a dead member, takes a minute."""
+FORGETTING_S: Final = 700.0
+"""How long members have to forget: an overlay keeps messages, and looks for lost neighbours, for five minutes."""
+OPERATOR_S: Final = 30.0
+"""The operator evicts a member that has been gone for so long after the last fault."""
+LOOKS: Final = 40
+"""How often the statuses are checked while the faults last."""
+
+
+class Result(NamedTuple):
+    """The outcome of one run."""
+
+    plan: Plan
+    failures: dict[str, str]
+    """The first failure of each kind."""
+    timeline: list[tuple[float, str]]
+    log: list[tuple[float, str]]
+    """What the members have logged."""
+    counts: dict[str, int]
+    cpu_s: float
+
+    @property
+    def kinds(self) -> set[str]:
+        """The kinds of its failures."""
+        return set(self.failures)
+
+
+class _Log(logging.Handler):
+    def __init__(self, now: Callable[[], float]) -> None:
+        super().__init__()
+        self.lines: list[tuple[float, str]] = []
+        self._now = now
+
+    def emit(self, record: logging.LogRecord) -> None:
+        self.lines.append((self._now(), f"    {record.getMessage()}"))
+
+
+def simulate(plan: Plan) -> Result:
+    """Run a plan. This changes the limits of this process for good."""
+    began = time.process_time()
+    set_limits_by_path(FIXED_LIMITS | plan.limits)
+    if plan.kept_messages:
+        object.__setattr__(DEFAULT_RETENTION, "messages", plan.kept_messages)
+    with tempfile.TemporaryDirectory() as folder, Cluster(plan.seed, time_of_day=TIME_OF_DAY) as cluster:
+        loop = cast("VirtualLoop", cluster.network.loop)
+        oracle = Oracle(loop.time)
+        log = _Log(loop.time)
+        logger = logging.getLogger("causalcast")
+        logger.setLevel(logging.INFO)
+        logger.handlers = [log]
+        logger.propagate = False
+        loop.set_exception_handler(lambda _, context: _uncaught(loop, oracle, context))
+        try:
+            cluster.run(_play(World(plan, loop, oracle, Path(folder))), timeout=10 * (plan.seconds + FORGETTING_S))
+        except Exception as error:
+            oracle.fail("exception", "".join(traceback.format_exception(error, limit=-6)))
+        counts = {**oracle.counts, "seconds": round(loop.time())}
+        return Result(plan, dict(oracle.failures), oracle.timeline, log.lines, counts, time.process_time() - began)
+
+
+def _uncaught(loop: VirtualLoop, oracle: Oracle, context: dict[str, object]) -> None:
+    """Record an exception that a task or callback has left, unless its process was killed before."""
+    process = getattr(context.get("task") or context.get("future"), "process", loop.process)
+    if process is None or process.alive:
+        error = context.get("exception")
+        lines = traceback.format_exception(error, limit=-6) if isinstance(error, Exception) else []
+        oracle.fail("exception", f"{context['message']}\n{''.join(lines)}")
+
+
+async def _play(world: World) -> None:
+    workload = Workload(world)
+    faults = Faults(world, workload)
+    supervisors = [asyncio.create_task(member.supervise()) for member in world.members.values()]
+    busy = [asyncio.create_task(workload.run()), asyncio.create_task(_watch(world))]
+    try:
+        await asyncio.gather(asyncio.sleep(8), *map(faults.strike, world.plan.faults))
+        await asyncio.sleep(2)
+        for task in busy:
+            task.cancel()
+        world.oracle.note("all faults are over")
+        busy.append(asyncio.create_task(_operate(world)))
+        await _judge_recovery(world, workload)
+    finally:
+        for task in (*supervisors, *busy):
+            task.cancel()
+        for member in world.members.values():
+            member.kill()
+
+
+async def _watch(world: World) -> None:
+    """Check the statuses again and again while the faults last."""
+    attentive_since: dict[str, float] = {}
+    while True:
+        await asyncio.sleep(max(min(world.plan.seconds, 200) / LOOKS, world.loop.time() / LOOKS, 1))
+        for name, member in world.members.items():
+            distractions = (
+                each for each in world.plan.faults if each.kind in ("freeze", "stuck") and name in each.names
+            )
+            ends = [each.at + each.seconds for each in distractions if each.at <= world.loop.time()]
+            attentive_since[name] = max([member.entered_at, *ends])
+        if untrue := checks.untrue_at_any_time(world, attentive_since):
+            world.oracle.fail("status", untrue)
+        world.oracle.counts["statuses judged"] += 1
+
+
+async def _operate(world: World) -> None:
+    """Evict the members that are gone for good and still listed, as the manual tells an operator to."""
+    while world.plan.system in ("tcb-dynamic", "locamu"):
+        await asyncio.sleep(OPERATOR_S)
+        lives = {member.life.identity for member in world.members.values() if member.life is not None}
+        for member in world.members.values():
+            if (active := member.active) is not None:
+                run, group, life = active
+                for name in [name for name in group.status().silent if name not in lives]:
+                    world.oracle.note(f"the operator evicts {name} at {life.identity}")
+                    run.process.call(lambda: group.evict(name))  # noqa: B023 - it is called at once
+
+
+async def _judge_recovery(world: World, workload: Workload) -> None:
+    """Check each promise in turn. A step that fails ends the run, since the later ones would only repeat it."""
+    oracle = world.oracle
+
+    def lost() -> str:
+        return oracle.lost(member.life for member in world.members.values() if member.life is not None)
+
+    if await _comes_true(world, "never in", lambda: checks.not_all_in(world), HEALING_S):
+        await _comes_true(world, "lost", lost, HEALING_S)
+        is_one_group = await _is_one_group(world, workload)
+        if is_one_group and await _comes_true(world, "status", lambda: checks.untrue_at_rest(world), FORGETTING_S):
+            await _comes_true(world, "memory", lambda: checks.memory_in_use(world), FORGETTING_S)
+            oracle.counts["recoveries judged"] += 1
+
+
+async def _is_one_group(world: World, workload: Workload) -> bool:
+    """Have every member send once more, and return whether all get these messages. A gap is no excuse now."""
+    oracle = world.oracle
+    topic = world.topics[0]
+    waiting = dict(world.members)
+    probes: list[int] = []
+
+    def unsubscribed() -> str:
+        for member in world.members.values():
+            if topic and (active := member.active) and topic not in active[2].asked:
+                member.subscribe(topic)
+        return checks.not_all_in(world)
+
+    def unreached() -> str:
+        for name, member in list(waiting.items()):
+            if bit := workload.send(member, topic):
+                probes.append(bit)
+                del waiting[name]
+        for member in world.members.values():
+            if member.life is not None and (lacking := sum(probes) & ~member.life.has):
+                return (
+                    f"{member.life.identity} does not get {oracle.describe(lacking)}, which was sent after all faults"
+                )
+        return f"{min(waiting)} cannot send" if waiting else ""
+
+    # A member without a journal may have to learn of its eviction first, and parts of an overlay to find each other.
+    await asyncio.sleep(OPERATOR_S * (2 if world.plan.system in OVERLAYS else 1 / 3))
+    return await _comes_true(world, "split", unsubscribed, HEALING_S) and await _comes_true(
+        world, "split", unreached, HEALING_S
+    )
+
+
+async def _comes_true(world: World, kind: str, check: Callable[[], str], seconds: float) -> bool:
+    """Wait until `check` finds nothing wrong, and return whether it does within `seconds`. Otherwise `kind` fails."""
+    began = world.loop.time()
+    while wrong := check():
+        waited = world.loop.time() - began
+        if waited > seconds:
+            world.oracle.fail(kind, wrong)
+            return False
+        await asyncio.sleep(max(waited / 4, 1))
+    return True
+
+
+def run_each(plans: Iterable[Plan], workers: int = 1) -> Generator[Result, None, None]:
+    """Run plans in child processes, `workers` at a time, and yield their results as they come."""
+    # This finds the modules of each limit once, and not in every child.
+    set_limits_by_path(dict.fromkeys((*LIMITS, *FIXED_LIMITS), 0), assign=lambda *_: None)
+    return run_forked(plans, simulate, workers, lambda plan, why: Result(plan, {"no result": why}, [], [], {}, 0))
+
+
+def shrink(failed: Result, kind: str, workers: int) -> Result:
+    """Return the result of the smallest plan found that fails with `kind`."""
+    simplifications = _without_faults, _without_a_member, _without_options, _with_shorter_faults
+    return shrunk(failed, kind, simplifications, lambda plans: run_each(plans, workers))
+
+
+def _without_faults(plan: Plan) -> Iterator[Plan]:
+    for faults in reduced(plan.faults):
+        yield replace(plan, faults=faults)
+
+
+def _without_a_member(plan: Plan) -> Iterator[Plan]:
+    for name in plan.names[1:] if len(plan.names) > 2 else ():
+        if name not in map(parent, plan.names):
+
+            def others(names: tuple[str, ...], name: str = name) -> tuple[str, ...]:
+                return tuple(each for each in names if each != name)
+
+            faults = (replace(fault, names=others(fault.names)) for fault in plan.faults)
+            lists = {field: others(getattr(plan, field)) for field in ("names", "journals", "seeds", "behind_nat")}
+            yield replace(plan, faults=tuple(fault for fault in faults if fault.names), **lists)
+
+
+def _without_options(plan: Plan) -> Iterator[Plan]:
+    for names in reduced(list(plan.limits)):
+        yield replace(plan, limits={name: plan.limits[name] for name in names})
+    for field, plain in (("one_name", False), ("behind_nat", ()), ("kept_messages", 0)):
+        if getattr(plan, field):
+            yield replace(plan, **{field: plain})
+
+
+def _with_shorter_faults(plan: Plan) -> Iterator[Plan]:
+    for at, fault in enumerate(plan.faults):
+        if fault.seconds > 1:
+            shorter = replace(fault, seconds=round(fault.seconds / 4, 2))
+            yield replace(plan, faults=(*plan.faults[:at], shorter, *plan.faults[at + 1 :]))
