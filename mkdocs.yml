@@ -58,7 +58,7 @@ nav:
   - Operate:
       - Run a group: operate/index.md
       - Runbook: operate/runbook.md
-      - Troubleshooting: operate/troubleshooting.md
+      - When something fails: operate/troubleshooting.md
       - Settings and monitoring: operate/operations.md
       - Security: operate/security.md
       - Sizing: operate/sizing.md

@@ -174,7 +174,7 @@ def test_every_test_named_for_a_situation_or_an_erratum_is_there() -> None:
     assert [name for name in named if f"def {name}(" not in source] == []
 
 
-@pytest.mark.parametrize(("name", "fewest_rows"), [("operate/troubleshooting.md", 40), ("operate/runbook.md", 15)])
+@pytest.mark.parametrize(("name", "fewest_rows"), [("operate/troubleshooting.md", 25), ("operate/runbook.md", 20)])
 def test_every_text_that_a_page_of_symptoms_quotes_is_in_the_source(name: str, fewest_rows: int) -> None:
     source = "".join(file.read_text(encoding="utf-8") for file in (ROOT / "src").rglob("*.py"))
     source = re.sub(r'"\n *f?"', "", source)  # joins the strings that go on in the next line

@@ -15,7 +15,8 @@ from causalcast.runtime.metrics import GroupCollector
 from causalcast.store.config import Config
 from causalcast.store.server.monitoring.info_fields import BACKUP_FIELDS, CAUSAL_FIELDS, LINK_FIELDS
 from causalcast.store.server.monitoring.metrics import metrics_of
-from marked import keep_current, table
+from causalcast.store.operating.problems import TABLE
+from marked import DOCS, keep_current, table
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping
@@ -104,8 +105,24 @@ class SampleMember:
         return cast("Status", self)
 
 
+def heading_of(target: str) -> str:
+    """The heading that a page of the manual, or one of its anchors, stands for."""
+    page, _, anchor = target.partition("#")
+    headings: list[str] = re.findall(r"(?m)^#+ (.*)", (DOCS / page).read_text(encoding="utf-8"))
+    return next(each for each in headings if anchor in {"", each.lower().replace(" ", "-")})
+
+
+def alerts() -> str:
+    """The alerts of the store, grouped by the section of the manual that has their remedy."""
+    names = defaultdict(list)
+    for kind in TABLE:
+        names[kind.page].append(f"`{kind.alert.name}`")
+    return table(("Alert", "Go to"), ((", ".join(names[page]), f"[{heading_of(page)}](../{page})") for page in names))
+
+
 def sections() -> Iterator[tuple[str, str, str]]:
     """The page, the source named in the mark, and the text of each generated part."""
+    yield "operate/runbook.md", "the problems", alerts()
     yield "store/reference.md", "the settings", settings()
     families = {family.name.removeprefix("causalcast_store_"): family for family in site_metrics()}
     yield "store/reference.md", "the fields of INFO causal", fields_with_metrics(CAUSAL_FIELDS, "", families)

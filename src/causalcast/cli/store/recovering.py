@@ -26,9 +26,32 @@ def recover(
 ) -> None:
     """Bring back the writes and keys that a site has set aside when it resynchronized.
 
-    Run it on the site's machine. It replays the lost writes, and imports the missing keys of an old journal that was
-    given up and of kept copies. It overwrites no newer value: keys that differ are saved for you to merge. It may be
-    repeated. For TLS, write rediss://HOST:PORT?ssl_ca_certs=FILE.
+    Run it on the site's machine. It replays the lost writes, and imports the keys that the store lacks from the old
+    journal and from saved copies of places. It overwrites no newer value: keys that differ are saved for you to merge.
+    It may be repeated. For TLS, write rediss://HOST:PORT?ssl_ca_certs=FILE.
+
+    The list of lost writes appears once all other sites have agreed to the eviction of the site's old identity. Until
+    then this command waits for 10 s and gives up. No batch runs twice, even if several sites list it. To replay one
+    batch that is marked `unproven`, change that word to `certain` in JOURNAL.lost.
+
+    Increments, appends, pushes and additions to sets and streams always run. A command that overwrites or removes a
+    value runs only if that value is provably older. CAUSAL LOST REPLAY counts the commands that did not run:
+
+    - `withheld-newer`: the value was written later.
+
+    - `withheld-maybe-newer`: its age is unknown, as for hash fields, counters and most keys with a TTL.
+
+    - `withheld-home`: the key has a home with several sites, whose next leader may have run the command again.
+
+    - `key-has-ended`: the command kept the TTL of a key that has since expired or been removed.
+
+    - `failed`: it gave an error, or cannot be repeated. That includes the removal of list elements, the copy or move of
+      a large key, and a change of a home or a place.
+
+    A replay brings back keys and elements that were deleted in the meantime. Insertions into lists come back as pushes,
+    and stream entries get new IDs. Deliveries to stream consumers are not replayed, so they happen again. The site
+    whose name sorts first runs all replays, and must be reachable; for a place, that is the first of its holders.
+
     Exit status: 0 nothing is left to do, 1 something is, 2 it could not run.
 
     Examples:

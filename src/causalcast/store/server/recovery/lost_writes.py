@@ -2,6 +2,14 @@
 
 Each batch is an entry (see `engine.coordination.replay`), in lines that `redis-cli` reads. So it can be read, edited
 and piped.
+
+`redis-cli < JOURNAL.lost` does the same as `CAUSAL LOST REPLAY`, and prints the withheld commands. A site without a
+journal names the file `NAME.lost`. A site that cannot write the file ends with an error; if it has a journal, it lists
+the writes at its next start.
+
+Only the holders of a place list its lost writes. An evicted holder lists as `unproven` each write that another holder
+had not acknowledged. Batches that still wait when their site resynchronizes again become `unproven` too. If a batch's
+keys have been split among several places since, the commands for the other places count as `failed`.
 """
 
 from __future__ import annotations
