@@ -52,9 +52,8 @@ nav:
       - Deploying: store/deploy.md
       - Running: store/store-operation.md
       - Monitoring: store/monitoring.md
-      - Settings, fields and metrics: store/reference.md
+      - The store's reference: store/reference.md
       - Backups: store/backup.md
-      - Large keys and long scripts: store/large-keys.md
   - Operate:
       - Run a group: operate/index.md
       - Runbook: operate/runbook.md

@@ -1,21 +1,24 @@
-"""Write the manual's tables of settings, INFO fields and metrics; `--check` only says whether they are current."""
+"""Write the manual's tables for operators, from commands to metrics; `--check` only says whether they are current."""
 
 from __future__ import annotations
 
 import ast
+import importlib
 import inspect
 import re
 import sys
 from collections import defaultdict
+from importlib import resources
 from itertools import pairwise
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any, cast
 
 from causalcast.runtime.metrics import GroupCollector
 from causalcast.store.config import Config
+from causalcast.store.engine.homes.library_homes import PATTERNS
+from causalcast.store.operating.problems import TABLE
 from causalcast.store.server.monitoring.info_fields import BACKUP_FIELDS, CAUSAL_FIELDS, LINK_FIELDS
 from causalcast.store.server.monitoring.metrics import metrics_of
-from causalcast.store.operating.problems import TABLE
 from marked import DOCS, keep_current, table
 
 if TYPE_CHECKING:
@@ -24,6 +27,54 @@ if TYPE_CHECKING:
     from prometheus_client import Metric
 
     from causalcast import Status
+
+SITE_LIMITS = {
+    "errors.MAX_STRING_BYTES": "A string that grows by APPEND, SETRANGE or SETBIT.",
+    "resp.MAX_REPLY_BYTES": "A reply. A larger one is replaced by an error, and its request writes nothing.",
+    "lua.runner.MAX_MEMORY_BYTES": "The memory of a script. Beyond it, the script is stopped and writes nothing.",
+    "lua.runner.MAX_CACHED_SCRIPTS": "Cached scripts. The oldest is dropped, and its clients get NOSCRIPT.",
+    "server.clients.connection.MAX_UNREAD_BYTES": "Unread replies. Commands then wait, and a subscriber is closed.",
+    "server.clients.connection.READ_AHEAD_BYTES": "Requests that a client has sent ahead. It is then slowed down.",
+    "server.clients.connection.MAX_UNAUTHENTICATED_BYTES": "What a client may send before AUTH.",
+    "engine.notifications.pubsub.MAX_DELAYED_BYTES": "Published messages that wait for an unreachable site.",
+    "engine.notifications.tracking.MAX_TRACKED_BYTES": "Names of tracked keys. The oldest are then invalidated.",
+    "commands.clients.tracking.MAX_PREFIXES": "Prefixes that one client tracks with BCAST.",
+    "commands.types.streams.MAX_FOLLOWED_STREAMS": "Streams whose late entries XREAD returns on one connection.",
+    "commands.types.stream_groups.MAX_DELIVERED_BYTES": "What one XREADGROUP records: about 30,000 entries.",
+    "engine.homes.directory.MAX_LISTED": "Sites of one home.",
+    "engine.homes.key_uses.MAX_PREFIXES": "Prefixes of CAUSAL PREFIXES. Beyond that, its advice gets coarser.",
+    "engine.homes.contention.MAX_NOTED_KEYS": "Keys a minute among which sites look for a missing home.",
+    "engine.places.table.MAX_PLACES": "Patterns of places.",
+    "engine.places.table.MAX_LISTED": "Sites of one place.",
+}
+"""The constants of `causalcast.store` that a client can meet, and what each bounds."""
+
+
+def commands() -> str:
+    """The names of the store's commands, in the groups of COMMAND DOCS."""
+    text = resources.files("causalcast.store.engine").joinpath("command_docs.txt").read_text(encoding="utf-8")
+    rows = []
+    for group, lines in re.findall(r"(?m)^# (.*)\n([^#]*)", text):
+        names = sorted(set(re.findall(r"(?m)^[\w-]+", lines)))
+        rows.append((group, ", ".join(f"`{name.upper()}`" for name in names)))
+    return table(("Group", "Commands"), rows)
+
+
+def libraries() -> str:
+    """The patterns of each library of `--home-for`."""
+    rows = ((f"`{name}`", ", ".join(f"`{ascii(each)[1:-1]}`" for each in PATTERNS[name])) for name in PATTERNS)
+    return table(("Library", "Patterns"), rows)
+
+
+def site_limits() -> str:
+    """Each of `SITE_LIMITS` with its value."""
+    rows = []
+    for path, meaning in SITE_LIMITS.items():
+        module, _, name = path.rpartition(".")
+        value = getattr(importlib.import_module(f"causalcast.store.{module}"), name)
+        size = f"{value // 2**10} KiB" if value % 2**20 else f"{value // 2**20} MiB"
+        rows.append((size if name.endswith("_BYTES") else f"{value:,}", meaning))
+    return table(("At most", "Of what"), rows)
 
 
 def settings() -> str:
@@ -123,6 +174,9 @@ def alerts() -> str:
 def sections() -> Iterator[tuple[str, str, str]]:
     """The page, the source named in the mark, and the text of each generated part."""
     yield "operate/runbook.md", "the problems", alerts()
+    yield "store/reference.md", "the table of commands", commands()
+    yield "store/reference.md", "the libraries", libraries()
+    yield "store/reference.md", "the limits of a site", site_limits()
     yield "store/reference.md", "the settings", settings()
     families = {family.name.removeprefix("causalcast_store_"): family for family in site_metrics()}
     yield "store/reference.md", "the fields of INFO causal", fields_with_metrics(CAUSAL_FIELDS, "", families)

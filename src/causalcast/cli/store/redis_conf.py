@@ -1,4 +1,16 @@
-"""This module reads a `redis.conf` as settings of `causalcast store`."""
+"""This module reads a `redis.conf` as settings of `causalcast store`.
+
+Flags and variables win over the file.
+
+| Directives | At the site |
+|---|---|
+| `port`, `bind`, `include`, and those of CONFIG SET | as in Redis; of several addresses, the first beyond loopback |
+| `unixsocket`, `unixsocketperm` | as in Redis; with `port 0` there is no TCP port |
+| `requirepass`, `user`, `aclfile` | as in Redis; a file with passwords must not be readable by all |
+| `tls-port`, and the files and `tls-auth-clients` | TLS for clients, and no plain port beside it |
+| `dir`, `appendonly`, `appendfsync` | the journal `causalcast.journal` in `dir`, unless Redis kept nothing on disk |
+| `save`, `dbfilename`, `rename-command` | ignored |
+"""
 
 from __future__ import annotations
 

@@ -1,6 +1,9 @@
 """This module talks to a Redis, a node of a Redis Cluster, or a site, and reads keys with ordinary commands.
 
 redis-py understands the URL and logs in. The replies are read here, at a fraction of its cost and as they were sent.
+
+A URL may begin with `rediss://` and contain `USER:PASSWORD@`. One that ends in `/N` selects database N, and
+`?ssl_certfile=PEM&ssl_keyfile=PEM` gives it a certificate of its own.
 """
 
 from __future__ import annotations

@@ -1,4 +1,8 @@
-"""This module gives the keys of a file, a journal or a running server in one form, as often as they are asked for."""
+"""This module gives the keys of a file, a journal or a running server in one form, as often as they are asked for.
+
+A journal may be closed, or be that of a killed site with its `-wal` and `-tail` files, but must not be in use. It is
+read from a copy in the temporary folder, which needs as much memory as the site did.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,15 @@
-"""The commands of consumer groups, and XINFO. `data.types.groups` says what they mean at several sites."""
+"""The commands of consumer groups, and XINFO. `data.types.groups` says what they mean at several sites.
+
+Without a home, concurrent commands have these results:
+
+* XGROUP CREATE and SETID skip only entries that their site has, unless their ID lies beyond the stream's last. Of
+  concurrent CREATEs, the group skips only the entries that all skip.
+* XGROUP SETID wins over concurrent reads, and XACK over concurrent deliveries and claims.
+* XGROUP DELCONSUMER leaves the entries that another site has concurrently given to that consumer.
+
+`lag` counts late entries too. `idle` and `inactive` can be 0.1 s too high, and `inactive` starts from `idle` in a
+restored stream. A blocked XREADGROUP whose stream is deleted gets NOGROUP.
+"""
 
 from __future__ import annotations
 

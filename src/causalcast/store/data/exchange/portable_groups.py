@@ -1,4 +1,8 @@
-"""This module converts between the consumer groups of a site and those of RDB."""
+"""This module converts between the consumer groups of a site and those of RDB.
+
+`entries-added` and `entries-read` are counted anew from the entries that are left, so that Redis 5 and 6 can read the
+copy. RDB cannot express a late entry that is not delivered yet, so the copy's group is rewound to that entry.
+"""
 
 from __future__ import annotations
 

@@ -6,6 +6,9 @@ The author has applied all operations, the other sites apply the rest, and both 
 
 A transaction that still does not fit is rolled back. Several messages for one transaction would need a second kind of
 atomicity at every receiver, and compression would make the limit depend on the data.
+
+So a transaction may build a large temporary key and delete it, or push to a list and trim it, within `MAX_STRETCH`
+messages. Once its writes exceed one message, a key that it has emptied counts as deleted.
 """
 
 from __future__ import annotations

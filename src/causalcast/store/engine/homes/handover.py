@@ -1,4 +1,8 @@
-"""This module moves homes on purpose: by a command, and before a site ends."""
+"""This module moves homes on purpose: by a command, and before a site ends.
+
+After a handover, a home with several sites stays with its new leader. A single-site home can be handed to any site, and
+returns to its own site when that site next starts.
+"""
 
 from __future__ import annotations
 

@@ -11,6 +11,14 @@ began, of all clients.
 Every reply that depends on the home's keys comes from the leader or from behind a barrier. Most requests show by their
 arguments that they need one (`screen`). A script may show it only while it runs (`require_fresh`), and a blocked
 command needs one before it says that nothing has come (`last_attempt`).
+
+WATCH, KEYS, SCAN, DBSIZE, RANDOMKEY, FCALL and SORT with a pattern pass a barrier too. Where an exact store differs
+from one Redis in small ways:
+
+* A push and the pop that it wakes are two steps.
+* A site that restarts has forgotten its scripts. Until SCRIPT FLUSH has reached a site, EVALSHA still works there.
+* A script that names no key and writes none publishes from its own site, outside the common order.
+* If `**` lists a single site, reads are local and pass no barrier.
 """
 
 from __future__ import annotations

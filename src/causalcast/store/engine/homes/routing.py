@@ -4,6 +4,9 @@ A request travels by a call (see `direct`), and the reply in the same message as
 has seen all that the client has, and the client's site has the effects before the client has the reply. Sites need
 neither each other's client addresses nor passwords. The home keeps nothing for a blocked client: the client waits at
 its own site, which asks when the key has elements there.
+
+A script that writes a home's key without naming it in KEYS is rolled back, and runs again at the leader. A request that
+writes the keys of a home with several sites may read any key, and publish.
 """
 
 from __future__ import annotations

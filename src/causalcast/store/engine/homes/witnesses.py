@@ -6,6 +6,9 @@ could reach last. After a crash it abstains until one of them sends a batch that
 witness that knew a later history of this site would have refused that batch, and would have had this site give way.
 
 An orderly stop records no witnesses. The row is written only when the set of connected sites changes.
+
+So a restored site can still vote before it is detected in two cases: its journal was copied while it was stopped, or
+within about 10 s of the moment at which another site became unreachable.
 """
 
 from __future__ import annotations

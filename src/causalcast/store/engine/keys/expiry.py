@@ -1,4 +1,8 @@
-"""The removal of keys and fields that have expired. A removal is an operation, so it takes effect at every site."""
+"""The removal of keys and fields that have expired. A removal is an operation, so it takes effect at every site.
+
+The site that set a key's TTL removes the key. While that site is unreachable, another does. An expired field is removed
+once its deadline has passed at all connected sites: by the key's home, or else by the site whose name sorts first.
+"""
 
 from __future__ import annotations
 

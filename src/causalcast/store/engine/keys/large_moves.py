@@ -7,6 +7,13 @@ value by one `Move`. A site without others renames by a `Move` alone.
 
 Field rows are named by an owner, not by the key, so a rename rewrites no row. Keeping old values until they are
 stable would spare the hidden key, but would slow down every write.
+
+A large move is not bound by the size of a message, but each site holds the value twice meanwhile. In these cases
+RENAME, COPY and MOVE must fit into one message:
+
+* The command is forwarded to a home, its home has several sites, or its key has a place.
+* The same request has created the value, or the value is replaced three times while it is being sent.
+* The command is in a script that has already needed a trial.
 """
 
 from __future__ import annotations

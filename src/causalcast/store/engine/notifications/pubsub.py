@@ -1,5 +1,8 @@
 """This module has the subscriptions at one site, the way of published messages to the others, and keyspace
 notifications.
+
+The site that runs a command publishes the notifications that the `notify-keyspace-events` of any site asks for. Only
+`keymiss` stays at its own site.
 """
 
 from __future__ import annotations

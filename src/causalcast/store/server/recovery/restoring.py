@@ -2,6 +2,12 @@
 
 While that is under way, a file `JOURNAL.restoring` stands beside the journal. A site that finds it does not start on
 the half of the data: it begins the restore anew, or is refused.
+
+Of several files, the first supplies the tables, the functions and the keys without a place. Each place comes from the
+first file that has it. Files of different stores, or with different patterns, are refused. If a place does not list the
+restoring site, that site keeps the keys only until a listed site has joined. `--home` and `--place` can only add
+patterns. The restoring site does not wait for the sites of its `--join` list, and stops if one of them has a store
+already.
 """
 
 from __future__ import annotations

@@ -4,6 +4,11 @@ The notes about a place have sums and names of its keys, so only its holders may
 as batches for the place: a holder that lacks such a batch applies nothing that follows, so one cut link would stop a
 site although no client writes. A call that fails only ends the round. An empty batch to all sites gives each note its
 position in the causal order.
+
+A difference is reported within two comparisons and the pause between them. Each comparison covers up to 256 of the keys
+that are written meanwhile. A key with over 128 elements or 32 KiB is compared only if no client writes it while it is
+read. Unreachable sites, and keys with a name of 2 KiB or more, are left out. While no client writes, a comparison slows
+down to 0.3 % of a core, and the pause doubles up to 16 intervals.
 """
 
 from __future__ import annotations
