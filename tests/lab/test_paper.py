@@ -38,7 +38,7 @@ def test_from_an_empty_folder_to_a_figure(tmp_path: Path) -> None:
     text = "".join(
         (ROOT / "docs" / page).read_text(encoding="utf-8") for page in ("research/paper.md", "research/layers.md")
     )
-    for file in re.findall(r"<!-- file: ([^ :]+)", text):
+    for file in set(re.findall(r"examples/paper/\w+\.\w+", text)):
         shutil.copy(ROOT / file, tmp_path)
     for command, printed in re.findall(r"^\$ causalcast (.*)\n((?:[^$`].*\n)*)", text, re.MULTILINE):
         done = invoke(*shlex.split(command, comments=True))

@@ -9,7 +9,7 @@ import re
 import sys
 from collections import Counter
 from itertools import pairwise
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any, get_args
 
 import api_reference
 import option_reference
@@ -26,6 +26,7 @@ from causalcast.lab.works import WORKS
 from causalcast.protocols import PROPERTIES
 from causalcast.protocols.capabilities import CAPABILITIES
 from causalcast.runtime import limits
+from causalcast.simulation import AnyWorkload, Fault
 from marked import keep_current, table
 
 if TYPE_CHECKING:
@@ -127,6 +128,15 @@ def fields(path: str, heading: str) -> str:
     return table((heading, "Type", "Meaning"), ((name, kind, meaning) for name, kind, _, meaning in rows))
 
 
+def variants(union: Any, heading: str) -> str:
+    """Each struct of a tagged union, with its tag, its fields and the first paragraph of its docstring."""
+    rows = []
+    for struct in get_args(union):
+        names = ", ".join(f"`{name}`" for name in struct.__struct_fields__)
+        rows.append((f"`{struct.__struct_config__.tag}`", names, inspect.cleandoc(struct.__doc__).partition("\n\n")[0]))
+    return table((f"`{heading}`", "Fields", "Meaning"), rows)
+
+
 def probes() -> str:
     """Each probe with its options and metrics. Metrics that an earlier probe has too are only named."""
     rows = []
@@ -186,6 +196,8 @@ def sections() -> Iterator[tuple[str, str, str]]:
     yield "reference/protocols.md", "the capabilities", capabilities()
     yield "reference/protocols.md", "the other stacks", stacks(deployable=False)
     yield "research/references.md", "the works", works()
+    yield "research/simulation.md", "the faults", variants(Fault, "fault")
+    yield "research/simulation.md", "the workloads", variants(AnyWorkload, "workload")
     yield "reference/options.md", "the commands", option_reference.index()
     yield "audit/trace.md", "the fields", fields("trace.TraceEvent", "Field")
     yield "audit/mapping.md", "the options", fields("audit.mapping.file.MappingOptions", "Key")

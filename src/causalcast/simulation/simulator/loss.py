@@ -1,4 +1,7 @@
-"""Packet loss: independent or in bursts, and either final or turned into delay by links that retransmit."""
+"""Packet loss: independent or in bursts, and either final or turned into delay by links that retransmit.
+
+The timeout of a retransmission doubles up to two minutes, for 64 attempts, and later copies on a FIFO link wait.
+"""
 
 from __future__ import annotations
 
