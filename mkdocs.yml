@@ -34,9 +34,8 @@ nav:
       - Followers: library/followers.md
       - Laptops and hubs: library/hubs.md
       - Changing a data model: library/migrations.md
-      - Editors and boards: library/editors.md
       - Testing an application: library/testing.md
-      - Handling failures in your program: library/failures.md
+      - Handling failures of replicas: library/failures.md
       - Groups and messages: library/library.md
       - Members: library/members.md
       - Data for some members only: library/partial.md

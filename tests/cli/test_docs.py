@@ -27,7 +27,7 @@ from causalcast.trace import EVENTS, TraceEvent
 ROOT = Path(__file__).resolve().parents[2]
 PAGES = sorted([*(ROOT / "docs").rglob("*.md"), *ROOT.glob("*.md")])
 GUIDES_BESIDE_CODE = sorted(
-    path for folder in ("deploy", "src", "tests", "tools") for path in (ROOT / folder).rglob("README.md")
+    path for folder in ("deploy", "examples", "src", "tests", "tools") for path in (ROOT / folder).rglob("README.md")
 )
 
 
@@ -188,7 +188,7 @@ def test_every_text_that_a_page_of_symptoms_quotes_is_in_the_source(name: str, f
 
 
 @pytest.mark.parametrize("seed", [1, 2])
-@pytest.mark.parametrize("name", ["library/datatypes.md", "library/editors.md"])
+@pytest.mark.parametrize("name", ["library/datatypes.md", "../examples/editor/README.md"])
 def test_the_sessions_in_a_page_print_what_they_show(name: str, seed: int) -> None:
     session = "\n".join(re.findall(r"(?ms)^```pycon\n(.*?)^```$", page(name)))
     with Cluster(seed) as cluster:

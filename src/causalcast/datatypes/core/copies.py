@@ -5,6 +5,9 @@ when its caller's next instructions do nothing with the copy but change it. Inst
 an ordinary read. Each place in a program is examined once.
 
 Any version of Python may give an instruction another meaning, so the check first tries itself on `_SAMPLES`.
+
+On a Python whose instructions it does not understand, the check is off, and one `RuntimeWarning` says so. `pop`,
+`popitem` and `setdefault` on such a copy only warn, since the caller may want just their result.
 """
 
 from __future__ import annotations
