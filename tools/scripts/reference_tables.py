@@ -51,6 +51,14 @@ USERS_LIMITS = (
     "SESSIONS",
 )
 """The limits of the runtime that a user can meet as a wait or an error. The others only tune the runtime."""
+FIVE_SYSTEMS = {
+    "TCB": "tcb-dynamic",
+    "PC-broadcast": "pc",
+    "CPTCast": "cptcast",
+    "VCube-PS": "vcube-ps",
+    "LoCaMu": "locamu",
+}
+"""The stack to deploy for each of the five systems."""
 
 
 def properties() -> str:
@@ -90,6 +98,16 @@ def capabilities() -> str:
         return ", ".join(has) if len(has) <= len(lacks) else f"all but {', '.join(lacks)}"
 
     return table(("Capability", "Stacks"), ((meaning, having(name)) for name, meaning in CAPABILITIES.items()))
+
+
+def five_systems() -> str:
+    """Each capability, with a column for each of the five systems."""
+    held = {row.name: row.capabilities for row in stack_rows()}
+    rows = (
+        (meaning, *("yes" if name in held[stack] else "" for stack in FIVE_SYSTEMS.values()))
+        for name, meaning in CAPABILITIES.items()
+    )
+    return table(("Capability", *FIVE_SYSTEMS), rows)
 
 
 def works() -> str:
@@ -192,6 +210,7 @@ def account(compared: PaperComparison, summaries: dict[str, summary.Summary]) ->
 def sections() -> Iterator[tuple[str, str, str]]:
     """The page, the source named in the mark, and the text of each generated part."""
     yield "start/concepts.md", "the properties", properties()
+    yield "start/choosing.md", "the five systems", five_systems()
     yield "reference/protocols.md", "the stacks to deploy", stacks(deployable=True)
     yield "reference/protocols.md", "the capabilities", capabilities()
     yield "reference/protocols.md", "the other stacks", stacks(deployable=False)
