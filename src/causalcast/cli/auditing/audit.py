@@ -51,7 +51,7 @@ MappingOption = Annotated[
     str | None,
     typer.Option(
         metavar="FILE",
-        help="Read logs in their own shape: this file says what their fields mean. Or a preset: celery, rq, sidekiq, "
+        help="A file that says what the fields of your logs mean. Or a preset: celery, rq, sidekiq, "
         "dramatiq, opentelemetry.",
     ),
 ]
@@ -63,8 +63,8 @@ GraceOption = Annotated[
     float | None,
     typer.Option(
         metavar="SECONDS",
-        help="The logs have one clock: what was sent this long after a join and before a leave is owed. "
-        "For a queue: the time within which a message must be handled.",
+        help="With synchronized clocks: a process must get all that was sent this long after its join and before "
+        "its leave. For a queue: the time within which a message must be handled.",
     ),
 ]
 AcrossOption = Annotated[
@@ -73,7 +73,7 @@ AcrossOption = Annotated[
 ]
 WildcardsOption = Annotated[
     Literal["auto", "nats", "mqtt", "amqp", "glob", "none"],
-    typer.Option(help="The syntax of subscriptions to patterns; auto tells it from each."),
+    typer.Option(help="The syntax of subscriptions to patterns; auto detects it."),
 ]
 KafkaOption = Annotated[
     list[str] | None,
@@ -97,7 +97,7 @@ def audit(  # noqa: PLR0913, PLR0917 - the options of the command
     ] = None,
     crashed: Annotated[
         list[str] | None,
-        typer.Option(metavar="PROCESS", help="This process crashed: it owes nothing after its log. Repeatable."),
+        typer.Option(metavar="PROCESS", help="A crashed process, which may lack messages. Repeatable."),
     ] = None,
     processes: ProcessesOption = None,
     gaps: Annotated[
@@ -118,11 +118,11 @@ def audit(  # noqa: PLR0913, PLR0917 - the options of the command
     mapping: MappingOption = None,
     guess: Annotated[
         bool,
-        typer.Option("--guess", help="Audit logs in their own shape by a guessed mapping, and print that mapping."),
+        typer.Option("--guess", help="Guess what the fields of your logs mean, print that mapping, and audit with it."),
     ] = False,
     topic: Annotated[
         str | None,
-        typer.Option(metavar="URL", help="For a queue: kafka://HOST:PORT/TOPIC is the record of what was published."),
+        typer.Option(metavar="URL", help="For a queue: kafka://HOST:PORT/TOPIC tells what was published."),
     ] = None,
     group: Annotated[
         str | None, typer.Option(metavar="NAME", help="The consumer group of --topic, whose commits are read.")
@@ -136,7 +136,7 @@ def audit(  # noqa: PLR0913, PLR0917 - the options of the command
     """Check the logs of a queue or a broadcast for lost, repeated and misordered messages, and measure them.
 
     Exit status: 0 pass, 1 at least one finding, 2 the input cannot be used or has nothing to judge,
-    3 the environment cannot run Spark (no Java, no PySpark), 4 inconclusive: the logs or the guess earn no verdict.
+    3 the environment cannot run Spark (no Java, no PySpark), 4 inconclusive: the logs or the guess allow no verdict.
 
     Examples:
 

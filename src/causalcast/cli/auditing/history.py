@@ -35,9 +35,11 @@ def history(
     files: Annotated[list[Path], typer.Argument(metavar="FILE...", help="Histories, each judged by itself.")],
     form: Annotated[
         HistoryFormat | None,
-        typer.Option("--format", help="Without it the name decides: .edn, .json, .log (Jepsen), .txt (AWDIT, Jepsen)."),
+        typer.Option(
+            "--format", help="By default the file's ending decides: .edn, .json, .log (Jepsen), .txt (AWDIT, Jepsen)."
+        ),
     ] = None,
-    json: Annotated[bool, typer.Option("--json", help="Print one JSON object a history and nothing else.")] = False,
+    json: Annotated[bool, typer.Option("--json", help="Print only one JSON object for each history.")] = False,
     master: Annotated[
         str | None, typer.Option(metavar="URL", help="A Spark master for large histories, instead of this machine.")
     ] = None,

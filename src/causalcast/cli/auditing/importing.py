@@ -57,7 +57,7 @@ def import_(  # noqa: PLR0913, PLR0917 - one argument an option
         typer.Option(metavar="NAME=PLACE", help="tla: where a line has its clock, as clock=pkt.vc. Repeatable."),
     ] = None,
     gaps: Annotated[
-        bool, typer.Option("--gaps", help="The logs hold only some events: the order of those is to be judged.")
+        bool, typer.Option("--gaps", help="The logs hold only some events: judge the order of these.")
     ] = False,
 ) -> None:
     """Turn logs of other systems into a folder that `causalcast audit` judges.

@@ -55,13 +55,14 @@ def watch(  # noqa: PLR0913, PLR0917 - the options of the command
     ],
     until_quiet: Annotated[
         float | None,
-        typer.Option(metavar="SECONDS", min=1.0, help="End when no line came for so long. Without: until Ctrl-C."),
+        typer.Option(metavar="SECONDS", min=1.0, help="End when no line has come for so long. Default: at Ctrl-C."),
     ] = None,
     state: Annotated[
         Path | None, typer.Option(metavar="DIR", help="Where to keep the state. Default: in the folder itself.")
     ] = None,
     crashed: Annotated[
-        list[str] | None, typer.Option(metavar="PROCESS", help="This process crashed: it owes nothing. Repeatable.")
+        list[str] | None,
+        typer.Option(metavar="PROCESS", help="A crashed process, which may lack messages. Repeatable."),
     ] = None,
     json: Annotated[bool, typer.Option("--json", help="At the end print one JSON object and nothing else.")] = False,
     processes: ProcessesOption = None,
@@ -79,7 +80,7 @@ def watch(  # noqa: PLR0913, PLR0917 - the options of the command
         float | None,
         typer.Option(
             metavar="SECONDS",
-            help="For a queue: when a log without new lines is no longer waited for. Default: 5 graces, at least 300.",
+            help="For a queue: how long to wait for a log without new lines. Default: 5 times --grace, at least 300.",
         ),
     ] = None,
     metrics: Annotated[
@@ -95,7 +96,7 @@ def watch(  # noqa: PLR0913, PLR0917 - the options of the command
     Findings are shown within seconds. Ctrl-C ends it, or --until-quiet; then comes the verdict, which is the one that
     `causalcast audit` gives. Started again, it goes on where it was.
 
-    Exit status: as of `causalcast audit`.
+    The exit status is that of `causalcast audit`.
 
     Examples:
 

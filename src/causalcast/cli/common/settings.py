@@ -37,7 +37,7 @@ def option(text: str, directives: Reader | None = None) -> Any:
         _load(context, path, {} if path is None else _read(context, path, directives))
         return path
 
-    text += " Variables such as `CAUSALCAST_LISTEN` override it, flags both."
+    text += " Variables such as `CAUSALCAST_LISTEN` override it, and flags override both."
     return typer.Option("--config", metavar="FILE", envvar=f"{PREFIX}CONFIG", is_eager=True, callback=load, help=text)
 
 

@@ -67,7 +67,7 @@ def read_status(answer: dict[str, Any]) -> Status:
 def found(
     control: Annotated[Path, typer.Option(metavar="PATH", help="The control socket of a node that waits.")],
 ) -> None:
-    """Found a group although some addresses of the `--join` list do not answer.
+    """Bootstrap a group although some addresses of the `--join` list do not answer.
 
     Run it for one node only, and only if the missing ones are in no group: two groups are never merged.
 
@@ -84,13 +84,13 @@ def found(
 def evict(
     name: Annotated[str, typer.Argument(metavar="NAME", help="The member that has crashed.")],
     control: Annotated[
-        Path, typer.Option(metavar="PATH", help="The control socket of a node that is well; see `causalcast node`.")
+        Path, typer.Option(metavar="PATH", help="The control socket of a healthy node; see `causalcast node`.")
     ],
 ) -> None:
-    """Have a group go on without a member that has crashed, on `tcb-dynamic` and `locamu`.
+    """Remove a member that has crashed from its group, on `tcb-dynamic` and `locamu`.
 
-    The other members agree on what it has sent: what any of them has, all get. Then nobody waits for it any more, and
-    messages become stable again. One that is alive after all is told, and ends with status 4.
+    Each of its messages that any other member has received reaches all of them. Then nobody waits for it any more, and
+    messages become stable again. If the member is still running, it ends with status 4.
 
     Exits with 2 if no node answers there, or it knows no such member.
 
@@ -130,13 +130,13 @@ def moved(
 
 
 def resync(
-    name: Annotated[str, typer.Argument(metavar="NAME", help="The member whose history is to count.")],
-    control: Annotated[Path, typer.Option(metavar="PATH", help="The control socket of the node that gives way.")],
+    name: Annotated[str, typer.Argument(metavar="NAME", help="The member whose state is kept.")],
+    control: Annotated[Path, typer.Option(metavar="PATH", help="The control socket of the node that resynchronizes.")],
 ) -> None:
-    """Have a node give way to another member, on the stack `tcb-dynamic`. This settles a conflict that `status` shows.
+    """Replace a node's state by that of another member, on `tcb-dynamic`. This resolves a split brain.
 
-    The node ends with status 4, as an evicted one does. Started again, it joins through that member, and prints the
-    messages that it has given up as `lost`.
+    The node ends with status 4. When you start it again, it joins through that member, and prints the messages that it
+    has discarded as `lost`.
 
     Exits with 2 if no node answers there, or it cannot reach that member.
 
@@ -153,10 +153,10 @@ def leave(
         Path, typer.Option(metavar="PATH", help="The control socket of the node; see `causalcast node`.")
     ],
 ) -> None:
-    """Have a node leave its group for good and end, where members come and go.
+    """Make a node leave its group for good and exit, on stacks whose members can join and leave.
 
-    Without a journal any end is that. A node with a journal that is ended by a signal is expected back; this is how it
-    leaves. Its journal is of no use after that.
+    A node without a journal also leaves on SIGINT or SIGTERM. A node with a journal is expected back after a signal, so
+    it needs this command. Its journal is of no use afterwards.
 
     Exits with 2 if no node answers there, or its members are fixed.
 

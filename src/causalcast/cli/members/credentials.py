@@ -13,7 +13,9 @@ from causalcast.runtime import Tls
 SecretFile = Annotated[Path | None, typer.Option(metavar="FILE", help="The group's secret.")]
 TlsCertificate = Annotated[Path | None, typer.Option(metavar="PEM", help="A certificate of the group's authority.")]
 TlsKey = Annotated[Path | None, typer.Option(metavar="PEM", help="The certificate's key.")]
-TlsAuthority = Annotated[Path | None, typer.Option(metavar="PEM", help="Who signs the members' certificates.")]
+TlsAuthority = Annotated[
+    Path | None, typer.Option(metavar="PEM", help="The authority that signs members' certificates.")
+]
 
 
 def tls_from(certificate: Path | None, key: Path | None, authority: Path | None) -> Tls | None:

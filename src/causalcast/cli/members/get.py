@@ -34,7 +34,7 @@ def get(
 ) -> None:
     """Print a replicated value as one line of JSON. The command is a follower, so it copies all values first.
 
-    Sets are sorted lists. What JSON lacks is tagged as in an export. With `--watch`, a missing value is `null`.
+    Sets are sorted lists. Types that JSON lacks are tagged as in an export. With `--watch`, a missing value is `null`.
 
     Exits with 1 if there is no such value, and with 2 if no member serves. A warning says if the value may be old.
 

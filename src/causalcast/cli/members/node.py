@@ -72,11 +72,11 @@ def node(  # noqa: PLR0913, PLR0917 - the options of the command
     name: Annotated[str, typer.Argument(metavar="NAME", help="This member's name, unique in the group.")],
     listen: Annotated[str, typer.Option(metavar="HOST:PORT", help="Where the other members reach this one.")],
     peers: Annotated[
-        str, typer.Option(metavar="NAME=HOST:PORT,...", help="The other founders and where they listen.")
+        str, typer.Option(metavar="NAME=HOST:PORT,...", help="The other initial members and their addresses.")
     ] = "",
     join: Annotated[
         str,
-        typer.Option(metavar="HOST:PORT,...", help="Members to join through; replicas can all have the same list."),
+        typer.Option(metavar="HOST:PORT,...", help="Members to join through. On tcb-dynamic, all can share one list."),
     ] = "",
     advertise: Annotated[
         str,
@@ -99,11 +99,13 @@ def node(  # noqa: PLR0913, PLR0917 - the options of the command
         ),
     ] = GRACE_S,
     backlog_limit: Annotated[
-        int, typer.Option(metavar="BYTES", min=1, help="What is kept for absent members at most.")
+        int, typer.Option(metavar="BYTES", min=1, help="The most bytes to keep for unreachable members.")
     ] = BACKLOG_BYTES,
     stack_name: Annotated[
         str | None,
-        typer.Option("--stack", help="One of `causalcast stacks`; tcb-dynamic, or tcb for a journal of that."),
+        typer.Option(
+            "--stack", help="One of `causalcast stacks`. Default: tcb-dynamic, or tcb if tcb wrote the journal."
+        ),
     ] = None,
     f: Tolerance = None,
     topics: Annotated[
@@ -119,7 +121,7 @@ def node(  # noqa: PLR0913, PLR0917 - the options of the command
     ] = None,
     tls_key: Annotated[Path | None, typer.Option(metavar="PEM", help="The certificate's key.")] = None,
     tls_authority: Annotated[
-        Path | None, typer.Option(metavar="PEM", help="Who signs the members' certificates.")
+        Path | None, typer.Option(metavar="PEM", help="The authority that signs members' certificates.")
     ] = None,
     secret_file: Annotated[
         Path | None, typer.Option(metavar="FILE", help="A secret that all members share; others are refused.")
@@ -129,7 +131,7 @@ def node(  # noqa: PLR0913, PLR0917 - the options of the command
     ] = "auto",
     journal: Annotated[
         Path | None,
-        typer.Option(metavar="FILE", help="What this member comes back with when it is started again."),
+        typer.Option(metavar="FILE", help="Keep this member's state in this file, so that it survives a restart."),
     ] = None,
     durability: Annotated[
         str,
@@ -142,7 +144,7 @@ def node(  # noqa: PLR0913, PLR0917 - the options of the command
         Path | None,
         typer.Option(
             metavar="PATH",
-            help="A socket for `causalcast status`, `members`, `evict` and their like; only this user may ask.",
+            help="A socket for `causalcast status`, `members`, `evict` and others. Only this user can open it.",
         ),
     ] = None,
     metrics: Annotated[
@@ -151,13 +153,13 @@ def node(  # noqa: PLR0913, PLR0917 - the options of the command
     health: Annotated[str, typer.Option(metavar="HOST:PORT", help="Serve the health checks /livez and /readyz.")] = "",
     log_level: Annotated[
         Literal["debug", "info", "warning", "error"],
-        typer.Option(case_sensitive=False, help="What standard error gets."),
+        typer.Option(case_sensitive=False, help="The least severe level that is logged."),
     ] = "warning",
     config: Config = None,
     *,
     pin_address: Annotated[
         bool,
-        typer.Option("--pin-address", help="At a new address, the journal reaches no member until `causalcast moved`."),
+        typer.Option("--pin-address", help="At another address, connect to nobody until you run `causalcast moved`."),
     ] = False,
     replica: Annotated[
         bool, typer.Option("--replica", help="Keep the values of a group of replicas, and read and print no lines.")
@@ -167,7 +169,7 @@ def node(  # noqa: PLR0913, PLR0917 - the options of the command
         typer.Option(metavar="NAME", help="As a replica, hold this top-level name. It may be given several times."),
     ] = None,
     followers: Annotated[
-        Literal["read", "write"] | None, typer.Option(help="As a replica, serve followers, and perhaps their writes.")
+        Literal["read", "write"] | None, typer.Option(help="As a replica, let followers read, or also write.")
     ] = None,
     load: Annotated[
         Path | None, typer.Option(metavar="FILE", help="As a replica, write the values of an export, and end.")
@@ -178,10 +180,10 @@ def node(  # noqa: PLR0913, PLR0917 - the options of the command
 ) -> None:
     """Take part in a group: lines on standard input are broadcast, events leave on standard output as JSON lines.
 
-    With `--topics`, and always on `vcube-ps`, `srpt-s` and `srpt-b`, a line is `sub TOPIC`, `unsub TOPIC` or
-    `pub TOPIC TEXT`.
+    With `--topics`, and always on `locamu`, `vcube-ps` and `srpt-*`, a line is `sub TOPIC`, `unsub TOPIC` or `pub TOPIC
+    TEXT`.
 
-    An event is an object a line:
+    Each event is a JSON object:
     `{"event": "delivered", "origin": "london", "counter": 1, "payload": "hello", "context": []}`.
     Others are `broadcast` (a line of this member), `stable`, `membership` and `lost`. A payload that is not UTF-8 comes
     as `payload_base64`. At the end of its input the node goes on delivering; SIGINT or SIGTERM ends it.
@@ -196,11 +198,11 @@ def node(  # noqa: PLR0913, PLR0917 - the options of the command
 
     - `causalcast node rome --listen 127.0.0.1:7403 --join 127.0.0.1:7401`
 
-    A member that crashed is evicted by a majority, see `--grace-period`, or by `causalcast evict`. One that is evicted
-    although it is alive ends with status 4; started again, it joins anew.
+    A member that has crashed is evicted by a majority after `--grace-period`, or by `causalcast evict`. A running node
+    that is evicted ends with status 4, and joins as a new member when you start it again.
 
-    With `--journal` a node that is killed or ended goes on where it was when it is started again, without joining
-    again; `causalcast leave` has it leave for good.
+    With `--journal`, a node that was stopped or killed continues where it was at its next start. Use `causalcast leave`
+    to remove it for good.
     """
     if f is not None:
         stack_name = tolerating(stack_name or PRODUCTION_STACK, f)

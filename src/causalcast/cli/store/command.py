@@ -57,7 +57,7 @@ def store(  # noqa: PLR0913, PLR0917 - the options of the command
         int, typer.Option(min=0, max=65535, help="A second port, where the site calls itself a Sentinel; 0 is none.")
     ] = 0,
     listen: Annotated[str, _option("HOST:PORT", "Where the other sites reach this one.")] = "127.0.0.1:0",
-    join: Annotated[str, _option("HOST:PORT,...", "Where other sites listen; may be one list for all.")] = "",
+    join: Annotated[str, _option("HOST:PORT,...", "Where other sites listen. All sites can share one list.")] = "",
     advertise: Annotated[str, _option("HOST:PORT", "Where others reach this site if not at --listen.")] = "",
     group: Annotated[str, typer.Option(help="Sites of different groups do not talk.")] = "store",
     journal: Annotated[
@@ -68,11 +68,11 @@ def store(  # noqa: PLR0913, PLR0917 - the options of the command
         typer.Option(help="With `every-message` a reply waits for the disk, otherwise only for the operating system."),
     ] = "every-message",
     exact: Annotated[
-        str, _option("SITE,SITE,SITE", "Behave as one Redis: all keys have a home that fails over among these sites.")
+        str, _option("SITE,SITE,SITE", "Behave as one Redis: all keys have a leader that fails over among these sites.")
     ] = "",
     free: Annotated[
         list[str] | None,
-        _option("PATTERN", "Take these keys out of their home, so that every site writes them. Repeatable."),
+        _option("PATTERN", "Exempt these keys from --exact or --home: every site writes them. Repeatable."),
     ] = None,
     home: Annotated[
         list[str] | None,
@@ -95,7 +95,9 @@ def store(  # noqa: PLR0913, PLR0917 - the options of the command
         Literal["refuse", "evict"], typer.Option(help="At a full backlog: refuse writes, or evict the absent site.")
     ] = "refuse",
     maxmemory: Annotated[str, _option("BYTES", "The bound on the data, such as `2gb`; 0 is none.")] = "0",
-    maxmemory_policy: Annotated[str, _option("POLICY", "Which keys go at --maxmemory, as in Redis.")] = "noeviction",
+    maxmemory_policy: Annotated[
+        str, _option("POLICY", "Which keys are evicted at --maxmemory, as in Redis.")
+    ] = "noeviction",
     setting: Annotated[list[str] | None, _option("NAME=VALUE", "As CONFIG SET. Repeatable.", "--set")] = None,
     password_file: Annotated[Path | None, _option("FILE", "The password of the user `default`.")] = None,
     acl_file: Annotated[Path | None, _option("FILE", "Users, as in Redis's `aclfile`.")] = None,
@@ -122,7 +124,8 @@ def store(  # noqa: PLR0913, PLR0917 - the options of the command
     metrics: Annotated[str, _option("HOST:PORT", "Serve a page, /metrics, /livez and /readyz there.")] = "",
     site: Annotated[str, _option("URL", "For `import` and `export`: the site, if not on loopback at --port.")] = "",
     restore: Annotated[
-        list[Path] | None, _option("FILE", "Start a new store from this RDB file or journal. Repeatable, for places.")
+        list[Path] | None,
+        _option("FILE", "Start a new store from this RDB file or journal. Repeat it for the files of other places."),
     ] = None,
     from_journal: Annotated[Path | None, _option("FILE", "For `export`: read this journal, not a site.")] = None,
     match: Annotated[list[str] | None, _option("PATTERN", "Copy or restore only such keys. Repeatable.")] = None,
@@ -132,15 +135,17 @@ def store(  # noqa: PLR0913, PLR0917 - the options of the command
     ] = None,
     *,
     follow: Annotated[
-        bool, typer.Option("--follow", help="For `import`: go on with the Redis's writes until Ctrl-C.")
+        bool, typer.Option("--follow", help="For `import`: keep copying new writes until Ctrl-C.")
     ] = False,
     only_missing: Annotated[
         bool, typer.Option("--only-missing", help="Do not overwrite keys that the destination has.")
     ] = False,
-    in_part: Annotated[bool, typer.Option("--partial", help="Copy or restore even if something is lacking.")] = False,
+    in_part: Annotated[
+        bool, typer.Option("--partial", help="Copy or restore even if some keys must be left out.")
+    ] = False,
     unixsocket_only: Annotated[bool, typer.Option("--unixsocket-only", help="Open no TCP port for clients.")] = False,
     pin_address: Annotated[
-        bool, typer.Option("--pin-address", help="At a new address, the journal reaches no site until CAUSAL MOVED.")
+        bool, typer.Option("--pin-address", help="At another address, connect to no site until you run CAUSAL MOVED.")
     ] = False,
 ) -> None:
     """Serve Redis clients as one of several sites that all take writes, or copy keys to and from a site.

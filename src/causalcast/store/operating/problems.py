@@ -209,7 +209,7 @@ TABLE: Final = (
     ),
     ProblemKind(
         _unfit,
-        "Mend its disk or its links, or bring back the sites that it names.",
+        "Fix its disk or its links, or bring back the sites that it names.",
         f"{_RUNBOOK}a-site-cannot-serve",
         Alert(
             "CausalcastSiteUnfit",
@@ -233,7 +233,7 @@ TABLE: Final = (
     ),
     ProblemKind(
         _links_down,
-        "Start that site if it is stopped, and else mend the link.",
+        "Start that site if it is stopped, or fix the link.",
         SITE_DOWN,
         Alert(
             "CausalcastLinkDown",
@@ -491,7 +491,7 @@ TABLE: Final = (
     ),
     ProblemKind(
         _if_set("rdb_last_error", "its last backup has failed: {}"),
-        "Mend that, and use BGSAVE.",
+        "Fix that, and use BGSAVE.",
         "store/backup.md",
         Alert(
             "CausalcastBackupFailed",
