@@ -5,7 +5,9 @@ from __future__ import annotations
 import contextlib
 import operator
 import shutil
+import signal
 import subprocess
+import time
 from functools import partial
 
 import django
@@ -120,6 +122,18 @@ def test_clients_of_sentinel_move_on_when_their_site_is_killed(tmp_path):
                     )
                 )
             living.pop(client.info("causal")["site"]).kill()
+
+
+def test_idle_clients_of_sentinel_leave_a_master_that_was_paused(tmp_path):
+    with Cluster(tmp_path, direct=True) as cluster, contextlib.ExitStack() as stack:
+        ports = [cluster.add(name).port for name in ("paris", "london", "tokyo")]
+        programs = [stack.enter_context(Program(tmp_path, "sentinel", each, *ports)) for each in ("ioredis", "redis")]
+        assert [each.ask() for each in programs] == ["paris 1"] * 2
+        cluster.sites[0].process.send_signal(signal.SIGSTOP)
+        time.sleep(13)
+        cluster.sites[0].process.send_signal(signal.SIGCONT)
+        time.sleep(5)
+        assert [each.ask() for each in programs] == ["london 2"] * 2
 
 
 def test_django_sessions_and_cache(cluster):

@@ -7,6 +7,7 @@ A program answers each line of its input with its counts. The line `produce` sta
 import contextlib
 import json
 import shutil
+import signal
 import subprocess
 import time
 from pathlib import Path
@@ -35,6 +36,7 @@ CONSUMERS = 2
 STEP_LOCKS = 20
 STEP_JOBS = 50
 STALL_S = 3
+PAUSE_S = 13
 FEATURES = {
     "batch": "2000",
     "atomic_batch": "20",
@@ -158,6 +160,28 @@ def test_locks_and_jobs_by_sentinel_through_a_stalled_link_and_a_failover(librar
         work.go_on()
         # As on Redis, a job is lost if the consumer's own server crashes between the pop and its reply.
         work.drain(lost=CONSUMERS)
+
+
+def test_no_work_stays_at_a_master_that_was_paused(library, tmp_path):
+    def writes_at(site):
+        counts = site.client.info("commandstats")
+        return sum(counts.get(f"cmdstat_{name}", {}).get("calls", 0) for name in ("set", "eval", "evalsha", "lpush"))
+
+    with Cluster(tmp_path) as cluster:
+        paris, london, _ = (cluster.add(name) for name in SITES)
+        with working(library, addresses_in(cluster)) as work:
+            work.go_on()
+            assert writes_at(paris) > 0 == writes_at(london)
+            paris.process.send_signal(signal.SIGSTOP)
+            time.sleep(PAUSE_S)
+            paris.process.send_signal(signal.SIGCONT)
+            until(lambda: writes_at(london), "the move")
+            time.sleep(STALL_S)
+            work.go_on()
+            before = writes_at(paris)
+            work.go_on()
+            assert writes_at(paris) == before
+            assert paris.client.info("clients")["blocked_clients"] == 0
 
 
 @pytest.mark.parametrize("kind", ["redis", *STORES])

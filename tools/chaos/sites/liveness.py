@@ -5,7 +5,7 @@ rest. Three rules hold:
 
 1. What the manual promises of the majority works.
 2. A site that is ready serves: it takes writes, in an exact store to the exact keys too, and applies those of the sites
-   that it reaches. Sentinel names no other site while one serves.
+   that it reaches. `failover` judges which site Sentinel names.
 3. A site at which a home or a place does not work says so in its metrics.
 """
 
@@ -21,6 +21,7 @@ from chaos.sites.operator import eventually
 from chaos.sites.plan import ORDINARY, PLACED, SMALL_BOUNDS, STRICT, VOTED
 
 if TYPE_CHECKING:
+    from chaos.sites.failover import Failover
     from chaos.sites.ledger import Ledger
     from chaos.sites.operator import Operator
     from chaos.sites.world import World
@@ -38,10 +39,11 @@ _NO_ALARMS: Final = "places_here", "places_elsewhere"
 class Liveness:
     """The judge of one outage, in which `broken` are the sites outside the majority."""
 
-    def __init__(self, world: World, ledger: Ledger, operator: Operator, broken: list[str]) -> None:
+    def __init__(self, world: World, ledger: Ledger, operator: Operator, failover: Failover, broken: list[str]) -> None:
         self._world = world
         self._ledger = ledger
         self._operator = operator
+        self._failover = failover
         self._broken = broken
         self._majority = [site for site in ledger.plan.sites if site not in broken]
         self._written: set[tuple[str, str]] = set()
@@ -65,7 +67,7 @@ class Liveness:
             if is_promised and reasons[site] and not await self._may_lack_a_quorum()
         ]
         probes = [self._probe_ordinary(site, ready, is_promised=is_promised) for site in ready]
-        probes += [self._probe_sentinel(site, ready) for site in ledger.plan.sites]
+        probes += [self._failover.probe(site, ready) for site in ledger.plan.sites]
         if waiting := set(ready).intersection(await self._waiting_holders()):
             failures.append(Failure(_NOT_SERVING, f"{min(waiting)} is ready, and applies no writes of other sites"))
         if VOTED in ledger.plan.homes:
@@ -87,17 +89,6 @@ class Liveness:
 
     async def _may_lack_a_quorum(self) -> bool:
         return "exact" in self._ledger.plan.features and not await self._has_quorum(self._majority[0])
-
-    async def _probe_sentinel(self, site: str, ready: list[str]) -> Failure | None:
-        reply = await ask(self._world, site, "sentinel", "get-master-addr-by-name", "mymaster", seconds=REPLY_S)
-        if not (ready and isinstance(reply, list)):
-            return None
-        self._ledger.counts["masters judged"] += 1
-        master = self._world.site_at(reply[0], int(reply[1])) or site
-        is_starting = (await self._world.why_not_ready(master)).startswith("joining")  # such a site serves meanwhile
-        if master in ready or is_starting:
-            return None
-        return Failure("Sentinel names an unfit site", f"{site} names {master}, and only {ready} are ready")
 
     def _must_restart(self) -> bool:
         return any("restart this member" in text for site in self._majority for _, text in self._world.log(site))

@@ -40,6 +40,14 @@ class Planted(NamedTuple):
 
 
 PLANTED: Final = (
+    # Sentinel
+    Planted(
+        "former-master-keeps-its-clients",
+        "store/engine/coordination/sentinel.py",
+        "self._close_clients(clients, after=before)",
+        "pass",
+        faults=("isolate",),
+    ),
     # The journal
     Planted(
         "journal-tail-is-not-synced",

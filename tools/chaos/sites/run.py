@@ -10,6 +10,7 @@ from chaos.sites import backups, drills, keys, merges
 from chaos.sites.checks import Checks
 from chaos.sites.connection import ask
 from chaos.sites.examples import Examples
+from chaos.sites.failover import Failover
 from chaos.sites.faults import Faults
 from chaos.sites.library import Programs
 from chaos.sites.liveness import Liveness
@@ -58,10 +59,14 @@ async def _work_and_check(
     judged = [JudgedClient(world, ledger, redis, number) for number in range(CLIENTS)]
     clients = [Client(world, ledger, planned, number) for number, planned in enumerate(ledger.plan.clients)]
     examples = Examples(world, ledger)
+    failover = Failover(world, ledger)
     await _create_groups(world, ledger)
-    await _work_under_faults(world, ledger, operator, faults, [*clients, *judged, programs])
+    await _work_under_faults(world, ledger, operator, faults, failover, [*clients, *judged, programs])
     ledger.say("all is healed")
-    if not (await operator.recover() and await checks.check_data()):
+    if not await operator.recover():
+        return
+    await failover.judge_healed()
+    if not await checks.check_data():
         return
     await checks.check_identities()
     checks.note_evictions()
@@ -112,7 +117,12 @@ async def _work_when_healed(world: World, ledger: Ledger, clients: list[Client],
 
 
 async def _work_under_faults(
-    world: World, ledger: Ledger, operator: Operator, faults: Faults, clients: list[Client | JudgedClient | Programs]
+    world: World,
+    ledger: Ledger,
+    operator: Operator,
+    faults: Faults,
+    failover: Failover,
+    clients: list[Client | JudgedClient | Programs],
 ) -> None:
     """Let clients work while faults come and go. The outage begins among these, and is judged after them."""
     plan = ledger.plan
@@ -126,4 +136,4 @@ async def _work_under_faults(
         await asyncio.wait_for(asyncio.shield(work), plan.outage.at)
     async with faults.outage(plan.outage) as broken:
         await work
-        await Liveness(world, ledger, operator, broken).judge()
+        await Liveness(world, ledger, operator, failover, broken).judge()

@@ -244,11 +244,13 @@ class SiteProbe(_Operation, tag=4):
 class SentinelState(msgspec.Struct, array_like=True, gc=False, frozen=True):
     """What sites need of each other to name one master to Sentinel's clients. Earlier releases have the defaults."""
 
-    serving_since_ms: int | None = 0
-    """`None` while the site is not ready."""
+    rank: int | None = 0
+    """See `engine.coordination.seniority`. `None` while the site does not serve, or is unfit."""
     port: int = 0
     reached_runs: list[str] = []
     """The runs of the sites to which this site is connected."""
+    used_names: int = 0
+    """A Bloom filter of the names that clients have asked any site for."""
 
 
 class SiteFitness(msgspec.Struct, array_like=True, gc=False, frozen=True):

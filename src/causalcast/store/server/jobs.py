@@ -128,8 +128,8 @@ class AnnouncementsJob:
         self._group = group
 
     def tick(self, tick: Tick) -> None:
+        self._sentinel.tick(self._clients, tick.connected)  # first, so that a pause is in the rank that is announced
         self._announcements.tick(str(self._group.address), tick.others, tick.connected)
-        self._sentinel.tick(self._clients, tick.connected)
 
     def is_idle(self) -> bool:
         return True

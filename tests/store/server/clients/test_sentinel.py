@@ -1,4 +1,4 @@
-"""Clients of Sentinel find a living site, and are never sent away from one."""
+"""Clients of Sentinel find a living site, and a site closes the clients of a name that it loses."""
 
 from __future__ import annotations
 
@@ -20,10 +20,9 @@ SETTLED_S = 20
 class Follower:
     """A client that does as Jedis: at each site it asks and subscribes, again after a loss, and obeys all of them."""
 
-    def __init__(self, sites, master, library="jedis"):
+    def __init__(self, sites, master):
         self._sites = sites
         self._master = master
-        self._library = library
         self.visited = []
         self._tasks = [asyncio.create_task(self._listen(name)) for name in sites.ports]
 
@@ -36,7 +35,6 @@ class Follower:
         while True:
             with contextlib.suppress(OSError, EOFError):
                 line = await self._sites.dial(name)
-                await line(f"client setinfo lib-name '{self._library}'")
                 if isinstance(address := await line(f"sentinel get-master-addr-by-name {self._master}"), list):
                     self._move(address[1])
                     await line("subscribe +switch-master")
@@ -96,42 +94,38 @@ def test_in_a_rolling_update_a_follower_moves_only_for_its_own_site(tmp_path, ma
     run(tmp_path, scenario, THREE)
 
 
-@pytest.mark.sampled(3)
 @pytest.mark.parametrize("absence", ["restart", "partition"])
-@pytest.mark.parametrize(("masters", "is_closed"), [(["tokyo"], True), (["tokyo", "paris"], False), ([], False)])
-def test_a_site_closes_the_connections_that_a_pool_of_jedis_has_left_behind(tmp_path, absence, masters, is_closed):
+@pytest.mark.parametrize(("asked", "name"), [("paris", "tokyo"), ("london", "tokyo"), ("paris", "mymaster")])
+def test_a_stand_in_closes_the_clients_that_it_has_taken_since_if_the_name_is_in_use(tmp_path, absence, asked, name):
     async def scenario(sites):
-        await asyncio.sleep(1)
+        earlier = await sites.dial("paris")
+        await asyncio.sleep(SETTLED_S)
         with contextlib.ExitStack() as stack:
-            for master in masters:
-                stack.enter_context(contextlib.closing(Follower(sites, master)))
-            await asyncio.sleep(1)
-            pooled = await sites.dial("paris")
-            await pooled("client setinfo lib-name jedis")
-            of_another_library = await sites.dial("paris")
             if absence == "restart":
                 await sites.stop("tokyo")
-                await asyncio.sleep(SETTLED_S)
-                assert await pooled("ping") == "PONG"
-                await sites.start("tokyo")
             else:
-                with sites.apart("tokyo"):
-                    await asyncio.sleep(SETTLED_S)
-                    assert await pooled("ping") == "PONG"
+                stack.enter_context(sites.apart("tokyo"))
             await asyncio.sleep(SETTLED_S)
-            assert pooled.reader.at_eof() == is_closed
-            assert await of_another_library("ping") == "PONG"
+            sentinel = await sites.dial(asked)
+            assert (await sentinel(f"sentinel get-master-addr-by-name {name}"))[1] == str(sites.ports["paris"])
+            silent, worker, operator = [await sites.dial("paris") for _ in range(3)]
+            await worker("get a")
+            await operator("config get port")
+        if absence == "restart":
+            await sites.start("tokyo")
+        await asyncio.sleep(SETTLED_S)
+        assert silent.reader.at_eof() == worker.reader.at_eof() == (name == "tokyo")
+        assert await earlier("ping") == await operator("ping") == "PONG"
+        assert await sentinel("ping") == "PONG"
 
-    run(tmp_path, scenario)
+    run(tmp_path, scenario, THREE)
 
 
-@pytest.mark.parametrize("library", ["", "jedis", "redisson"])
-def test_all_sites_give_every_library_one_answer_but_for_their_own_name(tmp_path, library):
+def test_all_sites_give_one_answer_but_for_their_own_name(tmp_path):
     async def scenario(sites):
         await asyncio.sleep(1)
         for name, port in sites.ports.items():
             line = await sites.dial(name)
-            await line(f"client setinfo lib-name '{library}'")
             assert (await line("sentinel get-master-addr-by-name mymaster"))[1] == str(sites.ports["paris"])
             assert (await line("sentinel get-master-addr-by-name this-site"))[1] == str(port)
 
@@ -162,10 +156,10 @@ def test_after_a_partition_the_sites_agree_again(tmp_path):
     run(tmp_path, scenario)
 
 
-def test_a_follower_that_does_not_name_its_library_leaves_a_lost_site(tmp_path):
+def test_a_follower_of_any_name_leaves_a_lost_site(tmp_path):
     async def scenario(sites):
         await asyncio.sleep(1)
-        with contextlib.closing(Follower(sites, "any", library="")) as follower:
+        with contextlib.closing(Follower(sites, "any")) as follower:
             await asyncio.sleep(1)
             await sites.kill(follower.visited[-1])
             await clock.until(lambda: follower.visited[-1] in sites.servers)

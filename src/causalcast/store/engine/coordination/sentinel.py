@@ -9,31 +9,28 @@ Which site is named depends only on the name that a client asks for:
 | any other | the senior site |
 
 Many clients follow whichever sentinel has spoken last, and not all say which library they are. So all sites give the
-same answer, but for the one name that serves clients which ask their sentinels in turn. The senior site is the one
-that has served for longest. It changes only when it is lost, not when another site stops or comes back.
+same answer, but for the one name that serves clients which ask their sentinels in turn. `seniority` has the ranks.
 
-No site names a site that is unfit (`server.peers.fitness`), itself included, and a site that is fit again is the most
-junior. An unfit site that knows no fit one refuses to answer, so that the client asks the next. Only if it hears that
-all sites are unfit does it name itself, since it can still serve reads. A site that ceases to be a master for its
-unfitness closes its clients, and does so once more when the other sites and load balancers have noticed.
+**A site names the best site that it can find,** and a fit site (`server.peers.fitness`) is better than an unfit one.
+An unfit site may hear nothing of the others, so it refuses at first, and the client asks the next sentinel. If the same
+connection asks again, the client has found none, and is answered. Counting by host would send a host's second worker
+to an unfit site while fit ones serve.
 
-A Sentinel closes the connections of a master that it demotes, and `JedisSentinelPool` relies on that: the pool keeps a
-connection that is in use while it moves. So a site that is no longer named closes those connections too. Otherwise one
-pool would stay at two sites, and miss its own writes.
-
-Sources: Redis's "Sentinel client spec", and `JedisSentinelPool`, Lettuce's `SentinelTopologyRefresh` and
-StackExchange.Redis's `ConnectionMultiplexer.Sentinel`.
-
-Closing all connections would fail clients whose site is well, so a site closes only those of Jedis, from the hosts
-that it has sent away, unless another pool there still has it as its master. It does so a second after the move.
+**A site closes the clients of a name that it loses,** as Redis's "Sentinel client spec" requires. Otherwise the workers
+of one application would stay at two sites. A connection does not say under which name it came, so the site closes all
+that it has taken since it got the name. It closes none for a name that no site has been asked for.
 """
 
 from __future__ import annotations
 
+import math
+import time
+import zlib
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from causalcast import member_name
 from causalcast.store.data.operations import SentinelState
+from causalcast.store.engine.coordination.seniority import Seniority
 from causalcast.store.engine.group.neighbours import NeighbourSite, split_address
 from causalcast.store.engine.notifications.pubsub import CHANNEL, PATTERN
 from causalcast.store.errors import ReplyError
@@ -46,14 +43,15 @@ if TYPE_CHECKING:
     from causalcast.store.engine.client import Client
     from causalcast.store.engine.core import SiteCore
 
-INTRODUCTION_MS: Final = 5000
-"""For so long after its start, a site waits for the announcements of the connected sites before it names another."""
-MOVING_MS: Final = 1000
-"""For so long after a site has named another, Jedis may finish its commands there and close its idle connections."""
-NOTICING_MS: Final = 5000
-"""An unfit site closes its clients a second time after so long. Those that came back meanwhile had no better advice."""
+NOTICING_S: Final = 5.0
+"""Within so long, the other sites and load balancers notice what this site knows, and it notices what they know."""
+MOVING_S: Final = 1.0
+"""For so long, a client may move by itself: from a site that has lost a name, or from one that refuses to answer."""
+REFUSAL_S: Final = 60.0
+"""After so long an unfit site refuses a connection anew, since its client may have a better site by then."""
 ASKED_SITE: Final = b"this-site"
 """The name under which each site names itself."""
+_ANY_NAME: Final = b""
 _SWITCH: Final = b"+switch-master"
 _DOWN: Final = b"+sdown"
 
@@ -61,7 +59,7 @@ _DOWN: Final = b"+sdown"
 class _Nominee(NamedTuple):
     """A site that can be named as the master. The least is the senior site."""
 
-    serving_since_ms: int
+    rank: int
     name: bytes
     address: str
     """Empty for this site, whose address depends on the client."""
@@ -72,38 +70,44 @@ class Sentinel:
     """The replies to Sentinel's discovery commands, and the events that its clients subscribe to."""
 
     def __init__(self, core: SiteCore) -> None:
-        self._replica = core.replica
         self._sites = core.sites
         self._config = core.config
         self._neighbours = core.neighbours
         self._pubsub = core.pubsub
-        self._own = _Nominee(0, member_name(core.replica.identity).encode(), "", core.run_id)
-        self._is_serving = False
-        self._announced: list[_Nominee] = []
+        self._seniority = Seniority()
+        self._own = _Nominee(self._seniority.rank, member_name(core.replica.identity).encode(), "", core.run_id)
+        self._serving_since = math.inf
+        self._announced = [self._own]
         """The sites that could be named at the last tick."""
-        self._was_fit = True
-        self._closings_ms: list[int] = []
-        """The times at which this site is still to close its clients, since it is unfit."""
+        self._used = 0
+        """The names that any site has been asked for, each as its `_bit`."""
         self._asked: dict[int, bytes] = {}
         """By the ID of a client, the name whose address it has asked for."""
-        self._moved_hosts: dict[str, int] = {}
-        """The hosts whose Jedis was told to leave this site, each with the end of its `MOVING_MS`."""
+        self._refused: dict[int, float] = {}
+        """By the ID of a client, when this unfit site has first refused to answer it."""
+        self._held: dict[bytes, tuple[int, float]] = {}
+        """The names that this site has had: the ID of the last client from before each, and when it last had it."""
+        self._old_client = self._newer_client = 0
+        """IDs of clients. The first connected at least `NOTICING_S` ago, and the second before `_looked`."""
+        self._looked = -math.inf
+        self._closings: list[float] | None = None
+        """When this unfit site is still to close all its clients; `None` while it has no reason to."""
 
     def begin_serving(self) -> None:
         """Record that this site takes clients from now on."""
-        self._is_serving = True
-        self._own = self._own._replace(serving_since_ms=self._replica.now)
+        self._serving_since = time.monotonic()
+        self._update_rank(self._sites.connected(), self._serving_since)
         self._announced = self._nominees(self._sites.connected())
 
     @property
     def _is_fit(self) -> bool:
-        return not self._neighbours.own_fitness.trouble
+        return self._serving_since < math.inf and not self._neighbours.own_fitness.trouble
 
     def state(self, connected: list[str]) -> SentinelState:
         """Return what the other sites need to know in order to name the same master as this one."""
         runs = sorted(site.run for site in self._running(connected))
-        since_ms = self._own.serving_since_ms if self._is_serving and self._is_fit else None
-        return SentinelState(since_ms, int(self._config.fixed["sentinel-port"]), runs)
+        port = int(self._config.fixed["sentinel-port"])
+        return SentinelState(self._own.rank if self._is_fit else None, port, runs, self._used)
 
     def is_at_own_port(self, client: Client) -> bool:
         """Return whether a client has connected to `--sentinel-port`, where the site calls itself a Sentinel."""
@@ -121,13 +125,13 @@ class Sentinel:
 
     def address(self, client: Client, name: bytes) -> list[bytes]:
         """Return the host and port of a master. Raises `ReplyError` while this site cannot tell."""
-        master = self._present_master(name)
+        master = self._present_master(client, name)
         self._asked[client.id] = name
         return self._address_of(master, client)
 
     def master(self, client: Client, name: bytes) -> dict[bytes, bytes]:
         """Return the state of a master. Raises `ReplyError` while this site cannot tell."""
-        master = self._present_master(name)
+        master = self._present_master(client, name)
         return _instance(name, self._address_of(master, client), master.run, b"master") | {
             b"role-reported": b"master",
             b"config-epoch": b"0",
@@ -138,7 +142,7 @@ class Sentinel:
 
     def masters(self, client: Client) -> list[dict[bytes, bytes]]:
         """Return the states of the masters that this site can tell."""
-        return [self.master(client, name) for name in self.names() if self._can_tell(name)]
+        return [self.master(client, name) for name in self.names() if self._can_tell(client, name)]
 
     def others(self, client: Client) -> list[dict[bytes, bytes]]:
         """Return the states of the other sentinels: the sites that can be reached, at the same kind of port."""
@@ -152,90 +156,92 @@ class Sentinel:
         return states
 
     def tick(self, clients: dict[int, Client], connected: list[str]) -> None:
-        """Tell the subscribers here of the sites that are lost, and of the masters that have changed."""
+        """Bring the rank up to date, tell the subscribers what has changed, and close the clients that are to move."""
+        now = time.monotonic()
         self._asked = {number: name for number, name in self._asked.items() if number in clients}
-        if self._is_fit and not self._was_fit:
-            self._own = self._own._replace(serving_since_ms=self._replica.now)
-        self._was_fit = self._is_fit
+        self._refused = {each: at for each, at in self._refused.items() if each in clients and now - at < REFUSAL_S}
+        for site in self._neighbours.by_identity.values():
+            self._used |= site.sentinel.used_names
+        self._update_rank(connected, now)
+        if self._serving_since == math.inf:
+            return
         before = self._announced
-        after = self._nominees(connected)
-        self._announced = after
-        self._send_clients_away(clients, was_named=_has_own(before), is_named=_has_own(after))
-        if before != after and after:
-            self._publish_changes(before, after)
-            for host in self._pooling_hosts(before) - self._pooling_hosts(after):
-                self._moved_hosts[host] = self._replica.now + MOVING_MS
-        if self._moved_hosts:
-            self._close_left_connections(clients)
+        self._announced = self._nominees(connected)
+        if before != self._announced and self._is_fit:
+            self._publish_changes(before, self._announced)
+        self._follow_names(clients, now)
+        if not self._defers_to_others():
+            self._closings = None
+        elif self._closings is None:
+            self._closings = [now, now + NOTICING_S]  # clients that come back at once have had no better advice
+        if self._closings and self._closings[0] <= now:
+            del self._closings[0]
+            self._close_clients(clients, after=0)
 
-    def _send_clients_away(self, clients: dict[int, Client], *, was_named: bool, is_named: bool) -> None:
-        """Close the clients when that is due, but for operators, whose commands may be the remedy. O(clients) then."""
-        now = self._replica.now
-        if is_named:
-            self._closings_ms = []
-        elif was_named:
-            self._closings_ms = [now, now + NOTICING_MS]
-        if self._closings_ms and self._closings_ms[0] <= now:
-            del self._closings_ms[0]
-            for client in list(clients.values()):
-                if client.last is not None and "admin" not in client.last.flags:
-                    client.close()
+    def _update_rank(self, connected: list[str], now: float) -> None:
+        known = [site.sentinel.rank for site in self._neighbours.by_identity.values() if site.sentinel.rank is not None]
+        ahead = [site.rank for site in self._fit_others(connected) if site < self._own]
+        has_majority = 2 * (len(self._running(connected)) + 1) > len(self._sites.others()) + 1
+        self._seniority.update(now, known, ahead, serves=self._is_fit, has_majority=has_majority)
+        self._own = self._own._replace(rank=self._seniority.rank)
+
+    def _follow_names(self, clients: dict[int, Client], now: float) -> None:
+        """Record the names that this site has, and close the clients of those that it lost `MOVING_S` ago."""
+        if now - self._looked >= NOTICING_S:
+            self._looked = now
+            self._old_client = self._newer_client
+            self._newer_client = next(reversed(clients), 0)
+        for name in {_ANY_NAME, ASKED_SITE, *self._site_names(), *self._held}:
+            # Other sites may have named this one before it knew.
+            before, had_at = self._held.get(name, (self._old_client, math.inf))
+            if self._master_among(self._announced, name) == self._own:
+                self._held[name] = before, now
+            elif now - had_at >= MOVING_S:
+                del self._held[name]
+                if self._used & _bit(name):
+                    self._close_clients(clients, after=before)
+
+    def _close_clients(self, clients: dict[int, Client], after: int) -> None:
+        """Close the clients with a higher ID, but for Sentinel's own, and operators, who may bring the remedy."""
+        for client in list(clients.values()):
+            is_operator = client.last is not None and "admin" in client.last.flags
+            if client.id > after and not (is_operator or client.id in self._asked or client.id in self._refused):
+                client.close()
 
     def _publish_changes(self, before: list[_Nominee], after: list[_Nominee]) -> None:
-        lost = [site for site in before if site not in after and site.address]
+        lost = [site for site in before if site.address and all(site.run != each.run for each in after)]
         for client, head in self._subscribers(_DOWN):
             self._pubsub.due += ((client, Push([*head, text])) for text in self._losses(client, lost, after))
         for client, head in self._subscribers(_SWITCH):
             self._pubsub.due += ((client, Push([*head, text])) for text in self._switches(client, before, after))
-
-    def _pooling_hosts(self, sites: list[_Nominee]) -> set[str]:
-        """Return the hosts of the Jedis subscribers whose master is this site, if these sites can be named."""
-        return {
-            _host_of(client)
-            for client, _ in self._subscribers(_SWITCH)
-            if _is_jedis(client)
-            and client.id in self._asked
-            and sites
-            and not self._master_among(sites, self._asked[client.id]).address
-        }
-
-    def _close_left_connections(self, clients: dict[int, Client]) -> None:
-        """Close the connections that Jedis still has here after its time for a move. O(clients) for each move.
-
-        A connection does not say to which pool it belongs, so a host that has another pool here keeps all of them.
-        """
-        due = {host for host, until_ms in self._moved_hosts.items() if until_ms <= self._replica.now}
-        if not due:
-            return
-        for host in due:
-            del self._moved_hosts[host]
-        gone = due - self._pooling_hosts(self._announced)
-        for client in list(clients.values()):
-            is_for_data = client.id not in self._asked and not client.subscribed
-            if is_for_data and _is_jedis(client) and _host_of(client) in gone:
-                client.close()
 
     def _running(self, connected: list[str]) -> list[NeighbourSite]:
         """Return those of the connected sites whose announcements are known to be of their present process."""
         known = self._neighbours.by_identity
         return [known[each] for each in connected if each in known and not known[each].may_have_ended]
 
-    def _nominees(self, connected: list[str]) -> list[_Nominee]:
-        """Return the sites that can be named, this one included. One cut link loses none that a third site reaches."""
-        known = self._neighbours.by_identity
+    def _fit_others(self, connected: list[str]) -> list[_Nominee]:
+        """Return the other sites that serve. One cut link loses none that a third site reaches."""
         witnesses = self._running(connected)
         reached = {site.run for site in witnesses}
-        if self._sites.has_room():  # else the other sites may be unable to say that they have lost a site
+        if self._is_fit and self._sites.has_room():  # else this site may never hear that the third has lost it
             reached.update(*(site.sentinel.reached_runs for site in witnesses))
-        others = [
-            _Nominee(site.sentinel.serving_since_ms or 0, member_name(identity).encode(), site.address, site.run)
-            for identity, site in known.items()
-            if site.run in reached and _takes_clients(site)
+        return [
+            _Nominee(site.sentinel.rank, member_name(identity).encode(), site.address, site.run)
+            for identity, site in self._neighbours.by_identity.items()
+            if site.run in reached and site.sentinel.rank is not None and not site.is_ending
         ]
+
+    def _nominees(self, connected: list[str]) -> list[_Nominee]:
+        """Return the fit sites that clients can reach, or else this site alone."""
+        others = [site for site in self._fit_others(connected) if site.address]
+        return [self._own, *others] if self._is_fit or not others else others
+
+    def _defers_to_others(self) -> bool:
+        """Return whether this site is unfit, and another site may be fit."""
         if self._is_fit:
-            return [self._own, *others]
-        unfit = {identity for identity, site in known.items() if site.run in reached and site.fitness.trouble}
-        return [self._own] if unfit.issuperset(self._sites.others()) else others
+            return False
+        return sum(bool(site.fitness.trouble) for site in self._neighbours.reachable()) < len(self._sites.others())
 
     def _site_names(self) -> list[bytes]:
         return sorted({self._own.name, *(member_name(each).encode() for each in self._sites.others())})
@@ -244,18 +250,20 @@ class Sentinel:
         """Return whether all sites must name the same master for this name."""
         return name != ASKED_SITE or name in self._site_names()
 
-    def _can_tell(self, name: bytes) -> bool:
-        is_new = self._replica.now - self._own.serving_since_ms < INTRODUCTION_MS
+    def _can_tell(self, client: Client, name: bytes) -> bool:
+        now = time.monotonic()
+        if self._defers_to_others():
+            return now - self._refused.setdefault(client.id, now) >= MOVING_S
         # What a site has announced before it heard of this run may be as old as this site's absence.
         current = [site for site in self._neighbours.reachable() if self._own.run in site.sentinel.reached_runs]
         knows_all = len(current) == len(self._sites.connected())
-        has_master = self._is_fit or bool(self._nominees(self._sites.connected()))
-        return has_master and (knows_all or not is_new or not self._is_agreed(name))
+        return knows_all or now - self._serving_since >= NOTICING_S or not self._is_agreed(name)
 
-    def _present_master(self, name: bytes) -> _Nominee:
-        if not self._can_tell(name):
-            why = "has not heard from all others yet" if self._is_fit else "cannot serve, and reaches none that can"
+    def _present_master(self, client: Client, name: bytes) -> _Nominee:
+        if not self._can_tell(client, name):
+            why = "has not heard from all others yet" if self._is_fit else "cannot serve"
             raise ReplyError(f"IDONTKNOW this site {why}; ask another, or again")
+        self._used |= _bit(name) | _bit(_ANY_NAME)
         return self._master_among(self._nominees(self._sites.connected()), name)
 
     def _master_among(self, sites: list[_Nominee], name: bytes) -> _Nominee:
@@ -291,26 +299,15 @@ class Sentinel:
         """Yield the texts of `+switch-master`, upon which Jedis moves without asking."""
         asked = self._asked.get(client.id)
         for name in dict.fromkeys([*self.names(), *filter(None, [asked])]):
-            old = self._master_among(before or [self._own], name)
+            old = self._master_among(before, name)
             new = self._master_among(after, name)
             if old.name != new.name or old.address != new.address:
                 yield b" ".join([name, *self._address_of(old, client), *self._address_of(new, client)])
 
 
-def _has_own(sites: list[_Nominee]) -> bool:
-    return any(not site.address for site in sites)
-
-
-def _is_jedis(client: Client) -> bool:
-    return client.library[0].lower().startswith(b"jedis")
-
-
-def _host_of(client: Client) -> str:
-    return split_address(client.address)[0]
-
-
-def _takes_clients(site: NeighbourSite) -> bool:
-    return bool(site.address) and site.sentinel.serving_since_ms is not None and not site.is_ending
+def _bit(name: bytes) -> int:
+    """Return a name's bit in a Bloom filter, which bounds the set of names. A collision closes clients needlessly."""
+    return 1 << zlib.crc32(name) % 63
 
 
 def _parts(address: str) -> list[bytes]:
