@@ -428,20 +428,15 @@ class AuditResult:
     """`None` unless the mapping was guessed."""
     uncompared: tuple[str, ...] = ()
     """The processes of a broadcast for which the check for loss compared nothing, though they lack messages."""
+    log_doubts: tuple[str, ...] = ()
+    """Why the logs of a broadcast can get no pass: the `uncompared`, members without events, ids that begin anew."""
 
     @property
     def doubts(self) -> tuple[str, ...]:
         """Why the logs can get no pass, and what to change."""
         if self.queue is not None:
             return self.queue.doubts
-        doubts = () if self.guess is None else self.guess.doubts
-        if self.uncompared and not self.counts:
-            more = f" and {len(self.uncompared) - 1:,} more" if self.uncompared[1:] else ""
-            doubts += (
-                f"{self.uncompared[0]}{more} delivered nothing, and the logs do not show what was owed: "
-                "give --members-throughout or --grace, or leave P2 out of --properties",
-            )
-        return doubts
+        return (*(self.guess.doubts if self.guess else ()), *(() if self.counts else self.log_doubts))
 
     def by_guess(self, guess: GuessReport | None) -> AuditResult:
         """Return the result under a mapping that may have been guessed. A guess in doubt neither passes nor fails."""

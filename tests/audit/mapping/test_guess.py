@@ -214,7 +214,6 @@ def weather(n: int) -> dict:
         ),
         (lambda n: f"Sent r{n} host=h{n % 2}", lambda n: f"Got r{n} host=h{n % 2}"),
         (lambda n: f"发送第{n}条消息", lambda n: f"收到第{n}条消息"),
-        (lambda n: f"Sent order {n}", lambda n: f"Got order-{n}"),
         (lambda n: f"Sent 5/22/2021 {8 + n // 4}:{n % 4}0, dry", lambda n: f"Got 5/22/2021 {8 + n // 4}:{n % 4}0 in"),
         (lambda n: f"Sent r{n}", lambda n: f"Payment {'succeeded' if n % 3 == 0 else 'failed'} for r{n}"),
         (lambda n: f"Sent value {n / 7}", lambda n: f"Got value {n / 7}"),
@@ -230,7 +229,7 @@ def weather(n: int) -> dict:
         (lambda n: f"Sent {('job', 'the mail')[n % 2]} j{n}", lambda n: f"Done {('job', 'with mail')[n % 2]} j{n} ok"),
     ],
     ids=[
-        *["text", "quoted", "url", "a host", "no spaces", "within a name", "short hours", "refusals", "measure"],
+        *["text", "quoted", "url", "a host", "no spaces", "short hours", "refusals", "measure"],
         *["several values", "offset", "long", "no words", "indented", "by position", "behind a name"],
         "a path",
         "a sign",
@@ -493,18 +492,6 @@ def test_values_that_two_runs_share_by_chance_are_no_pair(tmp_path) -> None:
     assert not guess_for([str(logs(tmp_path, life))]).is_complete
 
 
-@pytest.mark.parametrize("line", ['{{"ref": "r{n}", "level": "{topic}"}}', "hello number {n}"])
-def test_bare_messages_are_told_by_the_names_of_their_files(tmp_path, line: str) -> None:
-    topics = ["info", "error"] * 20
-    for name in ("producer", "info", "error"):
-        own = (n for n in range(40) if name == "producer" or (name == topics[n] and n != 20))
-        (tmp_path / f"{name}.log").write_text("".join(line.format(n=n, topic=topics[n]) + "\n" for n in own))
-
-    result, _ = guessed(tmp_path)
-
-    assert (result.verdict, result.deliveries, result.counts) == ("inconclusive", 39, {"lost": 1})
-
-
 @pytest.mark.parametrize("small", [lambda n: n * 37 % 97, lambda n: f"2026-03-02 08:00:{n:02d}"])
 def test_an_id_that_may_collide_gives_way_to_the_whole_payload(tmp_path, small) -> None:
     def life(n):
@@ -654,6 +641,45 @@ def test_without_evidence_a_guess_neither_passes_nor_fails(tmp_path, life, doubt
     assert f"The mapping was guessed. It took {result.events} of {result.guess.lines} lines" in page
     assert "[patterns]" in page
     assert json.loads((tmp_path / "out" / "audit.json").read_text())["guess"]["mapping"] == result.guess.mapping
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "Sent message to {queue} : ('K{n}', 'open')",
+        "Sent K{n} via {queue}",
+        "Sent K{n} exchange={queue}",
+        '{{"msg": "Sent order K{n}", "box": "{queue}"}}',
+    ],
+)
+@pytest.mark.parametrize("queues", [("parcels", "invoices"), ("jobs-1", "jobs-2")])
+def test_the_messages_of_a_publishers_other_queue_are_not_called_lost(tmp_path, line: str, queues) -> None:
+    def life(n):
+        is_other = n % 5 > 2
+        return [("a", line.format(queue=queues[is_other], n=n)), *[("w", f"Received parcel K{n}")] * (not is_other)]
+
+    result, _ = guessed(logs(tmp_path, life, 60))
+
+    assert result.verdict == "inconclusive"
+
+
+@pytest.mark.parametrize(
+    ("late", "lost", "verdict"),
+    [
+        ({20: 22, 22: 20}, None, "inconclusive"),
+        ({20: 22, 22: 20}, 10, "fail"),
+        ({n: n ^ 1 for n in range(40)}, None, "pass"),
+    ],
+    ids=["an exception", "beside a loss", "no order at all"],
+)
+def test_an_exception_to_a_consumers_order_allows_no_pass(tmp_path, late, lost, verdict: str) -> None:
+    def life(n):
+        return [("a", f"Sent j{n}")] * (n < 40) + [("w", f"Got j{late.get(n - 3, n - 3)}")] * (3 <= n != lost)
+
+    result, _ = guessed(logs(tmp_path, life, 43))
+
+    assert result.verdict == verdict
+    assert any("w gets most messages in order" in each for each in result.doubts) == (verdict != "pass")
 
 
 def test_a_payload_of_several_lines_has_its_id_and_the_time_of_its_first(tmp_path) -> None:

@@ -11,6 +11,7 @@ import itertools
 from collections import Counter
 from dataclasses import dataclass, replace
 from functools import partial
+from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 import pyarrow as pa
@@ -30,8 +31,9 @@ from causalcast.audit.engine.base import LocalEngine, StageEngine
 from causalcast.audit.engine.frames import collected, is_frame
 from causalcast.audit.engine.progress import step
 from causalcast.audit.errors import FolderNotShared, InputUnusable
+from causalcast.audit.mapping.extraction import Extractor
 from causalcast.audit.mapping.frames import log_rows
-from causalcast.audit.reading import reader
+from causalcast.audit.reading import reader, rotation
 from causalcast.audit.reading.quarantine import BadRows, name_notes, parser_notes, time_notes, void_notes
 from causalcast.audit.reading.sources import Inputs, refuse_changed
 from causalcast.audit.reading.storage import by_connector, is_remote, unseen_by_executors
@@ -39,7 +41,6 @@ from causalcast.audit.result import NOT_ASKED, LostMessage
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
-    from pathlib import Path
 
     from causalcast.audit.broadcasts.findings.case import ViolationCase
     from causalcast.audit.engine.base import Tasks
@@ -156,17 +157,26 @@ class BroadcastAudit:
         coverage = judged.coverage
         logged = judged.logs.keys() | carried.events.keys()
         peers = {peer for _, facts in intake.facts for peer in facts.peers}
-        absent = list(absent_logs(logged, known.absent, peers, coverage.gone | self.crashed, self.processes))
+        gone = coverage.gone | self.crashed
+        unread = self.inputs.not_judged({path for path, facts in intake.facts if grouped or facts.rows or facts.bad})
+        empty = {each.path: self._process_of(each.path) for each in unread if each.is_empty and each.suspect}
+        silent = translation.silent.union(empty.values()) - logged
+        absent = list(absent_logs(logged | (silent & gone), known.absent, peers, gone, self.processes))
         named = (peers | coverage.gone | {f.process for f in absent if f.process is not None}) - logged
         judged = replace(judged, known=replace(known, absent=tuple(sorted(named.union(known.absent)))))
-        unread = self.inputs.not_judged({path for path, facts in intake.facts if grouped or facts.rows or facts.bad})
+        # With `processes`, `absent_logs` has said which logs are needed.
+        excused = silent & gone if self.processes is None else silent
+        unread = tuple(
+            replace(each, detail=f"{each.path} is empty", suspect=False) if empty.get(each.path) in excused else each
+            for each in unread
+        )
         found = [*notes.bad_row_findings(intake.bad), *notes.unread_findings(unread)]
         found += intake.located([*known.findings, *absent])
         wanted = [each for each in translation.findings if PROPERTY[each.kind] not in self.unwanted]
         found += wanted
         dropped += len(translation.findings) - len(wanted)
         if self.further:
-            self._add_further(carried, coverage.gone | self.crashed, translation)
+            self._add_further(carried, gone, translation)
         refuse_changed(self.inputs)
 
         # Without any finding, a trace in which nothing could be judged must not pass.
@@ -211,13 +221,32 @@ class BroadcastAudit:
         if dropped:
             all_notes.append(f"Findings of properties that were not asked for, and do not count: {dropped}.")
         result = add_carried(replace(result, notes=tuple(all_notes), not_judged=not_judged), carried)
-        return self._with_uncompared(result, judged.entitlements).by_guess(translation.guess)
+        return self._with_doubts(result, judged.entitlements, silent - excused, translation).by_guess(translation.guess)
 
-    def _with_uncompared(self, result: AuditResult, entitlements: pa.Table) -> AuditResult:
-        """Return a result that is no pass if loss is asked for, and that check compared nothing for some process."""
-        if "P2" in self.unwanted or not (processes := uncompared(entitlements)):
+    def _process_of(self, path: str) -> str:
+        """Return the process that an empty file stands for."""
+        return Extractor(self.mapping, path).process_of_file() if self.mapping else Path(rotation.log_of(path)).stem
+
+    def _with_doubts(
+        self, result: AuditResult, entitlements: pa.Table, silent: frozenset[str], translation: Translation
+    ) -> AuditResult:
+        """Return a result that is no pass if loss is asked for, and the logs could hide one."""
+        if "P2" in self.unwanted:
             return result
-        return replace(result, uncompared=processes, verdict="fail" if result.counts else "inconclusive")
+        doubts = list(translation.restarts)
+        if processes := uncompared(entitlements):
+            more = f" and {len(processes) - 1:,} more" if processes[1:] else ""
+            doubts.append(
+                f"{processes[0]}{more} delivered nothing, and the logs do not show what was owed: "
+                "give --members-throughout or --grace, or leave P2 out of --properties",
+            )
+        if silent:
+            doubts.append(
+                f"{notes.listed(sorted(silent))} logged no event, and may have missed every message: "
+                "name the members with --processes, or those that were killed with --crashed"
+            )
+        verdict = "inconclusive" if doubts and not result.counts else result.verdict
+        return replace(result, uncompared=processes, log_doubts=tuple(doubts), verdict=verdict)
 
     def _not_judged(self, coverage: Coverage, carried: ClockCheckResult) -> dict[str, str]:
         """Return the properties that the verdict says nothing about, each with the reason."""

@@ -50,6 +50,10 @@ class Translation:
     findings: tuple[LogFinding, ...] = ()
     notes: tuple[str, ...] = ()
     guess: GuessReport | None = None
+    silent: frozenset[str] = frozenset()
+    """The processes whose lines were read, and have no mapped event."""
+    restarts: tuple[str, ...] = ()
+    """Doubts whether an id names one message."""
     named: Callable[[Sequence[Finding]], Sequence[Finding]] = tuple
     """Returns findings with the ids, files and lines of the logs."""
     named_table: Callable[[pa.Table], pa.Table] | None = None

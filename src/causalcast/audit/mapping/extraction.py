@@ -94,7 +94,7 @@ class SpanTally:
     mention: int = 0
     """The first line that is no event although its text has the word of a mapped event, or 0."""
     bystanders: set[str] = field(default_factory=set)
-    """Processes of skipped lines."""
+    """The processes that skipped lines name. A line that names none adds nothing, not even the name of its file."""
     present: set[str] = field(default_factory=set)
     """The optional fields that any event has."""
     periods: dict[str, tuple[int, int] | None] = field(default_factory=dict)
@@ -280,8 +280,8 @@ class Extractor:
         codes = [None if word is None else mapping.codes[mapping.events[word]] for word in words.values()]
         event = pa.array(codes, pa.int8()).take(pc.index_in(values, pa.array(list(counts), pa.string())))
         bystanders = []
-        if event.null_count > values.null_count and len(self.tally.bystanders) < MOST_WORDS:
-            skipped = table.filter(pc.and_(event.is_null(), values.is_valid()))
+        if event.null_count and len(self.tally.bystanders) < MOST_WORDS:
+            skipped = table.filter(event.is_null())
             bystanders = columnar.texts(skipped, mapping.fields["process"], self._constants).unique().to_pylist()
         columns = {"event": event, "line": lines}
         if event.null_count:
@@ -301,7 +301,7 @@ class Extractor:
             raise columnar.NotPlain
         for value, number in counts.items():
             self._count(value, words[value], number)
-        self.tally.bystanders.update(filter(None, bystanders))
+        self._add_bystanders(bystanders)
         self._count_events(events)
         return events
 
@@ -365,6 +365,13 @@ class Extractor:
             return [constant if value is None else value for value in values]
         return values
 
+    def process_of_file(self) -> str:
+        """Return the process of a line that names none: what the mapping makes of the path, or the file's name."""
+        return _names(self._values("process", [{}]), {})[0] or self._constants[FILE]
+
+    def _add_bystanders(self, names: Iterable[str | None]) -> None:
+        self.tally.bystanders |= set(filter(None, names)) - {self.process_of_file()}
+
     def origin_of(self, entry: CollectedEntry | None) -> str:
         """Return the process that `$file` gives for a record with an entry, or without one."""
         return (entry and self._process_of(entry)) or self._constants[FILE]
@@ -397,8 +404,7 @@ class Extractor:
                 reason = f"it seems to be an event, but {_has_no(mapping.spelled('event'), some.records[index])}"
                 bad.append((some.lines[index], reason, text, None))
         if len(tally.bystanders) < MOST_WORDS:
-            records = [some.records[index] for index in others if values[index] is not None]
-            tally.bystanders.update(filter(None, _names(self._values("process", records), {})))
+            self._add_bystanders(_names(self._values("process", [some.records[index] for index in others]), {}))
         chosen = [index for index, value in enumerate(values) if value in codes]
         return chosen, [codes[values[index]] for index in chosen]
 

@@ -106,6 +106,8 @@ class LogMapping:
     """The mapping as a file, if it was guessed."""
     doubts: tuple[str, ...] = ()
     """Why a guessed mapping earns no verdict."""
+    doubts_of_a_pass: tuple[str, ...] = ()
+    """Why the guessed mapping of a queue may hide a fault. Its findings stand."""
 
     @cached_property
     def codes(self) -> dict[str, int]:
@@ -156,7 +158,11 @@ class LogMapping:
 
     def words(self, event: str) -> str:
         """Return the words that mean an event, for a message."""
-        return " or ".join(repr(word) for word, meant in self.events.items() if meant == event)
+        return " or ".join(self.quoted(word) for word, meant in self.events.items() if meant == event)
+
+    def quoted(self, word: str) -> str:
+        """Return a key of `events` for a message. A pattern is given as its author wrote it."""
+        return repr(next((each.text for each in self.patterns if _folded(each.text) == word), word))
 
     @cached_property
     def mentioned(self) -> list[str]:

@@ -22,6 +22,7 @@ if TYPE_CHECKING:
 
 MOST_DOUBTS: Final = 10
 """The most sentences of one sort."""
+WHOLE_RUN: Final = "--grace 0 if the logs hold a whole run"
 _MOST_LAG_OF_THE_SLOW: Final = """
     SELECT coalesce(max(most_lag), (SELECT max(most_lag) FROM limits))
     FROM limits JOIN case_counts ON grp IS NOT DISTINCT FROM "group"
@@ -86,8 +87,8 @@ class Doubts:
                 )
             elif 2 * row["open"] > row["owed"]:
                 yield (
-                    f"{count(row['open'])} of the {count(row['owed'])} messages of {group} are unfinished: "
-                    "give longer logs, or set grace in [options], to 0 if the logs hold a whole run"
+                    f"{count(row['open'])} of the {count(row['owed'])} messages of {group} are unfinished, "
+                    f"as behind a backlog: give longer logs, set grace in [options], or give {WHOLE_RUN}"
                 )
         yield from self._of_routes()
         (sums,) = self.database.rows("""
@@ -160,7 +161,8 @@ class Doubts:
             lag = quantity(self.database.value(_MOST_LAG_OF_THE_SLOW) / 1000, "ms")
             yield (
                 f"{plural(slow, 'message')} stayed unfinished for far longer than most, though the slowest of all took "
-                f"{lag}: set grace in [options] to the longest time that a message may take"
+                f"{lag}, as behind a backlog: set grace in [options] to the longest time that a message may take, "
+                f"or give {WHOLE_RUN}"
             )
 
     def _field_of(self, lane: str, event: str) -> str:
@@ -190,7 +192,8 @@ class Doubts:
             )
         return (
             f"{missing} since {date_and_time(micros)} are unfinished, far more than its lags explain: "
-            "it has stopped or its logs end early; to call them lost, set grace in [options]"
+            "it has stopped, has a backlog, or its logs end early; "
+            f"to call them lost, set grace in [options], or give {WHOLE_RUN}"
         )
 
     def of_held(self, tasks: int) -> Iterator[str]:

@@ -17,12 +17,13 @@ from causalcast.audit.queues import batch, findings, reading
 from causalcast.audit.queues.checks import MICROS, NEVER, CheckTerms
 from causalcast.audit.queues.clues import ClueFinder
 from causalcast.audit.queues.dates import date_shift, dated_nanoseconds
-from causalcast.audit.queues.doubts import MOST_DOUBTS, Doubts
+from causalcast.audit.queues.doubts import MOST_DOUBTS, WHOLE_RUN, Doubts
+from causalcast.audit.queues.edges import BLIND
 from causalcast.audit.queues.incidents import IncidentTeller
 from causalcast.audit.queues.merged_pods import doubts_on_processes
 from causalcast.audit.queues.quoting import quoted, with_own_lines
 from causalcast.audit.reading.quarantine import bad_rows
-from causalcast.audit.report.words import count, plural
+from causalcast.audit.report.words import count, plural, quantity
 from causalcast.audit.result import QUEUE_LOSS, AuditResult, LoggedPeriod, ProcessSummary, QueueFinding, QueueReport
 
 if TYPE_CHECKING:
@@ -132,7 +133,7 @@ def judge(
         for (_, status, reason), number in sorted(cases.items(), key=str)
         if reason and status == "not-judged"
     }
-    not_judged = dict(_not_judged(database, terms, seen, edges))
+    not_judged = dict(_not_judged(database, terms, seen, edges, grace))
     (overall,) = database.rows(_OVERALL)
     logged = _logged_periods(pieces, shift)
     doubts = Doubts(database, mapping, terms, {each.process: each.file for each in logged})
@@ -149,6 +150,7 @@ def judge(
         compared=doubts.compared(),
         doubts=(
             *mapping.doubts,
+            *mapping.doubts_of_a_pass,
             *(topic.contradictions if topic else ()),
             *account.doubts(),
             *on_logs.values(),
@@ -179,7 +181,7 @@ def judge(
         *([f"Lines that the start or end of a file cuts in two were left out: {count(torn)}."] if torn else []),
         *(topic.notes() if topic else ()),
         *account.skipped_notes(),
-        *unread_notes([replace(each, suspect=False) if _is_empty(each) else each for each in logs.unread]),
+        *unread_notes([replace(each, suspect=False) if each.is_empty else each for each in logs.unread]),
     ]
     return AuditResult(
         verdict="fail" if counts else _without_findings(report),
@@ -211,6 +213,12 @@ _OVERALL: Final = """
         SELECT 0, 0, max(published + unpublished), 0 FROM totals GROUP BY topic
     ) t
 """
+_BACKLOGS: Final = f"""
+    SELECT grp, any_value(l.most_lag) AS most_lag FROM limits l JOIN lags USING (grp)
+    WHERE is_published AND grp IN (SELECT "group" FROM case_counts WHERE kind = 'lost' AND reason = 'end')
+    GROUP BY grp HAVING max(latest) - any_value(closes) > greatest({BLIND} * (max(latest) - min(earliest)), {MICROS})
+"""
+"""The groups whose lag varies so much that messages long before the end of the logs are not judged."""
 _HAS_GAPS: Final = """
     SELECT count(*) > 0 FROM first_cases WHERE kind = 'lost' AND status = 'violated' AND other IS NOT NULL
 """
@@ -288,14 +296,9 @@ def _without_torn_lines(pieces: Sequence[LocatedPiece]) -> list[tuple[str, Facts
     return accounts
 
 
-def _is_empty(file: Unread) -> bool:
-    """Return whether a file was not read because it is empty. That is no fault: a pod may have got no message."""
-    return file.detail.startswith(f"{file.path} is empty")
-
-
 def _unreadable(bad: BadRows, unread: Sequence[Unread]) -> Iterator[QueueFinding]:
     """Yield a finding for each file with lines that could not be used: such a line may have been any event."""
-    details = [each.detail for each in unread if each.suspect and not _is_empty(each)]
+    details = [each.detail for each in unread if each.suspect and not each.is_empty]  # a pod may have got no message
     first_lines = {row.file: row.line for row in reversed(bad.rows)}
     for file, reason, number in bad.per_file:
         first = file_and_line(file, first_lines.get(file))
@@ -305,7 +308,7 @@ def _unreadable(bad: BadRows, unread: Sequence[Unread]) -> Iterator[QueueFinding
 
 
 def _not_judged(
-    database: SqlDatabase, terms: CheckTerms, seen: set[str], edges: dict[str, int]
+    database: SqlDatabase, terms: CheckTerms, seen: set[str], edges: dict[str, int], grace: float | None
 ) -> Iterator[tuple[str, str]]:
     """Yield what the verdict says nothing about, each with a sentence."""
     shows_what_was_sent = "published" in seen or terms.has_record or terms.checks_gaps
@@ -315,8 +318,14 @@ def _not_judged(
         advice = ': map published, received or offset, or promise "at-most-once"' if key == QUEUE_LOSS else ""
         yield key, f"loss on the way to {consumer}, since no line shows what was published, and no offsets do{advice}"
     if edges:
-        where = ", ".join(f"{count(number)} {_EDGES[reason]}" for reason, number in edges.items())
-        yield "edges", f"{plural(sum(edges.values()), 'unfinished message')} ({where})"
+        is_by_lags = grace is None and not terms.has_record
+        backlogs = {row["grp"]: row["most_lag"] for row in (database.rows(_BACKLOGS) if is_by_lags else ())}
+        places = _EDGES | ({"end": f"behind a backlog or {_EDGES['end']}"} if backlogs else {})
+        where = ", ".join(f"{count(number)} {places[reason]}" for reason, number in edges.items())
+        sentence = f"{plural(sum(edges.values()), 'unfinished message')} ({where})"
+        if backlogs:
+            sentence += f": the lag reaches {quantity(max(backlogs.values()) / 1000, 'ms')}; give {WHOLE_RUN}"
+        yield "edges", sentence
         blind = database.rows("""
             SELECT "group" FROM totals t LEFT JOIN limits l ON l.grp = t."group"
             WHERE not_judged > 0 AND coalesce(
@@ -325,8 +334,9 @@ def _not_judged(
             ORDER BY 1 LIMIT 1
         """)
         for row in blind:
-            advice = "give longer logs, a shorter grace, or grace = 0 if the logs hold a whole run"
-            yield QUEUE_LOSS, f"loss in {row['group']}, since all of its messages lie at the edges: {advice}"
+            place = "behind a backlog" if row["group"] in backlogs else "at the edges"
+            advice = f"give longer logs, a shorter grace, or {WHOLE_RUN}"
+            yield QUEUE_LOSS, f"loss in {row['group']}, since all of its messages lie {place}: {advice}"
     (unowed,) = database.rows("""
         SELECT count(*) AS topics, min(topic) AS example, sum(published + unpublished) AS messages
         FROM totals WHERE "group" IS NULL

@@ -52,6 +52,7 @@ class Unread:
     path: str
     detail: str
     suspect: bool
+    is_empty: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -313,7 +314,7 @@ def _otherwise_named(entry: ListedFile, name: str, *, read: bool) -> Sniffed | U
 def _empty(path: str, *, alone: bool) -> Unread:
     # A log that was just rotated is empty, and so is a part of a data set that got no row.
     lost = alone and not re.match(r"part[-.]\d", os.path.basename(path))
-    return Unread(path, f"{path} is empty{': a log may be missing' if lost else ''}", lost)
+    return Unread(path, f"{path} is empty{': a log may be missing' if lost else ''}", lost, is_empty=True)
 
 
 def _unread(path: str, why: str, *, suspect: bool = False) -> Unread:

@@ -97,7 +97,7 @@ def audit(  # noqa: PLR0913, PLR0917 - the options of the command
     ] = None,
     crashed: Annotated[
         list[str] | None,
-        typer.Option(metavar="PROCESS", help="A crashed process, which may lack messages. Repeatable."),
+        typer.Option(metavar="NAMES", help="Crashed processes, which may lack messages. Repeatable."),
     ] = None,
     processes: ProcessesOption = None,
     gaps: Annotated[
@@ -187,7 +187,7 @@ def audit(  # noqa: PLR0913, PLR0917 - the options of the command
                 traces,
                 out=out,
                 master=master,
-                crashed=crashed or (),
+                crashed=names_in(crashed),
                 processes=expected(processes),
                 engine=engine,
                 properties=wanted if wanted or stack_name else None,
@@ -246,6 +246,11 @@ def _as_json(result: AuditResult) -> str:
     return msgspec.json.encode(outputs.to_json(result) if result.queue is None else of_queue.to_json(result)).decode()
 
 
+def names_in(texts: list[str] | None) -> list[str]:
+    """Return the names in the values of an option, each of which may have several with commas."""
+    return [name.strip() for text in texts or () for name in text.split(",") if name.strip()]
+
+
 def expected(processes: list[str] | None) -> int | list[str] | None:
     """Return the value of `--processes`: a number if it is one, else names."""
     if not processes:
@@ -253,7 +258,7 @@ def expected(processes: list[str] | None) -> int | list[str] | None:
     if len(processes) == 1 and re.fullmatch(r"[+-]?[0-9]{1,18}", processes[0]):
         if int(processes[0]) > 0:
             return int(processes[0])
-    elif names := [name.strip() for text in processes for name in text.split(",") if name.strip()]:
+    elif names := names_in(processes):
         return names
     raise CommandError(f"--processes: {processes[0]!r} names no process; write a number from 1, or paris,london", 2)
 

@@ -29,6 +29,7 @@ from causalcast.cli.auditing.audit import (
     exit_status,
     expected,
     kafka_options,
+    names_in,
     showing_progress,
 )
 from causalcast.cli.auditing.watch_queue import QueueOptions, conclude_queue, follow_queue
@@ -62,7 +63,7 @@ def watch(  # noqa: PLR0913, PLR0917 - the options of the command
     ] = None,
     crashed: Annotated[
         list[str] | None,
-        typer.Option(metavar="PROCESS", help="A crashed process, which may lack messages. Repeatable."),
+        typer.Option(metavar="NAMES", help="Crashed processes, which may lack messages. Repeatable."),
     ] = None,
     json: Annotated[bool, typer.Option("--json", help="At the end print one JSON object and nothing else.")] = False,
     processes: ProcessesOption = None,
@@ -132,7 +133,7 @@ def watch(  # noqa: PLR0913, PLR0917 - the options of the command
         watcher = FolderWatcher(
             Path(folder),
             state,
-            crashed or (),
+            names_in(crashed),
             engine=engine,
             processes=expected(processes),
             rules=rules,

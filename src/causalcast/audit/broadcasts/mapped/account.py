@@ -13,7 +13,7 @@ from causalcast.audit.broadcasts.findings.notes import listed
 from causalcast.audit.broadcasts.logs.faults import LogFinding
 from causalcast.audit.errors import InputUnusable
 from causalcast.audit.mapping.envelopes.responses import missing_pages
-from causalcast.audit.mapping.extraction import EXPECTED_TIME
+from causalcast.audit.mapping.extraction import EXPECTED_TIME, Extractor
 from causalcast.audit.mapping.presets import LEVELS
 from causalcast.audit.mapping.workers import TaskHolder
 from causalcast.audit.reading import rotation
@@ -147,6 +147,22 @@ class MappingAccount:
                 "give the whole logs, or add the line of a start as received in [patterns]"
             )
 
+    def silent_processes(self) -> frozenset[str]:
+        """Return the processes whose lines were read, and have no event. A file that names none is one process."""
+        names = set().union(*(tally.bystanders for tally in self._tallies))
+        unnamed = self._without_events().keys() - {file for file, _, tally in self.spans if tally.bystanders}
+        names.update(Extractor(self.mapping, self.paths[file]).process_of_file() for file in unnamed)
+        return frozenset(names.difference(*(tally.periods for tally in self._tallies)))
+
+    def restarts(self, odd: Iterable[Odd]) -> Iterator[str]:
+        """Yield a doubt if a publisher seems to have begun its ids anew. Its new messages would count as retries."""
+        if first := min((each for each in odd if each.kind == "restarted"), default=None):
+            yield (
+                f"{first.process} publishes its first id, {called(first.id, first.topic)}, again after later ones "
+                f"({self.paths[first.file]}:{first.line}): if it has restarted, map an id that tells its runs apart; "
+                "if this is a retry, map only one line of each publishing"
+            )
+
     def findings(self, odd: Iterable[Odd]) -> Iterator[LogFinding]:
         """Yield findings for files that seem to have unrecognised events, and for unpublished or reused ids."""
         for doubt in self.doubts():
@@ -191,7 +207,7 @@ class MappingAccount:
         if self._unbegun:
             yield f"Jobs that end without a start, as is usual where a log begins: {listed(self._unbegun)}."
         # A preset names all that a system can log, and few logs have it all.
-        if not mapping.preset and (unseen := [f"{word!r}{self._close(word)}" for word in self._unseen]):
+        if not mapping.preset and (unseen := [f"{mapping.quoted(word)}{self._close(word)}" for word in self._unseen]):
             yield f"No line has the event {listed(unseen)}."
         present = set().union(*(tally.present for tally in tallies))
         untimed = next(((file, before, t.untimed) for file, before, t in self.spans if t.untimed), None)
@@ -207,11 +223,9 @@ class MappingAccount:
     def notes(self, odd: Sequence[Odd]) -> Iterator[str]:
         """Yield the `skipped_notes`, and notes on what the numbering of a broadcast's messages left out."""
         mapping = self.mapping
-        tallies = self._tallies
         yield from self.skipped_notes()
-        logged = {process for tally in tallies for process in tally.periods}
-        if others := sorted(set().union(*(tally.bystanders for tally in tallies)) - logged):
-            yield f"Not judged, since they log no mapped event: {listed(others)}. If they should, give --processes."
+        if silent := sorted(self.silent_processes()):
+            yield f"Not judged, since they log no mapped event: {listed(silent)}."
         if files := [self.paths[file] for file, line in self._without_events().items() if not line]:
             yield f"No mapped event in {listed(files)}."
         back = [

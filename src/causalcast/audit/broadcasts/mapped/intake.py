@@ -118,6 +118,8 @@ def _numbered(engine: StageEngine, mapping: LogMapping, read: Output[_PieceTally
         findings=tuple(account.findings(odd)),
         notes=tuple(account.notes(odd)),
         guess=account.guess,
+        silent=account.silent_processes(),
+        restarts=tuple(account.restarts(odd)),
         named=naming.findings,
         named_table=naming.table,
         named_tasks=names.named_tasks,

@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 
     Ints = NDArray[np.int64]
 
-OddKind: TypeAlias = Literal["retried", "reused", "unpublished", "at-edge"]
+OddKind: TypeAlias = Literal["retried", "restarted", "reused", "unpublished", "at-edge"]
 Inside: TypeAlias = tuple[int, int] | None
 """For logs that are a window, the first and last time at which a message that is judged can have been published."""
 
@@ -92,10 +92,22 @@ def count(
     message = keys_of(process[rows], *(codes_of(events[name].take(rows))[0] for name in ("id", "topic")))
     again = np.setdiff1d(rows, rows[np.unique(message, return_index=True)[1]], assume_unique=True)
     yield from _odd("retried", events, again)
+    if again.size:
+        yield from _odd("restarted", events, _first_ids_again(events, process, rows, message))
     sent[again] = False
     sent &= ~_outside(events, inside)
     events = _without(_with(events, counter=_counted(process, sent)), again)
     yield from scattered(events, partitions_of(events["id"], partitions))
+
+
+def _first_ids_again(events: pa.Table, process: Ints, rows: Ints, message: Ints) -> Ints:
+    """Return the `rows` that publish a process's first id on a topic after a later id, as a restarted counter does."""
+    lane = keys_of(process[rows], codes_of(events["topic"].take(rows))[0])
+    order = order_of(lane, rows)
+    heads = heads_of(lane[order])
+    is_first = message[order] == message[order][heads][np.cumsum(heads) - 1]
+    again: Ints = rows[order][is_first & ~heads & ~np.roll(is_first, 1)]
+    return again
 
 
 def identify(inside: Inside, partitions: int, tables: list[pa.Table]) -> Iterator[Odd | Keep]:

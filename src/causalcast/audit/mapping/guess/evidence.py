@@ -10,7 +10,6 @@ import math
 from collections import Counter
 from typing import TYPE_CHECKING, Final
 
-from causalcast.audit.mapping.file import FILE
 from causalcast.audit.mapping.guess.lives import ENDINGS
 from causalcast.audit.mapping.guess.pairs import is_no_chance
 from causalcast.audit.mapping.guess.shared import ValueForm
@@ -46,12 +45,6 @@ def crossing_ids(reading: Reading) -> set[str]:
     return {message for message, line in reading.lines(*ENDINGS) if senders.get(message, line.process) != line.process}
 
 
-def says_what_is_sent(reading: Reading) -> bool:
-    """Return whether ids cross, and the words of the publisher's lines say that they are sent."""
-    sends = any(step.kind.verb == "published" for step in reading.of("published"))
-    return sends and reading.event_field != FILE and bool(crossing_ids(reading))
-
-
 def is_worth_proposing(reading: Reading, form: ValueForm, sample: Sequence[SampleLine]) -> bool:
     """Return whether a reading shows more than chance, or than the start-up of a client library.
 
@@ -64,11 +57,10 @@ def is_worth_proposing(reading: Reading, form: ValueForm, sample: Sequence[Sampl
         return False
     if len(crossing) >= ENOUGH_IDS and form >= ValueForm.COMBINED:
         return True
-    if reading.event_field == FILE:
-        return len(crossing) >= _FEW_IDS
     if _sides_speak_alike(reading):
         return False  # both sides use one library
-    return len(crossing) >= (_FEW_IDS if says_what_is_sent(reading) else ENOUGH_IDS)
+    says_sent = any(step.kind.verb == "published" for step in reading.of("published"))
+    return len(crossing) >= (_FEW_IDS if says_sent else ENOUGH_IDS)
 
 
 def _sequences(reading: Reading, *events: str) -> list[list[str]]:
@@ -151,6 +143,26 @@ def _of_ids(reading: Reading, crossing: set[str]) -> Iterator[str]:
     owed = {message for message, line in sent if first <= line.time <= last}
     if 2 * len(crossing) < len(owed):
         yield f"only {len(crossing):,} of {len(owed):,} ids reach a consumer: check that it logs every message"
+    yield from itertools.islice(_of_other_queues([each for each in sent if each[0] in owed], crossing), 1)
+
+
+def _of_other_queues(sent: Sequence[tuple[str, SampleLine]], crossing: set[str]) -> Iterator[str]:
+    """A word that a publisher logs only with messages that never arrive may name a queue whose consumer is not here."""
+    arriving: dict[str, set[str]] = {}
+    absent = Counter[tuple[str, str]]()
+    for message, line in sent:
+        values = {*line.tokens.texts, *line.fields.values()}
+        if message in crossing:
+            arriving.setdefault(line.process, set()).update(values)
+        else:
+            absent.update((line.process, each) for each in sorted(values))
+    for (process, word), number in absent.most_common():
+        is_a_name = any(map(str.isalpha, word)) and not ANY_TIME.search(word)
+        if number >= _FEW_IDS and is_a_name and word not in arriving.get(process, {word}):
+            yield (
+                f"none of {number:,} messages with {word!r} arrives: "
+                "if they go to another queue, leave them out of published"
+            )
 
 
 def _of_earlier_runs(reading: Reading) -> Iterator[str]:

@@ -72,8 +72,6 @@ class LineKind:
     """The field with the id, unless the id stands in the text."""
     word: str = ""
     shape: _Shape = ()
-    is_a_file: bool = False
-    """Whether `word` is the name of a file with bare messages."""
 
     @cached_property
     def sentence(self) -> list[int]:
@@ -98,9 +96,8 @@ class LineKind:
 
     @cached_property
     def verb(self) -> str | None:
-        """The event that the kind's words seem to mean. A file `error.log` may as well hold the topic `error`."""
-        verb = event_meant_by(self.label)
-        return None if self.is_a_file and verb == "failed" else verb
+        """The event that the kind's words seem to mean."""
+        return event_meant_by(self.label)
 
     @cached_property
     def beginning(self) -> tuple[str | None, ...]:

@@ -15,9 +15,7 @@ import pyarrow as pa
 from causalcast.audit.errors import InputUnusable
 from causalcast.audit.mapping import records
 from causalcast.audit.mapping.enrichment import Enricher
-from causalcast.audit.mapping.file import FILE
 from causalcast.audit.mapping.files import find_logs
-from causalcast.audit.mapping.guess.bare import add_whole_lines, kinds_by_file
 from causalcast.audit.mapping.guess.by_preset import guess_by_preset
 from causalcast.audit.mapping.guess.combined import add_combined_id
 from causalcast.audit.mapping.guess.evidence import (
@@ -26,7 +24,6 @@ from causalcast.audit.mapping.guess.evidence import (
     crossing_ids,
     is_worth_proposing,
     may_collide,
-    says_what_is_sent,
 )
 from causalcast.audit.mapping.guess.kinds import ShapeSorter, event_fields, kinds_by_word
 from causalcast.audit.mapping.guess.lives import readings_of
@@ -41,7 +38,7 @@ from causalcast.audit.mapping.guess.sample import (
     records_around,
     sample_lines,
 )
-from causalcast.audit.mapping.guess.shared import ValueForm, columns_in, id_candidates, largest, says_sent
+from causalcast.audit.mapping.guess.shared import ValueForm, columns_in, id_candidates, largest
 from causalcast.audit.mapping.guess.system import (
     add_sentence_fields,
     name_origins,
@@ -183,7 +180,6 @@ def _readings(
             (path, kinds_by_word(words, mentions)) for path, words in fields
         ]
         ways += [(None, kinds) for kinds in sorter.ways(mentions)]
-        ways.append((FILE, kinds_by_file(sample, mentions)))
         for reading in (each for way in ways for each in readings_of(*way) if each.score):
             has_known = any(known in step.lines for step in reading.steps)
             if not has_known and (known is not None or not is_worth_proposing(reading, form, sample)):
@@ -191,10 +187,8 @@ def _readings(
             if known is None and (form < ValueForm.PAYLOAD or (not is_called_id and are_drawn_from_few(reading))):
                 example = as_comment(reading.lines("acknowledged")[0][0])
                 reading.doubts.append(f"the id {example!r} may not be unique: check that it names one message")
-            if reading.event_field == FILE:
-                reading.doubts.append("only the names of the files tell the events: check them")
             is_safe = form >= ValueForm.PHRASE and not may_collide(reading)
-            yield reading, (reading.event_field != FILE, is_safe, is_called_id, form)
+            yield reading, (is_safe, is_called_id, form)
 
 
 def _best_readings(sample: Sequence[SampleLine], columns: Sequence[Column], known: str | None) -> list[Reading]:
@@ -205,8 +199,6 @@ def _best_readings(sample: Sequence[SampleLine], columns: Sequence[Column], know
     found = list(_readings(sample, columns, known))
     # However many lines one side has about a value, those that both sides have count first.
     found = [each for each in found if crossing_ids(each[0])] or found
-    if any(says_what_is_sent(reading) for reading, _ in found):
-        found = [each for each in found if each[0].event_field != FILE]
     if not found:
         return []
     best = max((reading for reading, _ in found), key=lambda reading: reading.score)
@@ -221,22 +213,6 @@ def _best_readings(sample: Sequence[SampleLine], columns: Sequence[Column], know
     return [reading for reading, _ in found]
 
 
-def _readings_of_numbers(sample: Sequence[SampleLine]) -> list[Reading]:
-    """Return the readings in which one side has `order-17` where the other has `17`. The sample keeps such tokens."""
-    whole = {line: line.tokens.texts for line in sample}
-    for line in sample:
-        line.tokens = line.tokens.with_numbers_apart()
-    readings = [
-        reading
-        for reading in filter(says_what_is_sent, _best_readings(sample, columns_in(sample, None), None))
-        # `job-17` and `mail-17` are two counters.
-        if any(message in whole[line] for message, line in reading.lines("published", "acknowledged"))
-    ]
-    for reading in readings:
-        reading.doubts.append("the id is only the number within a name: check that it names one message")
-    return readings
-
-
 def _guess(chunks: Sequence[tuple[str, RecordChunk]], known: str | None = None) -> MappingGuess:
     if preset := guess_by_preset(chunks):
         return preset
@@ -246,8 +222,7 @@ def _guess(chunks: Sequence[tuple[str, RecordChunk]], known: str | None = None) 
     paths = {path for line in sample for path in line.fields}
     if not sample or {"origin", "counter", "seq"} <= set(map(field_named, paths)) or _has_spans(chunks):
         return MappingGuess()
-    probes = add_whole_lines(sample)
-    probes |= add_sentence_fields(sample)
+    probes = add_sentence_fields(sample)
     origin = name_origins(by_file)
     process = name_processes(sample, origin)
     is_one_log = len({line.origin for line in sample}) == 1
@@ -275,10 +250,6 @@ def _reading_or_pair(
     guess, reading = _best_written(readings, process, probes)
     pairs = itertools.islice(best_pairs(sample, columns, known), _MOST_PAIRS)
     if (best := next(pairs, None)) is None:
-        has_sender = len({line.process for line in sample}) > 1 and any(map(says_sent, sample))
-        may_be_numbered = known is None and has_sender and not any(map(crossing_ids, readings))
-        if may_be_numbered and (numbered := _readings_of_numbers(sample)):
-            guess, _ = _best_written(numbered, process, probes)
         return guess
     # A reading without doubts that lacks the pair's lines is about something else, and must not earn a verdict.
     if reading is not None and has_the_lines(reading, best.taken[0]):

@@ -74,6 +74,7 @@ class MappingGuess:
     """The ids that leave one process and reach another."""
     is_set_apart: bool = True
     """Whether each kind of line that is an event has a pattern of its own."""
+    doubts_of_a_pass: tuple[str, ...] = ()
 
     @property
     def is_complete(self) -> bool:
@@ -87,8 +88,12 @@ class MappingGuess:
             InputUnusable: the mapping is not complete. The message calls the logs `sources`.
         """
         if self.is_complete:
-            doubts = tuple(f"the guess is in doubt: {each}" for each in self.doubts)
-            return replace(mapping_in(self.text, "the guessed mapping"), guessed_text=self.text, doubts=doubts)
+            return replace(
+                mapping_in(self.text, "the guessed mapping"),
+                guessed_text=self.text,
+                doubts=tuple(f"the guess is in doubt: {each}" for each in self.doubts),
+                doubts_of_a_pass=tuple(f"the guess is in doubt: {each}" for each in self.doubts_of_a_pass),
+            )
         reason = f"the guess is in doubt: {self.doubts[0]}" if self.doubts else "no lines seem to be about messages"
         advice = "Complete this mapping, and give it with --mapping FILE:"
         if not self.text:
@@ -138,8 +143,8 @@ def proposal_for(reading: Reading, process: list[str], probes: dict[str, list[st
     ):
         lines += [*(["", "[patterns]"] if reading.event_field else []), f"{EVERY_LINE} = {as_toml(every_line)}"]
     lines += _promises(system)
-    text = with_doubts("\n".join(lines) + "\n", doubts)
-    return MappingGuess(text, tuple(doubts), len(crossing_ids(reading)), is_set_apart)
+    text = with_doubts("\n".join(lines) + "\n", [*doubts, *system.doubts_of_a_pass])
+    return MappingGuess(text, tuple(doubts), len(crossing_ids(reading)), is_set_apart, tuple(system.doubts_of_a_pass))
 
 
 def with_doubts(text: str, doubts: Sequence[str]) -> str:

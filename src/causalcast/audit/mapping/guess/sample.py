@@ -39,8 +39,6 @@ _Numbered = tuple[int, "Record", bytes | str | None]
 
 PLACE: Final = "{partition}/{offset}"
 """The pseudo-field with both, which names a message where no id does."""
-WHOLE_LINE: Final = "whole_line"
-"""The field with the text of a line that is a bare message."""
 MOST_FILES: Final = 200
 MOST_RECORDS: Final = 20_000
 """The most records that are looked at, in all files together."""

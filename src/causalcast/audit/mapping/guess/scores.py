@@ -1,11 +1,8 @@
-"""Scores two sides as the publisher's lines and a consumer's. The score is a weighted sum of features.
+"""Scores two sides as the publisher's lines and a consumer's. Each feature counts for a pair, or against it.
 
-The weights come from a conditional logit model with an L2 penalty, and are rounded. It was fitted to choose the
-labelled pair among the candidates in model-labelled logs of about 110 public repositories, and at a lower weight in
-variants of those and in logs that a model wrote. None of these logs is part of this project.
-
-The weight of a log's name is raised by hand, so that one name outweighs a wrong clock.
-One point is a factor of e in the odds. `AS_CONSUMER` differs from `AS_PUBLISHER` in the features that tell a direction.
+So a weight is 1, -1 or 0: weights that were fitted to labelled logs did no better on other logs. Only a log's name
+counts twice, to outweigh the two features that a wrong clock turns round.
+`AS_CONSUMER` differs from `AS_PUBLISHER` in the features that tell a direction.
 """
 
 from __future__ import annotations
@@ -78,41 +75,41 @@ class PairFeatures(NamedTuple):
 
 
 AS_PUBLISHER: Final = SideFeatures(
-    says_published=2.6,
-    says_received=-1.4,
-    names_a_publisher=1.2,
+    says_published=1,
+    says_received=-1,
+    names_a_publisher=1,
     names_a_consumer=0,
-    names_a_message=1.2,
-    says_trouble=-1.2,
-    name_of_log=1.6,
-    log_sends_value=1.6,
-    log_has_value_first=0.8,
-    follows_receipt=-0.9,
-    coverage=1.0,
-    repeats=-1.0,
-    positions=-0.8,
-    is_by_position=-1.8,
-    is_called_id=0.6,
+    names_a_message=1,
+    says_trouble=-1,
+    name_of_log=2,
+    log_sends_value=1,
+    log_has_value_first=1,
+    follows_receipt=-1,
+    coverage=1,
+    repeats=-1,
+    positions=-1,
+    is_by_position=-1,
+    is_called_id=1,
 )
 AS_CONSUMER: Final = AS_PUBLISHER._replace(
     says_published=0,
-    says_received=1.4,
-    names_a_publisher=-1.2,
-    names_a_consumer=0.8,
-    name_of_log=-1.6,
-    log_sends_value=-1.6,
-    log_has_value_first=-0.8,
+    says_received=1,
+    names_a_publisher=-1,
+    names_a_consumer=1,
+    name_of_log=-2,
+    log_sends_value=-1,
+    log_has_value_first=-1,
 )
 _AS_PAIR: Final = PairFeatures(
-    values=1.2,
-    first_values=1.4,
-    length=1.4,
-    form=0.6,
-    are_words=-0.9,
-    repeat_unequally=-1.0,
-    is_one_log=-2.1,
-    follow_in_one_log=0.8,
-    arrive_soon=1.4,
+    values=1,
+    first_values=1,
+    length=1,
+    form=1,
+    are_words=-1,
+    repeat_unequally=-1,
+    is_one_log=-1,
+    follow_in_one_log=1,
+    arrive_soon=1,
 )
 
 

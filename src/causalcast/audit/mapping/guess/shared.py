@@ -23,9 +23,9 @@ from dataclasses import dataclass, field
 from functools import cached_property
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from causalcast.audit.mapping.guess.sample import PLACE, WHOLE_LINE
+from causalcast.audit.mapping.guess.sample import PLACE
 from causalcast.audit.mapping.guess.tokens import ANY_TIME
-from causalcast.audit.mapping.guess.words import event_meant_by, rank_of
+from causalcast.audit.mapping.guess.words import rank_of
 from causalcast.audit.mapping.patterns import TIMESTAMP
 
 if TYPE_CHECKING:
@@ -56,7 +56,6 @@ _LEAST_PAIRS: Final = 4
 _MINUTE: Final = 60 * 10**9
 _FEW: Final = 3
 """The fewest values that show more than chance."""
-_WITH_THE_VERB: Final = 300
 _SAME: Final = 0.9
 """The share of their values that two columns have in common, from which on they are the same."""
 _SMALL_NUMBER: Final = re.compile(r"\d{1,8}(?:\.\d)?", re.ASCII)
@@ -165,11 +164,6 @@ def id_candidates(columns: Sequence[Column], sample_size: int, known: str | None
         yield IdCandidate(_best_mentions(joined), any(each.is_called_id for each in joined), anchor.form)
 
 
-def says_sent(line: SampleLine) -> bool:
-    """Return whether the start of a line speaks of publishing."""
-    return event_meant_by(line.text[:_WITH_THE_VERB]) == "published"
-
-
 def columns_in(sample: Sequence[SampleLine], known: str | None) -> list[Column]:
     """Return all columns of a sample."""
     tokens = Counter(itertools.chain.from_iterable(line.tokens.texts for line in sample))
@@ -216,8 +210,6 @@ def _in_fields(line: SampleLine) -> Iterator[tuple[str, ValueForm, Mention]]:
             form = ValueForm.NAME
             if path.startswith("{"):
                 form = ValueForm.PAYLOAD if path == PLACE else ValueForm.COMBINED
-            elif path == WHOLE_LINE:
-                form = ValueForm.PAYLOAD
             elif _MEASURE.fullmatch(value):
                 form = ValueForm.MEASURE
             elif " " in value and not TIMESTAMP.fullmatch(value):

@@ -55,6 +55,7 @@ class GuessedSystem:
     grace: int | None = None
     """For a broadcast whose logs are cut, the seconds that a message may be under way."""
     doubts: list[str] = field(default_factory=list)
+    doubts_of_a_pass: list[str] = field(default_factory=list)
 
 
 def add_sentence_fields(sample: Sequence[SampleLine]) -> dict[str, list[str]]:
@@ -327,6 +328,28 @@ def _add_order(system: GuessedSystem, reading: Reading) -> None:
                 f'some messages of one {lane} overtake others: if none may, set order = "{lane}" in [promise]'
             )
     system.doubts += doubts[:1]
+    if not doubts:
+        system.doubts_of_a_pass += itertools.islice(_exceptions_to_order(reading, fields["topic"]), 1)
+
+
+def _exceptions_to_order(reading: Reading, topic: Sequence[str]) -> Iterator[str]:
+    """Yield a doubt for each topic whose only consumer gets a publisher's messages in order, but for a few.
+
+    Consumers that share the work are not expected to keep an order, and neither is a message that is tried again.
+    """
+    sent = dict(reading.lines("published"))
+    retried = {message for message, _ in reading.lines("retried", "failed")}
+    lanes: dict[tuple[str, str | None], dict[str, str]] = {}
+    for message, line in sorted(reading.lines("received") or reading.lines(*ENDINGS), key=lambda each: each[1].moment):
+        if message in sent and message not in retried:
+            lanes.setdefault((sent[message].process, _first(line, topic)), {}).setdefault(message, line.process)
+    for consumers in lanes.values():
+        late = [later for earlier, later in itertools.pairwise(consumers) if sent[earlier].moment > sent[later].moment]
+        if len(set(consumers.values())) == 1 and 0 < len(late) <= _FEW_INVERSIONS * len(consumers):
+            yield (
+                f"{consumers[late[0]]} gets most messages in order, but {late[0]} late: "
+                "if none may be, set order in [promise]"
+            )
 
 
 def _add_routes(system: GuessedSystem, sent: _Lines, handled: _Lines) -> None:

@@ -27,7 +27,6 @@ _MASK: Final = "\ue000"
 _TOKEN: Final = re.compile(rf"{ANY_TIME.pattern}|{VALUE.pattern}|\w(?:[\w.-]*\w)?|\s+|{_MASK}+|.")
 _WORD: Final = re.compile(r"[^\W\d_](?:[^\W\d]|-)*|[\u2600-\u27bf\U0001f300-\U0001faff]")
 """Matches a word, or an emoji, which may be all that tells what happened."""
-_NUMBERED: Final = re.compile(r"([^\W\d]+)(-?)(\d+)|(\d+(?:\.\d+)?)([^\W\d]+)")
 _DATA: Final = re.compile(r"""[{(\[]['"{]|[{(\[]\w+=|\{ ?\w+:|b['"]\\""")
 """Matches the start of a dictionary, tuple or list with text in it, of an object as Java prints it, or of bytes."""
 _OF_A_STACK: Final = re.compile(rf"""(?:\t| {{4}}|  File ")(?!\s*(?:['"]?\w[\w .-]*['"]?: |{TIMESTAMP.pattern}))""")
@@ -81,17 +80,6 @@ class LineTokens(NamedTuple):
             payload_end = max(payload_end, self.payloads.get(at, 0))
             if at >= payload_end and text[0].isalpha():
                 yield text
-
-    def with_numbers_apart(self) -> LineTokens:
-        """Return the tokens with the number of each such as `order-17` or `21.5C` as a token of its own."""
-        texts: list[str] = []
-        starts = []
-        for text in self.texts:
-            starts.append(len(texts))
-            numbered = _NUMBERED.fullmatch(text)
-            texts += filter(None, numbered.groups()) if numbered else [text]
-        starts.append(len(texts))
-        return LineTokens(texts, {starts[first]: starts[end] for first, end in self.payloads.items()}, self.is_whole)
 
     def phrases(self) -> Iterator[tuple[int, int]]:
         """Yield the first token and the one after the last of each phrase that may be a message, or its name.
