@@ -74,7 +74,14 @@ def recorded(*names: str) -> list[LoggedLine]:
                 millis = max(millis, ((hours * 60 + minutes) * 60 + seconds) * 1000 + fraction)
             log.append(LoggedLine(name, millis, text))
     first = min(line.millis for line in log if line.millis)
-    return sorted((e._replace(millis=START + max(e.millis - first, 0)) for e in log), key=lambda line: line.millis)
+    moved = (restamped(line._replace(millis=START + max(line.millis - first, 0))) for line in log)
+    return sorted(moved, key=lambda line: line.millis)
+
+
+def restamped(line: LoggedLine) -> LoggedLine:
+    """Give a line's text the time of its envelope, which stands in for the lines that have none."""
+    stamp = rf"\g<1>{line.iso[:10]}\g<2>{line.iso[11:19]}\g<3>{line.iso[20:23]}"
+    return line._replace(text=re.sub(r"^(\[?)\d{4}-\d\d-\d\d([ T])\d\d:\d\d:\d\d([.,])\d{3}", stamp, line.text))
 
 
 def recorded_spans(client: str) -> list[LoggedLine]:
