@@ -1,7 +1,10 @@
 """Followers on real sockets: how they prove themselves, and blocking followers with threads and forks."""
 
 import asyncio
+import ctypes
 import multiprocessing
+import os
+import signal
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -92,3 +95,25 @@ def test_parent_and_children_follow_after_a_fork(member):
         assert [child.exitcode for child in children] == [0, 0, 0]
         wait_until(lambda: len(changes) == 3)
         assert data["count"] == member["count"] == 4
+
+
+def test_after_a_fork_without_hooks_each_call_says_what_to_do(member):
+    """By default uWSGI forks in C, and runs none of Python's hooks."""
+    with SyncReplica(datatypes.follow(member.group.address)) as data:
+        data["flag"] = 1
+        if not (child := ctypes.PyDLL(None).fork()):
+            status = 1
+            try:
+                signal.signal(signal.SIGALRM, signal.SIG_DFL)
+                signal.alarm(int(PATIENCE_S))
+                for each in (data, member):
+                    for call in (lambda it: it.get("flag"), lambda it: it.batch().__enter__(), SyncReplica.start):
+                        with pytest.raises(RuntimeError, match="--lazy-apps"):
+                            call(each)
+                    each.close()
+                status = 0
+            finally:
+                os._exit(status)
+        assert os.waitpid(child, 0)[1] == 0
+        data["flag"] = 2
+        assert member["flag"] == 2

@@ -44,6 +44,7 @@ class _LoopRun:
     """One run enters the replica once, on an event loop in a thread of its own."""
 
     def __init__(self, replica: Replica | Follower) -> None:
+        self.process = os.getpid()
         self.opened: Future[None] = Future()
         self.is_open = False
         """Whether the replica has opened, and the run was not told to end. Only `end` and the loop's thread set it."""
@@ -122,8 +123,6 @@ class ReplicaThread:
         self._timeout = timeout
         self._run: _LoopRun | None = None
         self._closed = False
-        self._parent = 0
-        """In a child that was forked while the replica ran: the process that it belongs to."""
         self._lock = threading.RLock()
         """The lock that is taken to begin or end a run, to hand work to it, and across a fork."""
         self._local = threading.local()
@@ -228,6 +227,15 @@ class ReplicaThread:
     # ------------------------------------------------------------------ inside
 
     @property
+    def _parent(self) -> int:
+        """In a child that was forked while the replica ran: the process that it belongs to. Otherwise 0.
+
+        No hook can tell that, since a server that forks in C, as uWSGI does, runs none.
+        """
+        run = self._run
+        return run.process if run is not None and run.process != os.getpid() else 0
+
+    @property
     def _calls(self) -> _Calls | None:
         """The way to the loop for a thread that is in a batch."""
         return None if self._parent else getattr(self._local, "calls", None)
@@ -255,7 +263,8 @@ class ReplicaThread:
         if self._parent:
             raise RuntimeError(
                 f"{self._replica!r} runs in process {self._parent}, and a fork copies no threads: start a replica "
-                "after the fork, or use SyncReplica(worker(...)) and fork outside its batches and subscribers"
+                "after the fork, or use SyncReplica(worker(...)) and fork outside its batches and subscribers; "
+                "under uWSGI, pass --lazy-apps"
             )
         if self._is_inside():
             raise RuntimeError(f"a subscriber of {self._replica!r} cannot wait for its own thread; do that elsewhere")
@@ -332,9 +341,7 @@ class ReplicaThread:
     def after_fork_in_child(self) -> None:
         """Drop what belongs to the parent."""
         self._lock = threading.RLock()
-        if self._run is not None:
-            self._parent = self._parent or os.getppid()
-        elif isinstance(self._replica, Worker):
+        if self._run is None and isinstance(self._replica, Worker):
             self._replica._forget_presence()
 
     def at_exit(self) -> None:
