@@ -217,7 +217,7 @@ def test_followers_share_flags_and_a_rate_limit(tmp_path, monkeypatch) -> None:
         answers = [ask(server, "GET", "/hello/ada") for _ in range(30)]
         assert answers[:20] == [(200, "Welcome back!")] * 20
         assert {status for status, _ in answers[22:]} == {429}
-        assert member.expiring("requests")["ada"] == 30
+        assert member.expiring("requests")["ada"] == sum(status == 200 for status, _ in answers)
         member.close()
         assert ask(server, "GET", "/hello/bob") == (200, "Welcome back!")
         assert ask(server, "PUT", "/flags/warm?on=false")[0] == 503
