@@ -2,6 +2,7 @@
 
 Each second one follower in a hundred is replaced, and as many lose their link in silence. Members die with writes that
 only their followers have, a partition takes a member and a third of the followers, and at last a member is evicted.
+Before that, a member is restarted in order, and some writes reach their member only after they have failed.
 
 The checker sees only what an application can read. Each write sets a key `log/NUMBER`, beside an operation whose merge
 depends on what it has seen. The checker notes which numbers its writer could read. `--control` switches one rule of the
@@ -22,6 +23,8 @@ from causalcast import CausalcastError
 from causalcast.datatypes import Change, Follower, Replica, SharedMap, WriteError
 from causalcast.datatypes.documents import stream
 from causalcast.datatypes.documents.follower_document import FollowerDocument
+from causalcast.datatypes.followers.writes import WriteQueue
+from causalcast.runtime.transport import endpoint
 from causalcast.testing import Cluster
 
 if TYPE_CHECKING:
@@ -48,6 +51,7 @@ class Checker:
         """The writes that no member has but one that is about to be evicted."""
         self._now = now
         self._causes: list[int] = []
+        self._failed: set[int] = set()
         self._at_majority: dict[int, float] = {}
 
     def begin_write(self, writer: str) -> int:
@@ -64,6 +68,7 @@ class Checker:
                 return
             number = int(change.paths[0][1])
             self.deliveries += 1
+            self._fault("a write was made after it had failed", change.local and number in self._failed)
             self._fault("an effect came before its cause", self._causes[number] & ~self.has[name])
             self._fault("a write was applied twice", self.has[name] >> number & 1)
             self.has[name] |= 1 << number
@@ -101,6 +106,20 @@ class Checker:
         """Note that a follower's write has returned."""
         self.outcomes[number] = "confirmed"
         self._fault("a writer did not read its write", not self.has[writer] >> number & 1)
+
+    def failed(self, number: int, error: WriteError) -> None:
+        """Note that a follower's write has raised."""
+        self.outcomes[number] = "unknown" if error.delivered else "refused"
+        self._failed.add(number)
+
+    def check_restart(self, numbers: range) -> None:
+        """Check the writes that were begun while a member was restarted in order."""
+        self._fault("a restart has failed a write", not self._failed.isdisjoint(numbers))
+
+    @property
+    def begun(self) -> int:
+        """The number of writes so far."""
+        return len(self._causes)
 
     def _read(self, name: str, copy: SharedMap) -> None:
         numbers = [int(key) for key in copy.map("log")]
@@ -158,6 +177,8 @@ class Fleet:
         for name in MEMBERS:
             self._enter(name, cluster.replica(name, followers="write"))
         self._start_followers(self._size)
+        self._restart_in_order("tokyo")
+        self._delay_writes()
         self._live(6)
         self._die_with_last_writes("paris")
         self._live(8)
@@ -190,6 +211,27 @@ class Fleet:
     def _kill(self, name: str) -> None:
         del self._members[name]
         self._cluster.kill(name)
+
+    def _restart_in_order(self, name: str) -> None:
+        """Restart a member while its followers write, once they are older than all their timeouts."""
+        self._cluster.advance(30)
+        first = self.checker.begun
+        followers = [each for each, follower in self._followers.items() if follower.member == name]
+        self._cluster.run(self._members.pop(name).close())
+        for each in followers:
+            self._begin_write(each)
+        self._live(1, churn=False)
+        self._enter(name, self._cluster.restart(name))
+        self._cluster.advance(6)
+        self.checker.check_restart(range(first, self.checker.begun))
+
+    def _delay_writes(self) -> None:
+        """Hold back writes on their way to a member, some for longer than their followers wait."""
+        for name in self._draw.sample(list(self._followers), 4):
+            self._cluster.stall(name, self._followers[name].member, self._draw.choice([3, 12, 12]))
+            self._begin_write(name)
+        with mock.patch.object(endpoint, "SILENCE_S", 60):  # a member that is paused drops no follower
+            self._cluster.advance(15)
 
     def _die_with_last_writes(self, name: str) -> None:
         """Cut a member off from the others, let it write, and kill it."""
@@ -249,7 +291,7 @@ class Fleet:
                     operate(follower, number, area, self._draw)
                 checker.confirmed(name, number)
             except WriteError as error:
-                checker.outcomes[number] = "unknown" if error.delivered else "refused"
+                checker.failed(number, error)
 
 
 def _without_ahead() -> AbstractContextManager[object]:
@@ -272,12 +314,23 @@ def _going_back() -> AbstractContextManager[object]:
     )
 
 
+def _without_deadlines() -> AbstractContextManager[object]:
+    note_time = WriteQueue.note_time
+    return mock.patch.object(WriteQueue, "note_time", lambda self, now_us: note_time(self, 2 * now_us))
+
+
+def _without_time_of_pause() -> AbstractContextManager[object]:
+    return mock.patch.object(WriteQueue, "pause", lambda self: setattr(self, "_link", None))
+
+
 CONTROLS: Final[dict[str, Callable[[], AbstractContextManager[object]]]] = {
     "ahead": _without_ahead,
     "catch-up": _without_catch_up,
     "never-back": _going_back,
     "lost": lambda: mock.patch.object(FollowerDocument, "_is_lost", return_value=False),
     "causes": lambda: mock.patch.object(FollowerDocument, "is_ahead_by_writes", False),
+    "deadline": _without_deadlines,
+    "restart": _without_time_of_pause,
 }
 """Each switches one rule off."""
 

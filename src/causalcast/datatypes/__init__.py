@@ -5,8 +5,8 @@
 
 The names below are public. From the bottom: `core` (the contract of a type, and the order and stability of batches),
 `crdts` (one module for each type) and `documents` (one member's copy). Those do no I/O. `hosting` runs a document on a
-group, with its `features` and its `recovery`, and `replica` is the interface. `workers` fits a replica to a web server,
-`followers` are copies that are no members, and `threads` serves programs without an event loop.
+group, with its `features`, `records` and `recovery`, and `replica` is the interface. `workers` fits a replica to a web
+server, `followers` are copies that are no members, and `threads` serves programs without an event loop.
 """
 
 from causalcast.datatypes.core.errors import (
@@ -37,9 +37,9 @@ from causalcast.datatypes.crdts.sorted_set import SharedSortedSet
 from causalcast.datatypes.crdts.text import SharedText
 from causalcast.datatypes.documents.changes import Change
 from causalcast.datatypes.features.presence import Presence
-from causalcast.datatypes.features.record_models import COUNTER, TEXT
-from causalcast.datatypes.features.records import Records
 from causalcast.datatypes.followers.follower import Follower, follow
+from causalcast.datatypes.records.mapping import Records
+from causalcast.datatypes.records.models import COUNTER, TEXT
 from causalcast.datatypes.recovery.lost import LostBatch, LostWrite
 from causalcast.datatypes.replica import Replica, open
 from causalcast.datatypes.threads.sync import SyncReplica

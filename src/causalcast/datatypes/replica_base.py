@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+from collections import defaultdict
+from functools import cached_property
 from typing import TYPE_CHECKING, Any, NoReturn, TypeVar
 
 from causalcast.datatypes.core.errors import BatchError
@@ -13,7 +15,8 @@ from causalcast.datatypes.crdts.map import SharedMap
 from causalcast.datatypes.documents.changes import ChangeSelection
 from causalcast.datatypes.documents.versions import token_of
 from causalcast.datatypes.features.feed import Changes
-from causalcast.datatypes.features.records import Records
+from causalcast.datatypes.records.defaults import DrawnDefaults
+from causalcast.datatypes.records.mapping import Records
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Iterable
@@ -63,8 +66,14 @@ class ReplicaBase(SharedMap):
         From this call on, what an edit leaves of a concurrently deleted record is removed in the background.
         """
         records = Records(self.map(name), kind)
+        records._defaults = self._drawn_defaults[records.path[0]]
         self._host.sweep_records(records.path[0])
         return records
+
+    @cached_property
+    def _drawn_defaults(self) -> defaultdict[str, DrawnDefaults]:
+        """The generated defaults of each map of records. They outlast a worker's host."""
+        return defaultdict(lambda: DrawnDefaults(lambda write, then: self._host.write_later(write, then)))  # noqa: PLW0108
 
     async def wait_for(self, token: str, timeout: float | None = None) -> None:
         """Wait until this replica has all writes that a token of any member, or a version of a text, stands for.

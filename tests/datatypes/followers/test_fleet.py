@@ -14,6 +14,8 @@ FAULTS = {
     "never-back": "a copy went back",
     "lost": "a copy differs at the end",
     "causes": "an effect came before its cause",
+    "deadline": "a write was made after it had failed",
+    "restart": "a restart has failed a write",
 }
 
 

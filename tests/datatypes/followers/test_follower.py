@@ -3,16 +3,22 @@
 import asyncio
 import math
 import random
+import runpy
 import shutil
+import sys
+from dataclasses import make_dataclass
+from unittest import mock
 
 import pytest
 
 from causalcast import datatypes
 from causalcast.datatypes import BatchError, NotHeldError, UnsupportedByFollowerError, WriteError
 from causalcast.datatypes.documents import stream
+from causalcast.datatypes.followers import writes
 from causalcast.datatypes.hosting import follower_server
 from causalcast.runtime import JoinError
 from causalcast.runtime.api.internals import GroupInternals
+from harness.processes import ROOT
 from tests.datatypes import internals
 from tests.effort import examples
 
@@ -205,6 +211,135 @@ def test_a_write_whose_answer_is_lost_says_so_and_is_not_repeated(cluster):
     cluster.advance(3)
     assert failure.value.delivered
     assert web["count"] == 1
+
+
+@pytest.mark.parametrize("ahead_s", [0, 2, 3600, -3600])
+def test_a_failed_write_is_not_made_after_a_later_one(cluster, limits, ahead_s):
+    limits(SILENCE_S=60)  # a member that is paused drops no follower
+    paris, *_ = three(cluster)
+    web = cluster.follower("web")
+    data = cluster.blocking("web")
+    cluster.set_clock("web", ahead_s)
+    cluster.advance(3)
+    cluster.stall("web", web.member, 9.5)
+    with pytest.raises(WriteError, match=r"may still appear.*twice does no harm"):
+        data["flag"] = "failed"
+    data["flag"] = "confirmed"
+    cluster.advance(30)
+    assert web["flag"] == paris["flag"] == "confirmed"
+
+
+def test_an_unanswered_write_fails_only_after_its_deadline(cluster):
+    """A proxy can end the follower's connection at once, while the write still waits for a paused member."""
+    three(cluster)
+    web = cluster.follower("web")
+    cluster.stall("web", web.member, 0.5)
+    writing = cluster.network.loop.create_task(increment(web))
+    cluster.advance(0.1)
+    cluster.kill(web.member)
+    cluster.advance(writes.VALID_S)
+    assert not writing.done()
+    with pytest.raises(WriteError, match="at most once"):
+        cluster.run(writing)
+
+
+@pytest.mark.parametrize("cause", ["delay", "clock"])
+def test_writes_that_come_too_late_are_sent_again_and_made_once_in_their_order(cluster, cause):
+    paris = cluster.replica("paris", followers="write")
+    web = cluster.follower("web")
+    made = []
+    paris.subscribe(lambda _: made.append(paris["last"]))
+
+    async def write(number):
+        await asyncio.sleep(number / 2)
+        async with web.batch():
+            web["last"] = number
+
+    async def write_all():
+        await asyncio.gather(*map(write, range(10)))
+
+    cluster.stall("web", "paris", 3.2) if cause == "delay" else cluster.set_clock("paris", 3600)
+    cluster.run(write_all())
+    assert made == list(range(10))
+
+
+def test_a_large_write_on_a_slow_link_is_made(cluster):
+    paris = cluster.replica("paris", followers="write")
+    cluster.follower("web")
+    cluster.link("web", "paris", mbit=1)
+    cluster.blocking("web")["large"] = value = bytes(330_000)
+    assert paris["large"] == value
+
+
+@pytest.mark.parametrize("needs_copy", [False, True])
+def test_a_graceful_restart_of_its_only_member_refuses_no_write(cluster, limits, needs_copy):
+    if needs_copy:
+        limits(stream, TAIL_BYTES=200_000)
+    paris = cluster.replica("paris", followers="write")
+    web = cluster.follower("web")
+    copies = []
+    web.subscribe(lambda change: change.dot.counter or copies.append(change))
+    cluster.advance(60)
+    reasons = set()
+
+    async def requests():
+        async with asyncio.TaskGroup() as tasks:
+            for _ in range(40):
+                tasks.create_task(increment(web))
+                reasons.add(web.why_not_ready())
+                await asyncio.sleep(0.1)
+
+    running = cluster.network.loop.create_task(requests())
+    cluster.run(paris.close())
+    cluster.advance(2)
+    paris = cluster.restart("paris")
+    for _ in range(3):
+        paris["large"] = bytes(300_000)
+    cluster.run(running)
+    assert (paris["count"], reasons) == (40, {""})
+    assert copies or not needs_copy
+
+
+REMOVALS = {
+    "entry": lambda data: data.expiring("sessions").discard("eve"),
+    "name": lambda data: data.map("users").discard("eve"),
+    "pop": lambda data: data.map("users").pop("eve", None),
+    "map": lambda data: data.map("users").clear(),
+    "counter": lambda data: data.map("users").counter("eve").reset(),
+    "record": lambda data: data.records("users", make_dataclass("User", [("name", str)])).pop("eve", None),
+    "records": lambda data: data.records("users", make_dataclass("User", [("name", str)])).clear(),
+}
+
+
+@pytest.mark.parametrize("removal", REMOVALS)
+def test_a_removal_of_what_the_copy_lacks_reaches_the_member_or_fails(cluster, removal):
+    paris = cluster.replica("paris", followers="write")
+    cluster.follower("web")
+    data = cluster.blocking("web")
+    cluster.stall("web", "paris", 1)
+    if removal == "entry":
+        paris.expiring("sessions").set("eve", 1, seconds=999)
+    else:
+        paris.map("users").counter("eve").increment()
+    REMOVALS[removal](data)
+    assert paris.value == data.value == {}
+    cluster.partition("web")
+    cluster.advance(30)
+    with pytest.raises(WriteError, match="not made"):
+        REMOVALS[removal](data)
+
+
+def test_the_examples_rate_limit_admits_its_number_of_simultaneous_requests(cluster, monkeypatch):
+    monkeypatch.setitem(sys.modules, "fastapi", mock.MagicMock())
+    admit = runpy.run_path(str(ROOT / "examples/web/flags_app.py"))["admit"]
+    cluster.replica("paris", followers="write")
+    admit.__globals__["data"] = cluster.follower("web")
+
+    async def requests():
+        return await asyncio.gather(*(admit(user) for _ in range(200) for user in ("ada", "eve")))
+
+    admitted = cluster.run(requests())
+    assert (sum(admitted[::2]), sum(admitted[1::2])) == (20, 20)
 
 
 def test_nothing_reaches_a_follower_before_it_is_on_the_members_disk(cluster, monkeypatch):

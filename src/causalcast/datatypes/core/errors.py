@@ -40,7 +40,10 @@ class RecordError(CausalcastError, ValueError):
 
 
 class WriteError(CausalcastError, ConnectionError):
-    """A follower's write has failed. If `delivered` is false, it was not made. Otherwise it was made once, or never."""
+    """A follower's write has failed. If `delivered` is false, it was not made.
+
+    Otherwise it was made once or never, and may still appear, even after a read that has not shown it.
+    """
 
     def __init__(self, text: str, *, delivered: bool = True) -> None:
         super().__init__(text)

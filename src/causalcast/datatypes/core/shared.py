@@ -59,6 +59,8 @@ class DocumentPort(Protocol):
 
     origin: ProcessId
     """The identity of this member."""
+    removes_unseen: bool
+    """Whether a removal also takes what this copy has not seen, as that of a follower does."""
 
     @property
     def storage(self) -> ElementNumbers:

@@ -148,8 +148,12 @@ class ExpiringMap(Mapping[str, Any]):
     def discard(self, name: str) -> None:
         """Remove an entry, if there is one. A concurrent write stays."""
         with self._map._document.batch():
+            is_unseen = self._map._document.removes_unseen and name not in self._values
             self._remove_value(name)
-            if name in self._deadlines:
+            if is_unseen:
+                self._values.discard(name)
+                self._windows.discard(name)
+            if is_unseen or name in self._deadlines:
                 self._deadlines.discard(name)
 
     def clear(self) -> None:
@@ -180,8 +184,8 @@ class ExpiringMap(Mapping[str, Any]):
         key = values._state().shown_key(checked_text(name, "a name"))
         if key is not None and self.deadline(name) is None:
             self._map._document.mark_expired((*values._path, key))
-        values.discard(name)
-        self._windows.discard(name)
+        values._discard_seen(name)
+        self._windows._discard_seen(name)
 
     def _sweep(self, now: float) -> bool:
         """Remove some entries that had expired by the time `now`, and return whether more may be left."""

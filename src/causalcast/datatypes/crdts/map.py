@@ -327,8 +327,10 @@ class SharedMap(Shared[Map]):
     def discard(self, name: str) -> None:
         """Remove a value of any type, if the name has a value. Concurrent writes survive the removal."""
         name = checked_text(name, "a name")
-        state = self._state()
-        self._remove([code + name for code in TYPES if state.has_state(code + name)])
+        if self._document.removes_unseen and name not in self:  # its member may have it, with any type
+            self._remove([code + name for code in TYPES])
+        else:
+            self._discard_seen(name)
 
     def clear(self) -> None:
         """Remove all values. Concurrent writes survive the removal."""
@@ -385,6 +387,11 @@ class SharedMap(Shared[Map]):
         if len(self._path) + 1 >= MAX_DEPTH:
             raise refusal(name, "a map here", f"at most {MAX_DEPTH} levels of maps")
         return SharedMap(self._document, self._field(Map, name))
+
+    def _discard_seen(self, name: str) -> None:
+        """Remove a value, but only if this copy has it."""
+        state = self._state()
+        self._remove([code + name for code in TYPES if state.has_state(code + name)])
 
     def _read(self, name: str, default: object) -> Any:
         state = self._state()

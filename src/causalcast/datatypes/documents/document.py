@@ -109,6 +109,8 @@ class Document:
       within a write, such as `KeyboardInterrupt`, has the host `crash`.
     """
 
+    removes_unseen = False
+
     def __init__(
         self, origin: ProcessId, rows: MutableMapping[str, bytes], host: DocumentHost, history: int = 0
     ) -> None:

@@ -72,11 +72,15 @@ class FollowerDocument(Document):
     It has every batch of the stream so far. Of each origin in `_ahead` it has more.
     """
 
+    removes_unseen = True
+
     def __init__(self, rows: dict[str, bytes], position: StreamPosition, host: DocumentHost) -> None:
         super().__init__(ORIGIN, rows, host)
         self.storage.defers = True
         self.versions = cast("Versions", _NoVersions())
         self.empty_batches = EmptyBatches(remembered=2)  # only a member's status needs them
+        self.history = object()
+        """What this copy shares with the copies whose writes it has all of. Their requests still hold."""
         self.has_diverged = False
         """Whether a stream has shown that this copy has another history. Only a new copy helps then."""
         self._ahead: dict[str, tuple[int, int]] = {}
@@ -109,15 +113,21 @@ class FollowerDocument(Document):
     def way_to(self, offer: StreamOffer, epoch: int) -> Literal["stream", "copy", "none"]:
         """Return how a member of this group can serve this copy, which was in `epoch` when it asked for the offer."""
         end = offer.end
-        # A batch of epoch e - 1 was stable before anybody entered e, so no member of that history is below e - 1.
-        has_other_history = self.has_diverged or end.epoch < epoch - 1 or any(map(self._differs_at, (end, offer.start)))
-        if has_other_history:
+        if self._has_other_history(offer, epoch):
             return "copy" if offer.is_current else "none"  # a lone member may be the one that was restored
         ahead = self._origins_beyond(end, end)
         lost = [origin for origin in ahead if self._is_lost(origin, end.epoch)]
         if offer.start is not None and not lost:
             return "stream"
         return "copy" if len(lost) == len(ahead) else "none"
+
+    def is_within(self, offer: StreamOffer, epoch: int) -> bool:
+        """Return whether a member of this group has every write of this copy. The arguments are those of `way_to`."""
+        end = offer.end
+        written = self.timeline.written
+        beyond = self._origins_beyond(end, end)
+        lacks_writes = any(end.written.get(origin, 0) != written.get(origin, 0) for origin in beyond)
+        return not (lacks_writes or self._has_other_history(offer, epoch))
 
     def resume(self, offer: StreamOffer) -> None:
         """Expect the stream from the start of an offer on."""
@@ -196,6 +206,11 @@ class FollowerDocument(Document):
         beyond = (origin for origin, count in self.timeline.seen.items() if count > counts.get(origin, 0))
         return [origin for origin in beyond if origin in end.counts or origin not in self._forgotten]
 
+    def _has_other_history(self, offer: StreamOffer, epoch: int) -> bool:
+        # A batch of epoch e - 1 was stable before anybody entered e, so no member of that history is below e - 1.
+        is_behind = offer.end.epoch < epoch - 1
+        return self.has_diverged or is_behind or any(map(self._differs_at, (offer.end, offer.start)))
+
     def _differs_at(self, position: StreamPosition | None) -> bool:
         """Return whether a position has as many batches of some origin as this copy, but another last write."""
         if position is None:
@@ -241,6 +256,16 @@ class FollowerDocument(Document):
         super().write(path, operation, version)
         if portable is not None:
             self._portable[id(operation)] = portable
+
+    def reset(self, path: Path) -> None:
+        """Remove what is at a path. If this copy has nothing there, the member is still asked to remove what it has."""
+        is_seen = self.read(path[:-1]).has_state(path[-1])
+        super().reset(path)
+        if not is_seen:
+            self._host.check_write()
+            assert self._draft is not None
+            self.close_steps()
+            self._draft.batch.steps.append((path[:-1], [(path[-1], TYPES[path[-1][0]]().observed())]))
 
     def take_request(self) -> Request | None:
         """Return the batch that has just ended, once, unless it has written nothing."""

@@ -6,7 +6,7 @@
     Accept                  ->
                             <-    only for a copy: a StreamPosition, and the state in chunks
     Ping, WriteRequest      ->
-                            <-    LogRecords, PingReply, WriteReply, and at last Closing
+                            <-    LogRecords, PingReply, WriteReply, TooLate, and at last Closing
 
 The records are those of the member's log, in its order, and leave once they are on its disk. A reply follows all
 records that the member had when it made the reply. The structs travel as arrays: add new fields at the end.
@@ -69,6 +69,8 @@ class StreamOffer(_Message, tag=2):
     """Whether the member has all that a majority had when the `Follow` came. Without a copy: some seconds before."""
     payload_limit: int
     """The size of the largest write; 0 if the member takes none."""
+    now_us: int = 0
+    """The member's time of day; 0 from a member of 0.4.0, which knows no deadlines."""
 
 
 class Accept(_Message, tag=3):
@@ -111,6 +113,10 @@ class WriteRequest(_Message, tag=7):
     payload: bytes
     expiring: list[str]
     records: list[str] = []
+    deadline_us: int = 0
+    """The member does not make the write after this time by its own clock. 0 is no deadline."""
+    round: int = 0
+    """The number of `TooLate` messages that the follower has had."""
 
 
 class WriteReply(_Message, tag=8):
@@ -124,13 +130,20 @@ class Closing(_Message, tag=9):
     """Says that the member closes, and has made no write that it has not answered."""
 
 
+class TooLate(_Message, tag=10):
+    """Says that a write has come after its deadline. Neither it nor any later write of its round is made."""
+
+    now_us: int
+    """The member's time of day."""
+
+
 REQUEST: Final[msgspec.msgpack.Decoder[Follow | Accept | Ping | WriteRequest]] = msgspec.msgpack.Decoder(
     Follow | Accept | Ping | WriteRequest
 )
 OFFER: Final = msgspec.msgpack.Decoder(StreamOffer)
 POSITION: Final = msgspec.msgpack.Decoder(StreamPosition)
-STREAM: Final[msgspec.msgpack.Decoder[LogRecords | PingReply | WriteReply | Closing]] = msgspec.msgpack.Decoder(
-    LogRecords | PingReply | WriteReply | Closing
+STREAM: Final[msgspec.msgpack.Decoder[LogRecords | PingReply | WriteReply | TooLate | Closing]] = (
+    msgspec.msgpack.Decoder(LogRecords | PingReply | WriteReply | TooLate | Closing)
 )
 
 

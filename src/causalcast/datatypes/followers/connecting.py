@@ -55,6 +55,8 @@ class Choice(NamedTuple):
     link: ClientLink
     offer: StreamOffer
     needs_copy: bool
+    loses_nothing: bool = False
+    """Whether the member has every write of the follower's copy."""
 
 
 class MemberSearch:
@@ -163,7 +165,7 @@ class MemberSearch:
         self._other_groups[candidate.given] = ""
         if (way := copy.way_to(offer, epoch)) == "none":
             raise LinkError(f"{link.peer} lacks writes that the copy has")
-        return Choice(candidate, link, offer, needs_copy=way == "copy")
+        return Choice(candidate, link, offer, needs_copy=way == "copy", loses_nothing=copy.is_within(offer, epoch))
 
     def _note(self, candidate: Candidate, error: LinkError) -> None:
         """Keep the reason of a failure. Of a name with several addresses, a refusal says the most."""

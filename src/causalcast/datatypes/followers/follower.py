@@ -132,9 +132,11 @@ class Follower(ReplicaBase):
         """Have a member make the writes of an `async with` block as one batch, after all that this follower has seen.
 
         The block runs on the copy, reads its own writes, and must not `await`. Its end waits until the batch is in the
-        member's journal on disk, if it has one, and in this copy. A removal takes all that the member has by then.
+        member's journal on disk, if it has one, and in this copy. Until then no other batch sees it, not even one of
+        this process. A removal takes all that the member has by then.
 
-        Raises `WriteError` after 20 s at most. Unless its `delivered` is false, the batch may have been made, once.
+        Raises `WriteError` after 20 s at most. Unless its `delivered` is false, the batch may have been made, once, and
+        may still appear.
         """
         return _AsyncOnly(self._batch())
 

@@ -15,7 +15,16 @@ from typing import TYPE_CHECKING, Final, NoReturn, TypeVar, cast
 
 from causalcast.datatypes.core.errors import BatchError, FormatError, VersionError
 from causalcast.datatypes.documents.follower_document import FollowerDocument
-from causalcast.datatypes.documents.stream import POSITION, STREAM, Accept, LogRecords, Ping, PingReply, WriteReply
+from causalcast.datatypes.documents.stream import (
+    POSITION,
+    STREAM,
+    Accept,
+    LogRecords,
+    Ping,
+    PingReply,
+    TooLate,
+    WriteReply,
+)
 from causalcast.datatypes.features.feed import ChangeFeed
 from causalcast.datatypes.followers.connecting import MemberSearch
 from causalcast.datatypes.followers.writes import SEND_S, WriteQueue, refused
@@ -120,7 +129,7 @@ class FollowerHost(DocumentOwner):
     @property
     def is_cut_off(self) -> bool:
         """Whether no member has taken writes for `CUT_OFF_S`."""
-        return not self._writes.is_open and time.monotonic() - self._served_at > CUT_OFF_S
+        return not self._writes.is_open and time.monotonic() - self._writes.served_at > CUT_OFF_S
 
     # ------------------------------------------------------------------ start and stop
 
@@ -137,7 +146,6 @@ class FollowerHost(DocumentOwner):
         self.progress = asyncio.Event()
         self._answered = self.loop.create_future()
         self._writes = WriteQueue(lambda: self.problem)
-        self._served_at = time.monotonic()
         self.dialler = ClientDialler(*self._credentials, self.machine)
         self._search = MemberSearch(self._addresses, self.dialler, self)
         running = self._running = asyncio.create_task(self._run(), name="causalcast follower")
@@ -215,11 +223,16 @@ class FollowerHost(DocumentOwner):
             result = function()
         return result, document.take_request()
 
+    async def write_batch(self, write: Callable[[], None]) -> None:
+        _, request = self.drafted(write)
+        if request is not None:
+            await self.write(request)
+
     async def write(self, request: Request) -> None:
         """Have a member make a batch, and return once that is on its disk and in the copy. Raises `WriteError`."""
         if self._running is None or self.failure is not None:
             raise refused(f"{self.name} has ended")
-        if request.document is not self.document:
+        if request.document.history is not self.document.history:
             raise refused("the copy was replaced meanwhile")
         if self.is_cut_off:
             raise refused(self.problem)
@@ -239,7 +252,7 @@ class FollowerHost(DocumentOwner):
                     raise JoinError(f"no member serves a follower: {self._search.problem}")
                 if was_served and time.monotonic() - began > REDIAL_MOST_S:
                     backoff.reset()
-                elif not self._has_warned and time.monotonic() - self._served_at > SEND_S:
+                elif not self._has_warned and time.monotonic() - self._writes.served_at > SEND_S:
                     self._has_warned = True
                     _log.warning("%s goes on trying, since %s", self.name, self.problem)
                 await backoff.pause()
@@ -254,6 +267,7 @@ class FollowerHost(DocumentOwner):
     async def _follow(self, choice: Choice) -> None:
         """Take a member's copy if that is needed, and apply its stream until it ends. Raises `LinkError`."""
         link = choice.link
+        self._writes.note_time(choice.offer.now_us)
         link.send(message_frame(Accept(choice.needs_copy)))
         tasks = [asyncio.create_task(self._keep_pinging(link), name="causalcast follower")]
         try:
@@ -270,8 +284,6 @@ class FollowerHost(DocumentOwner):
         except FormatError as error:
             raise LinkError(str(error)) from None
         finally:
-            if self._writes.is_open:
-                self._served_at = time.monotonic()
             self.member = ""
             self._writes.pause()
             self._writes.fail(f"the connection to {link.peer} has ended before its answer", sent=True)
@@ -292,7 +304,10 @@ class FollowerHost(DocumentOwner):
         previous = self.copy
         if previous is not None:
             previous.interrupt()
-            self._writes.fail("the copy was replaced meanwhile", sent=False)
+            if choice.loses_nothing:  # as after a restart of the member, which then has no stream to continue
+                document.history = previous.history
+            else:
+                self._writes.fail("the copy was replaced meanwhile", sent=False)
         if self.group_id not in ("", choice.offer.group):
             _log.warning("%s drops its copy, because all its addresses have a new group", self.name)
         self.document = document
@@ -320,6 +335,9 @@ class FollowerHost(DocumentOwner):
                     raise LinkError(f"the copy has writes that the group of {link.peer} has lost")
             elif isinstance(message, WriteReply):
                 self._writes.answered(message, link.peer)
+            elif isinstance(message, TooLate):
+                self._writes.note_time(message.now_us)
+                self._writes.send_again()
             elif isinstance(message, PingReply):
                 self._take_pong(message)
                 if message.age_s > STALE_S and (len(tasks) == 1 or tasks[-1].done()):
@@ -332,7 +350,6 @@ class FollowerHost(DocumentOwner):
         """End the connection to a member that is not current, if another one is. Otherwise rest."""
         if await self._search.find_current():
             self._writes.pause()
-            self._served_at = time.monotonic()
             await poll_until(lambda: not self._writes.awaits_answers, deadline=time.monotonic() + PONG_S)
             link.end(f"{link.peer} is cut off from its group")
         await asyncio.sleep(STALE_S)
@@ -356,6 +373,7 @@ class FollowerHost(DocumentOwner):
     def _take_pong(self, pong: PingReply) -> None:
         """Renew the age, and the correction of a wrong clock."""
         sent, sent_by_wall = pong.sent
+        self._writes.note_time(pong.now_us)
         self._current_at = max(self._current_at, (sent - pong.age_s, sent_by_wall - pong.age_s))
         if time.monotonic() - sent < CLOCK_ROUND_TRIP_S:
             offset_us = pong.now_us - self._wall_ns() // 1000

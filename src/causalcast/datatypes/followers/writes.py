@@ -1,16 +1,23 @@
 """This module keeps a follower's writes until a member has answered them, and sends each at most once.
 
-A write is sent again only after a `Closing`, by which a member says that it has not made it.
+A write is sent again only after a `Closing` or a `TooLate`, by which a member says that it has not made it.
+
+A member that was paused may find a write long after its follower has given up and written elsewhere. So each write has
+a deadline by the member's own clock, and an unanswered write fails only once that has passed. If it was made, its
+timestamp is therefore below that of every write which begins after the error. The follower counts from a time that the
+member has told it earlier, so a delay can only bring the deadline forward.
 """
 
 from __future__ import annotations
 
 import asyncio
 import itertools
+import time
 from typing import TYPE_CHECKING, Final
 
 from causalcast.datatypes.core.errors import WriteError
 from causalcast.datatypes.documents.stream import WriteRequest
+from causalcast.runtime.limits import CLOCK_TOLERANCE_S
 from causalcast.runtime.links.clients import message_frame
 
 if TYPE_CHECKING:
@@ -23,6 +30,8 @@ SEND_S: Final = 5.0
 """How long a write waits for a member that can take it."""
 ANSWER_S: Final = 15.0
 """How much longer it waits for the answer. Both together are below the 30 s after which gunicorn kills a worker."""
+VALID_S: Final = 2.0
+"""The time until a write's first deadline. After a `TooLate` it is sent again, and gets all the time that is left."""
 
 
 def refused(reason: str) -> WriteError:
@@ -32,15 +41,20 @@ def refused(reason: str) -> WriteError:
 
 def unanswered(reason: str) -> WriteError:
     """Return the error of a write that was made once or never."""
-    return WriteError(f"the write may have been made, at most once: {reason}; read before you write it again")
+    advice = "a read does not show that it was not made, so repeat it only if making it twice does no harm"
+    return WriteError(f"the write may have been made, at most once, and may still appear: {reason}; {advice}")
 
 
 class _UnansweredWrite:
-    __slots__ = ("answer", "is_sent", "message")
+    __slots__ = ("answer", "ends_at", "expires_at", "is_sent", "message", "was_late")
 
     def __init__(self, message: WriteRequest) -> None:
         self.message = message
         self.is_sent = False
+        self.was_late = False
+        self.ends_at = time.monotonic() + SEND_S + ANSWER_S
+        self.expires_at = 0.0
+        """From this time on, no member can give the write a timestamp as late as another member's clock."""
         self.answer: asyncio.Future[WriteError | None] = asyncio.get_running_loop().create_future()
 
 
@@ -53,6 +67,11 @@ class WriteQueue:
         self._pending: dict[int, _UnansweredWrite] = {}
         self._link: ClientLink | None = None
         self._payload_limit = 0
+        self._round = 0
+        self._member_time = 0, 0.0
+        """The last time of day that the member has told, in microseconds, and when that has come."""
+        self.served_at = time.monotonic()
+        """When a member last took writes, unless one does now."""
 
     @property
     def is_open(self) -> bool:
@@ -78,6 +97,8 @@ class WriteQueue:
         if not pending.answer.done():
             raise unanswered(f"no answer came within {ANSWER_S:g} s") if pending.is_sent else refused(self._obstacle())
         if (error := pending.answer.result()) is not None:
+            if error.delivered:
+                await asyncio.sleep(pending.expires_at - time.monotonic())
             raise error
 
     def open(self, link: ClientLink, payload_limit: int) -> None:
@@ -87,8 +108,14 @@ class WriteQueue:
         for pending in list(self._pending.values()):
             self._send(pending)
 
+    def note_time(self, now_us: int) -> None:
+        """Take the member's time of day from a message that has just come."""
+        self._member_time = now_us, time.monotonic()
+
     def pause(self) -> None:
         """Send nothing more until `open`."""
+        if self._link is not None:
+            self.served_at = time.monotonic()
         self._link = None
 
     def answered(self, written: WriteReply, member: str) -> None:
@@ -100,6 +127,14 @@ class WriteQueue:
         self.pause()
         for pending in self._pending.values():
             pending.is_sent = False
+
+    def send_again(self) -> None:
+        """Send the unanswered writes once more, in their order, since the first of them has come too late."""
+        self._round += 1
+        for pending in list(self._pending.values()):
+            pending.was_late |= pending.is_sent
+            pending.is_sent = False
+            self._send(pending)
 
     def fail(self, reason: str, *, sent: bool) -> None:
         """End the writes that were `sent`, or those that were not."""
@@ -117,7 +152,14 @@ class WriteQueue:
         elif len(message.payload) > self._payload_limit:
             reason = f"its batch has {len(message.payload):,} bytes, and the limit is {self._payload_limit:,}; split it"
             self._finish(message.number, refused(reason))
+        elif (left_s := pending.ends_at - CLOCK_TOLERANCE_S - time.monotonic()) <= 0:
+            self._finish(message.number, refused(f"it has not reached {link.peer} in time"))
         else:
+            valid_s = left_s if pending.was_late else min(VALID_S, left_s)
+            told_us, told_at = self._member_time
+            message.deadline_us = told_us + round((time.monotonic() - told_at + valid_s) * 1e6)
+            message.round = self._round
+            pending.expires_at = time.monotonic() + valid_s + CLOCK_TOLERANCE_S
             pending.is_sent = True
             link.send(message_frame(message))
 

@@ -26,6 +26,7 @@ from causalcast.datatypes.documents.stream import (
     PingReply,
     StreamOffer,
     StreamTail,
+    TooLate,
     WriteReply,
     WriteRequest,
 )
@@ -87,12 +88,14 @@ class ServingHost(Protocol):
 class _Session:
     """What a member has for one follower."""
 
-    __slots__ = ("expects", "link", "next_frame", "replies", "task")
+    __slots__ = ("expects", "late_round", "link", "next_frame", "replies", "task")
 
     def __init__(self, link: ClientLink) -> None:
         self.link = link
         self.expects: tuple[type, ...] = (Follow,)
         """The messages that may come now."""
+        self.late_round = -1
+        """The last round of writes in which one has come too late."""
         self.next_frame: int | None = None
         self.replies: deque[tuple[int, bytes]] = deque()
         """The replies that wait, each with the number of the frame that it must not precede."""
@@ -210,7 +213,7 @@ class FollowerServer:
         if due:
             session.link.send(b"".join(due))
 
-    def _reply(self, session: _Session, message: PingReply | WriteReply | Closing) -> None:
+    def _reply(self, session: _Session, message: PingReply | WriteReply | TooLate | Closing) -> None:
         """Send a message after all batches so far."""
         if len(session.replies) >= WAITING_REPLIES:
             session.link.end(f"the follower has not read {WAITING_REPLIES:,} replies")
@@ -249,8 +252,11 @@ class FollowerServer:
             else:
                 session.link.keep_alive()
         elif isinstance(message, WriteRequest):
-            if not self._is_closing:
-                self._reply(session, WriteReply(message.number, self._write(message)))
+            if not self._is_closing and message.round > session.late_round:
+                reply = self._write(message)
+                if isinstance(reply, TooLate):
+                    session.late_round = message.round
+                self._reply(session, reply)
         elif isinstance(message, Follow):
             session.expects = ()
             self._spawn(session, self._offer(session, message.seen))
@@ -288,9 +294,8 @@ class FollowerServer:
         await self._store(end)
         session.next_frame = None if start is None else first
         session.expects = (Accept,)
-        session.link.send(
-            message_frame(StreamOffer(self._host.group_id, position, start, is_current, self._payload_limit))
-        )
+        offer = StreamOffer(self._host.group_id, position, start, is_current, self._payload_limit, self._host.now_us())
+        session.link.send(message_frame(offer))
 
     async def _copy(self, session: _Session) -> None:
         """Send the state as it is at one frame, a chunk in each turn of the event loop, and then the stream."""
@@ -321,17 +326,22 @@ class FollowerServer:
             if self._tail.next_end > self._on_disk:
                 self._woken.set()
 
-    def _write(self, write: WriteRequest) -> str:
-        """Make a follower's writes as one batch of this member, and return why that was refused, or nothing."""
+    def _write(self, write: WriteRequest) -> WriteReply | TooLate:
+        """Make a follower's writes as one batch of this member, and return the reply."""
         host = self._host
         if not self._payload_limit:
-            return f'{host.name} was opened with followers="read"'
+            return WriteReply(write.number, f'{host.name} was opened with followers="read"')
         try:
-            keys = FollowerBatchReplayer(host.document, host.now_us() / 1e6).make(write.payload)
+            with host.document.batch():  # which takes its timestamp now, so no pause after the check can move that
+                now_us = host.now_us()
+                if 0 < write.deadline_us < now_us:
+                    return TooLate(now_us)
+                keys = FollowerBatchReplayer(host.document, now_us / 1e6).make(write.payload)
         except Exception as error:  # a batch that raises is undone, whatever was wrong with it
-            return f"{error if isinstance(error, CausalcastError) else repr(error)}"[:REASON_LIMIT]
+            reason = str(error) if isinstance(error, CausalcastError) else repr(error)
+            return WriteReply(write.number, reason[:REASON_LIMIT])
         for names, sweep in ((write.expiring, host.sweep_for_followers), (write.records, host.sweep_records)):
             for name in names:
                 if Map.code + name in keys:
                     sweep(name)
-        return ""
+        return WriteReply(write.number, "")

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
+from contextlib import suppress
 from threading import get_ident
 from typing import TYPE_CHECKING
 
 from causalcast.datatypes.crdts.expiring import VALUES
 from causalcast.datatypes.documents.changes import Change
-from causalcast.model import Dot
+from causalcast.model import CausalcastError, Dot
 
 if TYPE_CHECKING:
     import asyncio
@@ -18,9 +19,11 @@ if TYPE_CHECKING:
     from causalcast.datatypes.crdts.expiring import ExpiringMap
     from causalcast.datatypes.documents.document import Document
     from causalcast.datatypes.features.feed import ChangeFeed
-    from causalcast.model import CausalcastError
 
     _T = TypeVar("_T")
+
+_background: set[asyncio.Task[None]] = set()
+"""The tasks of `write_later`. An event loop does not keep its tasks alive."""
 
 
 class DocumentOwner(ABC):
@@ -40,6 +43,7 @@ class DocumentOwner(ABC):
     """The error that has ended this host. Every later read and write raises it."""
     reopens = False
     """Whether this host has ended by an eviction, and a worker is opening its successor."""
+    loop: asyncio.AbstractEventLoop
     _thread: int
 
     @property
@@ -63,6 +67,31 @@ class DocumentOwner(ABC):
     def stored(self, function: Callable[[], _T]) -> _T:
         """Run `function`, and return its result once the batches that it has sent are in the journal."""
         return function()
+
+    def write_later(self, write: Callable[[], None], then: Callable[[], None]) -> bool:
+        """Run `write` as a batch in the background and afterwards `then`, or return false if this host is closed.
+
+        A batch that is refused is dropped.
+        """
+
+        async def attempt() -> None:
+            with suppress(CausalcastError):
+                await self.write_batch(write)
+
+        try:
+            self.check_open()
+        except CausalcastError:
+            return False
+        task = self.loop.create_task(attempt(), name="causalcast background write")
+        _background.add(task)
+        task.add_done_callback(_background.discard)
+        task.add_done_callback(lambda _: then())
+        return True
+
+    async def write_batch(self, write: Callable[[], None]) -> None:
+        """Run `write` as one batch."""
+        with self.document.batch():
+            write()
 
     def sweep_later(self) -> None:  # noqa: B027 - a follower leaves that to its member
         """Have the expired entries of `expiring` removed from now on."""

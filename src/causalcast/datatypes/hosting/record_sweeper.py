@@ -1,4 +1,4 @@
-"""This module removes what concurrent edits have left of deleted records, see `features.records`.
+"""This module removes what concurrent edits have left of deleted records, see `records.marks`.
 
 A removal takes only what this member has seen, so it never harms a record that somebody assigns anew meanwhile.
 """
@@ -9,7 +9,7 @@ from itertools import islice
 from typing import TYPE_CHECKING, Final
 
 from causalcast.datatypes.crdts.map import Map
-from causalcast.datatypes.features.records import is_leftover
+from causalcast.datatypes.records.marks import is_leftover
 
 if TYPE_CHECKING:
     from causalcast.datatypes.core.batch import Batch

@@ -21,7 +21,6 @@ from causalcast.datatypes.core.shared import Shared
 from causalcast.datatypes.crdts.expiring import ExpiringMap
 from causalcast.datatypes.crdts.map import SharedMap
 from causalcast.datatypes.features.presence import Presence
-from causalcast.datatypes.features.records import Records
 from causalcast.datatypes.followers.follower import Follower
 from causalcast.datatypes.replica import Replica
 from causalcast.datatypes.threads.follower_runner import FollowerRunner
@@ -36,6 +35,7 @@ if TYPE_CHECKING:
 
     from causalcast.datatypes.core.runner import Runner
     from causalcast.datatypes.documents.changes import Change
+    from causalcast.datatypes.records.mapping import Records
     from causalcast.datatypes.recovery.lost import LostBatch
     from causalcast.runtime import Status
 
@@ -275,7 +275,9 @@ class SyncReplica(SharedMap):
 
     def records(self, name: str, kind: type[_T]) -> Records[_T]:
         """See `Replica.records`. The block of `edit` runs in the caller's thread, and blocks nobody."""
-        return Records(self.call(self._inner.records, name, kind)._map, kind, self._runner.call)
+        records = self.call(self._inner.records, name, kind)
+        records._call = self._runner.call
+        return records
 
     def token(self) -> str:
         """See `Replica.token`."""

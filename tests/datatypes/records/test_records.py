@@ -1,7 +1,6 @@
 """Records of the three kinds of class, on replicas, blocking replicas and followers."""
 
-import dataclasses
-import enum
+import asyncio
 import subprocess
 import sys
 from collections import Counter
@@ -11,7 +10,6 @@ from pathlib import Path
 from typing import Annotated
 from uuid import UUID
 
-import msgspec
 import numpy as np
 import pydantic
 import pytest
@@ -21,25 +19,8 @@ from hypothesis import strategies as st
 from causalcast import datatypes
 from causalcast.datatypes import COUNTER, TEXT, CopyError, InvalidValueError, RecordError
 from causalcast.testing import Cluster
+from tests.datatypes.records.classes import KINDS, Colour, each_kind, model
 from tests.effort import examples
-
-
-class Colour(enum.Enum):
-    RED = "red"
-    BLUE = "blue"
-
-
-def model(kind, name, /, **fields):
-    """Return a class of one kind. A field is a type, or a type with a function that makes its default."""
-    fields = {key: each if isinstance(each, tuple) else (each, None) for key, each in fields.items()}
-    if kind == "pydantic":
-        made = {key: (hint, pydantic.Field(default_factory=new) if new else ...) for key, (hint, new) in fields.items()}
-        return pydantic.create_model(name, **made)
-    field, make = (
-        (msgspec.field, msgspec.defstruct) if kind == "struct" else (dataclasses.field, dataclasses.make_dataclass)
-    )
-    listed = [(key, hint, field(default_factory=new)) if new else (key, hint) for key, (hint, new) in fields.items()]
-    return make(name, listed, kw_only=True)
 
 
 def task_class(kind, **more):
@@ -57,9 +38,7 @@ def task_class(kind, **more):
     )
 
 
-KINDS = "dataclass", "struct", "pydantic"
 TASKS = {kind: task_class(kind) for kind in KINDS}
-each_kind = pytest.mark.parametrize("kind", KINDS)
 
 
 @each_kind
@@ -318,3 +297,89 @@ def test_a_record_costs_the_same_in_a_large_map(cluster):
 def test_pydantic_stays_optional():
     program = f"import sys, {datatypes.__name__}; sys.exit('pydantic' in sys.modules)"
     assert subprocess.run([sys.executable, "-c", program], check=False).returncode == 0
+
+
+def test_the_truth_of_records_costs_the_same_in_a_large_map(cluster):
+    def calls_for_truth(size):
+        tasks = paris.records(f"tasks{size}", TASKS["struct"])
+        assert not tasks
+        tasks.update({str(number): TASKS["struct"](title="") for number in range(size)})
+        calls = []
+        sys.setprofile(lambda *_: calls.append(None))
+        has_any = bool(tasks)
+        sys.setprofile(None)
+        assert has_any
+        return len(calls)
+
+    paris = cluster.replica("paris", journal=False)
+    assert calls_for_truth(300) < 1.5 * calls_for_truth(100)
+
+
+def full_task(name, votes):
+    return TASKS["pydantic"](title=name, votes=votes, tags={name, "both"}, notes=f"by {name}")
+
+
+EMPTY_TASK = TASKS["pydantic"](title="empty", tags=set(), notes="")
+
+
+@pytest.mark.parametrize("winner", [full_task("winner", 5), EMPTY_TASK])
+@pytest.mark.parametrize("writes", ["assignment first", "default first", "default last", "two defaults"])
+@pytest.mark.parametrize("form", ["replica", "follower"])
+def test_of_concurrent_whole_records_one_wins_whole(cluster, form, writes, winner):
+    names = "paris", "tokyo"
+    replicas = [cluster.replica(name, followers="write") for name in names]
+    writers = replicas
+    if form == "follower":
+        for name in names:
+            cluster.follower(f"web-{name}", of=name)
+        writers = [cluster.blocking(f"web-{name}") for name in names]
+    cluster.settle()
+    cluster.cut("paris", "tokyo")
+    cluster.cut("tokyo", "paris")
+    first, last = (each.records("tasks", TASKS["pydantic"]) for each in writers)
+    loser = full_task("loser", 9)
+    steps = {
+        "assignment first": [(first.__setitem__, loser), (last.__setitem__, winner)],
+        "default first": [(first.setdefault, loser), (last.__setitem__, winner)],
+        "default last": [(first.__setitem__, winner), (last.setdefault, loser)],
+        "two defaults": [(first.setdefault, winner), (last.setdefault, loser)],
+    }
+    for write, record in steps[writes]:
+        write("1", record)
+        cluster.advance(0.5)
+    cluster.heal()
+    cluster.advance(20)
+    assert first["1"] == last["1"] == last.setdefault("1", loser) == winner
+    for tasks in (first, last):
+        with tasks.edit("1") as task:
+            task.votes += 1
+    cluster.settle()
+    assert first["1"] == last["1"] == winner.model_copy(update={"votes": winner.votes + 2})
+    assert replicas[0]["tasks"]["1"].get("notes", "") == winner.notes
+
+
+def test_of_simultaneous_assignments_at_a_follower_the_last_wins_whole(cluster):
+    cluster.replica("paris", followers="write")
+    web = cluster.follower("web")
+    tasks = web.records("tasks", TASKS["pydantic"])
+
+    async def assign(record):
+        async with web.batch():
+            tasks["1"] = record
+
+    async def assign_both():
+        await asyncio.gather(assign(full_task("first", 1)), assign(full_task("last", 2)))
+
+    cluster.run(assign_both())
+    assert tasks["1"] == full_task("last", 2)
+
+
+def test_edits_of_concurrent_defaults_all_count(cluster):
+    both = [cluster.replica(name).records("tasks", TASKS["pydantic"]) for name in ("paris", "tokyo")]
+    for number, tasks in enumerate(both):
+        tasks.setdefault("1", EMPTY_TASK)
+        with tasks.edit("1") as task:
+            task.votes += 1
+            task.tags.add(str(number))
+    cluster.settle()
+    assert both[0]["1"] == EMPTY_TASK.model_copy(update={"votes": 2, "tags": {"0", "1"}})
