@@ -283,6 +283,7 @@ def test_a_record_costs_the_same_in_a_large_map(cluster):
     def calls_for_an_edit(size):
         tasks = paris.records(f"tasks{size}", TASKS["struct"])
         tasks.update({str(number): TASKS["struct"](title="") for number in range(size)})
+        assert tasks["0"].title == ""  # the first read of a packed record in a process makes its decoders
         calls = []
         sys.setprofile(lambda *_: calls.append(None))
         with paris.records(f"tasks{size}", TASKS["struct"]).edit("1") as task:
@@ -304,6 +305,7 @@ def test_the_truth_of_records_costs_the_same_in_a_large_map(cluster):
         tasks = paris.records(f"tasks{size}", TASKS["struct"])
         assert not tasks
         tasks.update({str(number): TASKS["struct"](title="") for number in range(size)})
+        assert tasks["0"].title == ""
         calls = []
         sys.setprofile(lambda *_: calls.append(None))
         has_any = bool(tasks)

@@ -26,7 +26,9 @@ from causalcast.datatypes.records.marks import (
     DRAWN,
     EDITED,
     MARKS,
+    NOTED_BYTES,
     ZONE,
+    Note,
     Snapshot,
     is_deleted,
     is_leftover,
@@ -297,7 +299,7 @@ class Records(MutableMapping[str, _R]):
             self._mark(fields, {ADDED, *writer.emptied}, write, write.after)
             if writer.note:
                 fields.multi_value_register(DEFAULT).clear()
-                fields.multi_value_register(ASSIGNED).set(writer.note)
+                fields.multi_value_register(ASSIGNED).set(_bounded(writer.note))
 
     def _begin(self, key: str, values: dict[str, Any]) -> None:
         if self._exists(key):
@@ -309,7 +311,7 @@ class Records(MutableMapping[str, _R]):
             fields = self._map.map(key)
             self._mark(fields, {ADDED, *writer.emptied}, _Write({}, values, None), values)
             if writer.note:
-                fields.multi_value_register(DEFAULT).set(writer.note)
+                fields.multi_value_register(DEFAULT).set(_bounded(writer.note))
 
     def _change(self, key: str, write: _Write) -> None:
         if (state := self._entry(key)) is None:
@@ -371,6 +373,10 @@ class Records(MutableMapping[str, _R]):
             fields.set(MARKS).difference_update(sorted(outdated, key=repr))
         if new:
             fields.set(MARKS).update(sorted(new, key=repr))
+
+
+def _bounded(note: Note) -> Note:
+    return note if len(pack(note)) <= NOTED_BYTES else {}
 
 
 def _as_read(values: dict[str, Any]) -> dict[str, Any]:

@@ -41,6 +41,8 @@ ADDED: Final = "added"
 EDITED: Final = "edited"
 ZONE: Final = "zone"
 DRAWN: Final = "drawn"
+NOTED_BYTES: Final = 2**20
+"""A larger note stays empty, since it doubles the size of its batch. Its texts and sets then merge with a rival's."""
 _FLAT: Final = frozenset({type(None), bool, int, float, str, bytes})
 
 Note: TypeAlias = dict[str, int | str | list[Any]]
