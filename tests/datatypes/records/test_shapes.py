@@ -317,6 +317,10 @@ def test_an_edit_converts_plain_values_and_drops_no_object(cluster):
     assert users["1"] == user == first.model_copy(update={"email": "ada", "colour": Colour.BLUE})
     with pytest.raises(RecordError, match=r"rules\.0"), users.edit("1") as user:
         user.rules.append(Deny(user="eve"))
+    with users.edit("1") as user:
+        user.rules.append(Allow(user="eve"))
+    with pytest.raises(RecordError, match=r"rules\.0"), users.edit("1") as user:
+        user.rules[0] = Deny(user="eve")
 
 
 @dataclasses.dataclass

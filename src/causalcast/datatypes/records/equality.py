@@ -82,7 +82,15 @@ def _is_convertible(given: Any, found: Any) -> bool:
     """Return whether `given` is input that a class may turn into `found` without dropping an object."""
     if isinstance(given, Enum):
         return type(found) is type(given) or (not isinstance(found, Enum) and given.value == found)
-    return given is ABSENT or isinstance(given, (dict, *_COLLECTIONS))
+    return given is ABSENT or _is_plain(given)
+
+
+def _is_plain(value: object) -> bool:
+    if isinstance(value, dict):
+        return all(map(_is_plain, value.values()))
+    if isinstance(value, _COLLECTIONS):
+        return all(map(_is_plain, value))
+    return type(value) in _SCALARS or isinstance(value, Enum)
 
 
 def _private_difference(given: Any, found: Any) -> FieldError | None:

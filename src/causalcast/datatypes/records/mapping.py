@@ -232,9 +232,8 @@ class Records(MutableMapping[str, _R]):
             raise FieldError(next(iter(extra)), f"{kind.__name__} does not declare it")
         values: dict[str, Any] = layout.stored(dump(record), old, is_map=True)
         copy = _as_read(values)
-        if before is not None and not differ(before, values):
-            return values
-        reader = RecordReader(set(), dict[str, bytes]().setdefault, is_checked=True)
+        is_written = before is None or differ(before, values)  # an invalid record may stay as it is
+        reader = RecordReader(set(), dict[str, bytes]().setdefault, is_checked=is_written)
         found = reader.record(self._model, copy)
         error = difference(record, found)
         if error is not None and before is not None:
