@@ -183,8 +183,6 @@ class RecordReader:
             if not changed:
                 return record
             results.append((changed, record, validate))
-        if model.is_pydantic and misfit is None and (record := _through_serializer(model, typed)) is not None:
-            return record
         if results:
             changed, record, validate = min(results, key=lambda result: len(result[0]))
             with suppress(Exception):
@@ -222,22 +220,13 @@ def _entries(model: RecordModel, stored: Any) -> dict[Any, Any]:
 def _attempts(
     model: RecordModel, typed: dict[str, Any], plain: dict[str, Any]
 ) -> Iterator[tuple[Callable[[dict[str, Any]], Any], Callable[[], dict[str, Any]]]]:
-    """Yield the ways to give values to a class. Pydantic's validators may expect plain input, or aliases."""
+    """Yield the ways to give values to a class. Pydantic's validators may expect plain input, aliases or JSON."""
     yield model.validated, lambda: typed
     if model.is_pydantic:
         yield model.validated, lambda: deepcopy(plain)
         if any(field.aliases for field in model.fields.values()):
             yield model.validated_by_alias, lambda: typed
-
-
-def _through_serializer(model: RecordModel, typed: dict[str, Any]) -> Any:
-    """Return the record if the class accepts its own serialized form, as it does for `Base64Bytes`, or else `None`."""
-    with suppress(Exception):
-        options = {"round_trip": True, "by_alias": False, "warnings": False}
-        record = model.validated(model.kind.__pydantic_serializer__.to_python(model.unchecked(typed), **options))
-        if not _changed(model, typed, record):
-            return record
-    return None
+        yield model.validated_as_serialized, lambda: typed
 
 
 def _changed(model: RecordModel, values: dict[str, Any], record: object) -> list[str]:

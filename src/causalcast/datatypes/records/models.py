@@ -140,6 +140,16 @@ class RecordModel:
         aliases = {name: field.aliases[0] for name, field in self.fields.items() if field.aliases}
         return self.parsed({aliases.get(name, name): value for name, value in values.items()})
 
+    def validated_as_serialized(self, values: dict[str, Any]) -> Any:
+        """Do what `validated` does, for a Pydantic class that takes a field only encoded, as with `Base64Bytes`."""
+        plain = {name for name, value in values.items() if not _holds_model(value)}
+        options = {"include": plain, "round_trip": True, "by_alias": False, "warnings": False}
+        encoded = values | self.kind.__pydantic_serializer__.to_python(self.unchecked(values), **options)
+        try:
+            return self.validated(encoded)
+        except REFUSALS:
+            return self.validated_by_alias(encoded)
+
     def parsed(self, values: dict[str, Any]) -> Any:
         """Return what a Pydantic class makes of any input. Raises what the class raises."""
         if self._is_table:
@@ -196,6 +206,12 @@ class RecordModel:
         if not hasattr(self.kind, "__post_init__"):
             return self.kind  # type: ignore[no-any-return]
         return type(self.kind)(self.kind.__name__, (self.kind,), {"__post_init__": lambda _: None})  # type: ignore[no-any-return]
+
+
+def _holds_model(value: object) -> bool:
+    if isinstance(value, dict | list | tuple):
+        return any(map(_holds_model, value.values() if isinstance(value, dict) else value))
+    return hasattr(value, "__pydantic_validator__")
 
 
 def put(record: Any, name: str, value: object) -> None:
