@@ -37,6 +37,7 @@ class Planted(NamedTuple):
     wrong: str
     features: tuple[str, ...] = ()
     faults: tuple[str, ...] = ()
+    drills: str = ALL_DRILLS
 
 
 PLANTED: Final = (
@@ -47,6 +48,7 @@ PLANTED: Final = (
         "self._close_clients(clients, after=before)",
         "pass",
         faults=("isolate",),
+        drills="",  # Sentinel is not asked before drills
     ),
     # The journal
     Planted(
@@ -442,7 +444,7 @@ def plant(planted: Planted, folder: Path) -> None:
 def search(planted: Planted, most_seeds: int = MOST_SEEDS) -> str:
     """Return how a fault was found, or nothing."""
     drawn = (draw(seed, planted.features, planted.faults, other_features=False) for seed in itertools.count(1))
-    cheapest = (replace(plan, drills=ALL_DRILLS) for plan in drawn if len(plan.sites) == 3)
+    cheapest = (replace(plan, drills=planted.drills) for plan in drawn if len(plan.sites) == 3)
     plans = list(itertools.islice(cheapest, most_seeds))
     with tempfile.TemporaryDirectory() as name:
         folder = Path(name)

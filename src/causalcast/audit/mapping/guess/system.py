@@ -333,9 +333,10 @@ def _add_order(system: GuessedSystem, reading: Reading) -> None:
 
 
 def _exceptions_to_order(reading: Reading, topic: Sequence[str]) -> Iterator[str]:
-    """Yield a doubt for each topic whose only consumer gets a publisher's messages in order, but for a few.
+    """Yield a doubt for each topic whose only consumer gets a publisher's messages in order at some times only.
 
-    Consumers that share the work are not expected to keep an order, and neither is a message that is tried again.
+    No order is expected of consumers that share the work, or of a message that is tried again. Nor is it if each
+    third of the messages has disorder, as with several partitions or threads.
     """
     sent = dict(reading.lines("published"))
     retried = {message for message, _ in reading.lines("retried", "failed")}
@@ -344,10 +345,12 @@ def _exceptions_to_order(reading: Reading, topic: Sequence[str]) -> Iterator[str
         if message in sent and message not in retried:
             lanes.setdefault((sent[message].process, _first(line, topic)), {}).setdefault(message, line.process)
     for consumers in lanes.values():
-        late = [later for earlier, later in itertools.pairwise(consumers) if sent[earlier].moment > sent[later].moment]
-        if len(set(consumers.values())) == 1 and 0 < len(late) <= _FEW_INVERSIONS * len(consumers):
+        pairs = enumerate(itertools.pairwise(consumers))
+        late = {3 * at // len(consumers): b for at, (a, b) in pairs if sent[a].moment > sent[b].moment}
+        if len(set(consumers.values())) == 1 and 0 < len(late) < 3:
+            message = late[min(late)]
             yield (
-                f"{consumers[late[0]]} gets most messages in order, but {late[0]} late: "
+                f"{consumers[message]} gets most messages in order, but {message} late: "
                 "if none may be, set order in [promise]"
             )
 
