@@ -111,9 +111,11 @@ OLDEST_TESTS := tests/audit/engine/test_engines.py::test_a_violation_is_shown_wi
 test-oldest: $(VENV)/.has-dev $(VENV)/.has-java $(VENV)/.has-oldest ## A quick part of the tests on the oldest libraries that pyproject.toml allows
 	$(BIN)/python tools/scripts/oldest.py -p no:cacheprovider $(OLDEST_TESTS)
 
-test-spark: $(VENV)/.has-dev $(VENV)/.has-java ## All tests that start Spark: on a Connect server, then on PySpark 3.5 (Java 17)
+test-spark: $(VENV)/.has-dev $(VENV)/.has-java ## All tests that start Spark: on a Connect server, on PySpark 3.5 (Java 17), and on a cluster with a bucket (unshare, micromamba, Maven)
 	CAUSALCAST_TEST_SPARK=connect $(BIN)/pytest -m spark --deselect tests/audit/engine/test_cluster.py tests/audit tests/lab
 	$(BIN)/python tools/scripts/oldest.py -m spark tests/audit tests/lab
+	@$(BIN)/python tools/scripts/s3_programs.py
+	$(BIN)/pytest tests/lab/on_a_cluster.py
 
 pins: $(VENV)/.has-dev ## Renew constraints.txt and constraints-oldest.txt, the versions that these targets install
 	$(BIN)/python tools/scripts/pins.py

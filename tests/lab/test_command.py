@@ -96,6 +96,8 @@ def test_list_names_every_experiment() -> None:
         (("run", "tcb-formulas", "--seeds", "many"), ("--seeds", "'many'")),
         (("run", "tcb-formulas", "--master", "here"), ("--master", "'here'")),
         (("run", "tcb-formulas", "--quick", "--save", "x"), ("--save", "--quick")),
+        (("export", "tcb-formulas", "--out", "s3a://bucket/paper"), ("--out", "s3a://", "local folder")),
+        (("compare", "--all", "--out", "s3a://bucket/page"), ("--out", "s3a://", "local folder")),
         (("compare",), ("--all",)),
         (("compare", "tcb-formulas", "--all"), ("--all",)),
         (("compare", "--all", "--results", "/nowhere"), ("/nowhere", "--results")),

@@ -11,10 +11,13 @@ import pytest
 from pyspark.sql import functions as sql
 
 from causalcast import lab
-from causalcast.lab import frames, measuring
+from causalcast.audit.engine.session import columns_for
+from causalcast.lab import frames, measuring, reading
 from causalcast.lab.errors import MissingRowsError, ResultsUnusableError
-from causalcast.lab.experiment import load, name_of
-from causalcast.lab.sweeps import event_files, grid, records, summary, sweep, task
+from causalcast.lab.experiment import load
+from causalcast.lab.steps import SweepPlan
+from causalcast.lab.sweeps import summary, task
+from causalcast.lab.verdicts.estimate import interval
 from causalcast.simulation import simulate
 from causalcast.trace import JsonLinesWriter, TraceEvent
 from tests.audit.conftest import afar
@@ -61,38 +64,40 @@ cause_wait = {}
 """
 
 
-def swept(file, out, **part):
-    """Do what `lab run --events` does, but in this process. Returns the folder, and the runs' records."""
-    experiment = load(file)
-    runs = grid.runs(experiment, file, all_probes=False, **part)
-    folders = sweep.Folders.under(out, name_of(file))
-    for run in runs:
-        assert task.execute(run, folders.runs, None, events=folders.events) is None
-    event_files.write_runs(folders.runs.parent, experiment, runs)
-    return folders.runs.parent, [records.read(folders.runs, run.key) for run in runs]
+FUNCTIONS = {
+    "latency_ns": frames.latency,
+    "reach_percent": frames.reach,
+    "rmr": frames.redundancy,
+    "metadata_bytes": frames.metadata,
+    "cause_wait_ns": frames.cause_wait,
+    "stability_delay_ns": frames.stability_delay,
+}
 
 
 @pytest.fixture(scope="module")
-def five(tmp_path_factory):
+def five(spark, tmp_path_factory):
+    """The folder of a sweep with events, and by system what its probes measure in a run without them."""
     folder = tmp_path_factory.mktemp("five [systems]")
-    (folder / "five.toml").write_text(SYSTEMS)
-    out, found = swept(str(folder / "five.toml"), folder)
-    return out, {record.parameters["system"]: record.measured for record in found}
+    file = str(folder / "five.toml")
+    Path(file).write_text(SYSTEMS)
+    plan = SweepPlan(load(file), file, str(folder), events=True, all_probes=False)
+    assert not plan.carry_out(spark).swept.failures
+    return folder / "five", {run.parameters["system"]: task.measure(run).measured for run in plan.runs}
 
 
 @pytest.fixture
 def remote(afar):
-    with measuring.columns_for(afar):
+    with columns_for(afar):
         yield afar
 
 
-@pytest.mark.parametrize("metric", measuring.DISTRIBUTIONS, ids=lambda metric: metric.name)
+@pytest.mark.parametrize("metric", FUNCTIONS)
 def test_a_distribution_equals_its_probe_on_all_five_systems_through_connect(remote, five, metric):
     folder, probed = five
-    rows = {row.system: row for row in metric.function(lab.events(remote, folder), ["system"]).collect()}
+    rows = {row.system: row for row in FUNCTIONS[metric](lab.events(remote, folder), ["system"]).collect()}
     for system, measured in probed.items():
-        probe = measured[metric.name]
-        if metric.name == "rmr":
+        probe = measured[metric]
+        if metric == "rmr":
             assert rows[system]["mean"] == pytest.approx(probe), system
         elif probe.count:
             expected = {name: probe.statistic(name) for name in frames.STATISTICS}
@@ -115,12 +120,26 @@ def test_the_load_of_nodes_and_links_equals_the_traffic(remote, five):
         assert busiest / measured["broadcasts"] == pytest.approx(measured["busiest_bytes"])
 
 
-def test_keeping_events_changes_nothing_that_is_measured(five):
+def test_results_have_a_row_for_each_run_and_metric_and_events_change_none(remote, five):
     folder, probed = five
-    file = str(folder.parent / "five.toml")
-    for run in grid.runs(load(file), file, all_probes=False):
-        alone = task.measure(run).measured
-        assert alone["latency_ns"].counts == probed[run.parameters["system"]]["latency_ns"].counts
+    rows = lab.results(remote, folder).collect()
+    found = {(row.system, row.metric): row for row in rows}
+    assert len(rows) == len(found) == sum(map(len, probed.values()))
+    for system, measured in probed.items():
+        latency = found[system, "latency_ns"]
+        assert dict(zip(latency["values"], latency.counts, strict=True)) == measured["latency_ns"].counts
+        assert (latency.seed, latency.value) == (1, pytest.approx(measured["latency_ns"].statistic("mean")))
+        assert (found[system, "sends"].value, found[system, "ended"].text) == (measured["sends"], measured["ended"])
+
+
+def test_a_column_that_differs_between_the_rows_of_a_message_is_that_of_the_measured_row(spark, five):
+    events = lab.events(spark, five[0]).where("system = 'tcb-dynamic'")
+    for metric, kind in (("cause_wait_ns", "deliver"), ("rmr", "broadcast")):
+        rows = FUNCTIONS[metric](events, ["event", "process"]).collect()
+        assert {row.event for row in rows} == {kind}
+        assert len(rows) == 8
+        if metric == "cause_wait_ns":
+            assert sum(row["sum"] for row in rows) == five[1]["tcb-dynamic"][metric].sum
 
 
 def test_the_manuals_question_takes_ten_lines(spark, five, capsys):
@@ -143,9 +162,10 @@ def test_the_manuals_question_takes_ten_lines(spark, five, capsys):
     ],
 )
 def test_an_experiment_of_each_work_gets_its_bundled_figure_from_its_events(spark, tmp_path, name):
-    folder, _ = swept(name, tmp_path, quick=True, seeds=[1])
-    described = event_files.read_runs(folder)
-    found = measuring.summary_of(lab.events(spark, folder), described, print)
+    lab.run(spark, name, tmp_path, quick=True, seeds=[1], events=True)
+    events = reading.read_events(spark, [tmp_path / name])
+    measured = measuring.measure(events, None, tmp_path / "out", print)
+    found = measuring.summary_of(measured, events.sweep)
     kept = {repr(cell.parameters): cell.measured for cell in summary.read(BUNDLED, name).cells}
     pairs = [
         (values[0], kept[repr(cell.parameters)][metric][statistic][0])
@@ -155,24 +175,30 @@ def test_an_experiment_of_each_work_gets_its_bundled_figure_from_its_events(spar
     ]
     assert pairs
     assert [ours for ours, _ in pairs] == pytest.approx([bundled for _, bundled in pairs], rel=1e-5)
-    assert measuring.draw_figures(described, found)
+    assert measured.figures
 
 
 @pytest.mark.usefixtures("spark")
 def test_from_a_sweep_to_tables_and_figures(tmp_path, request):
     file = write_tiny(
-        tmp_path, ('metric = "entries"\nstatistic = "median"', 'metric = "latency_ns"\nstatistic = "median"')
+        tmp_path, ('metric = "entries"\nstatistic = "median"', 'metric = "latency_ns"\nstatistic = "mean"')
     )
     running = ("lab", "run", file, "--named-probes", "--out", str(tmp_path))
-    swept(file, tmp_path, seeds=[7])  # an earlier sweep, whose events must not count
-    assert invoke(*running, "--seeds", "1", "--quick", "--events", "--traces").returncode == 0
+    assert invoke(*running, "--seeds", "7", "--quick", "--events").returncode == 0  # its events must not count
+    assert invoke(*running, "--seeds", "1,2", "--quick", "--events", "--traces").returncode == 0
     request.getfixturevalue("afar")
     done = invoke("measure", str(tmp_path / "tiny"), "--out", str(tmp_path / "out"), "--json")
     report = json.loads(done.stdout)
     assert (report["by"], report["missing"]) == (["stack"], {})
-    assert [(row["stack"], row["count"]) for row in report["metrics"]["latency_ns"]] == [("cbcast", 18), ("tcb", 18)]
+    assert [(row["stack"], row["count"]) for row in report["metrics"]["latency_ns"]] == [("cbcast", 36), ("tcb", 36)]
+    (cell, _) = summary.read(tmp_path / "quick", "tiny").cells
+    assert cell.parameters["stack"] == "tcb"
+    tcb = report["metrics"]["latency_ns"][1]
+    assert (tcb["seeds"], tcb["seed_low"], tcb["seed_high"]) == pytest.approx(
+        (2, *interval(cell.measured["latency_ns"]["mean"])), rel=1e-3
+    )
     with (tmp_path / "out/link_load.csv").open() as table:
-        assert len(list(csv.DictReader(table))) == 2 * 6
+        assert len(list(csv.DictReader(table))) == 2 * 2 * 6
     assert (tmp_path / "out/figure-1-30a.svg").exists()
     assert (tmp_path / "out/measure.html").read_text().count("<img") == 8
 
@@ -194,12 +220,12 @@ def test_a_metric_whose_rows_are_missing_says_which_option_writes_them(spark, tm
 
 def test_members_that_leave_after_the_last_delivery_were_its_audience(spark, tmp_path):
     rows = [
-        ("a", "broadcast", 10), ("b", "deliver", 20), ("early", "leave", 15),
-        ("a", "leave", 30), ("b", "leave", 30), ("deaf", "leave", 30),
+        ("a", 1, "broadcast", 10), ("b", 1, "deliver", 20), ("early", 1, "leave", 15),
+        ("a", 2, "leave", 30), ("b", 2, "leave", 30), ("deaf", 1, "leave", 30),
     ]  # fmt: skip
     with JsonLinesWriter(tmp_path / "all.jsonl") as writer:
-        for process, event, time_ns in rows:
-            writer.write(TraceEvent(process, time_ns, event, "a", 1, time_ns=time_ns))
+        for process, seq, event, time_ns in rows:
+            writer.write(TraceEvent(process, seq, event, "a", 1, time_ns=time_ns))
     assert frames.reach(lab.events(spark, tmp_path)).first()["mean"] == 50
 
 
@@ -208,4 +234,4 @@ def test_a_folder_without_events_and_a_later_schema_are_refused(tmp_path):
     assert_one_line(invoke("lab", "run", "tcb-formulas", "--events", "--out", str(tmp_path)), 2, "needs a [run]")
     (tmp_path / "a.jsonl").write_text('{"process": "a", "seq": 1, "event": "join", "schema": 2}\n')
     with pytest.raises(ResultsUnusableError, match="schema 2"):
-        lab.events(None, tmp_path)
+        reading.find_events([tmp_path])

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import sys
 import tempfile
 from pathlib import Path
@@ -16,7 +15,7 @@ from causalcast.demo.workload import TalkPlan
 def main() -> None:
     """Run the demonstration, and report its table unless the machine was overloaded."""
     with tempfile.TemporaryDirectory() as folder:
-        runs = asyncio.run(perform(SYSTEMS, Path(folder), TalkPlan(), lambda system: print(system.title, flush=True)))
+        runs = perform(SYSTEMS, Path(folder), TalkPlan(), lambda system: print(system.title, flush=True))
         rows = figures_of(*judge_and_measure(runs, print))
     if overloaded := [row.title for row in rows if row.was_overloaded]:
         sys.exit(f"the members of {', '.join(overloaded)} waited for a core: run this again on an idle machine")
@@ -26,7 +25,7 @@ def main() -> None:
             {
                 "replies_early": row.replies_early,
                 "median_ms": round(row.median_ms),
-                "copies": round(row.copies, 1),
+                "redundancy": round(row.redundancy, 1),
                 "metadata_bytes": round(row.metadata_bytes),
             },
             row.verdict,

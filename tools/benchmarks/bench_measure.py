@@ -1,8 +1,8 @@
-"""The metrics over DataFrames beside a hand-written PySpark job, their growth, and what link rows add to a run.
+"""`causalcast measure` beside a hand-written PySpark job, and what link rows add to a run.
 
-Each job has a process and a JVM of its own, with the settings of `causalcast measure`. CPU time is that of both, from
-the first query on. The events are made up: 20 processes broadcast in turn, and each copy is sent, received, delivered
-and found stable. The hand-written job knows that there is one run, one topic, and no member that comes or goes.
+Each job has a process and a JVM of its own, with the command's settings. CPU time is that of both, from start to end.
+The events are those of the five systems with three seeds; the large sweep is ten copies of them. The hand-written job
+knows that no member comes or goes, checks nothing, has no intervals, and writes no files.
 """
 
 from __future__ import annotations
@@ -11,138 +11,119 @@ import argparse
 import json
 import math
 import os
-import resource
 import subprocess
 import sys
 import tempfile
 import time
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
-import numpy as np
-import pyarrow as pa
 import pyarrow.parquet as pq
-from pyspark.sql import functions as sql
+from msgspec.structs import replace
 
 from benchmarks import report
 from causalcast import lab
 from causalcast.audit.engine.session import compile_plans, spark_session
-from causalcast.lab import frames, measuring
 from causalcast.lab.experiment import load
+from causalcast.lab.sweeps import folder as folders
 from causalcast.lab.sweeps import grid, task
 from causalcast.trace import ParquetWriter
 
-if TYPE_CHECKING:
-    from pyspark.sql import Column, DataFrame, SparkSession
-
-PROCESSES: Final = 20
-ROWS_OF_A_MESSAGE: Final = 4 * (PROCESSES - 1) + 1
-MESSAGES_IN_A_FILE: Final = 10_000
 SIMULATED: Final = ("tcb-checker", "pc-broadcast-causal-order", "vcube-ps-one-publisher")
+COPIES: Final = 10
+FIVE_SYSTEMS: Final = """
+title = "The five systems"
+source = "ours"
+shows = "What measuring costs."
+repetitions = 3
+parameters = { nodes = 16 }
+grid = { stack = ["tcb-dynamic", "pc", "cptcast", "vcube-ps", "locamu"] }
+probes = { latency = {} }
+
+[run]
+stack = "$stack"
+nodes = "$nodes"
+workload = { workload = "broadcasts", messages = 24, interval = "exponential:300", begin_ns = 30_000_000_000 }
+network = { delay = "uniform:5:80" }
+until_ns = 60_000_000_000
+"""
+_AT_PROCESSES: Final = """
+select run, stack, nodes, origin, counter, process, count_if(event = 'send') as copies,
+    min(if(event = 'broadcast', time_ns, null)) as sent, min(if(event = 'receive', time_ns, null)) as arrived,
+    min(if(event = 'deliver', time_ns, null)) as delivered, min(if(event = 'stable', time_ns, null)) as stable
+from events where origin is not null group by all
+"""
+_VALUES: Final = {
+    "latency_ns": "delivered - min(sent) over message",
+    "stability_delay_ns": "stable - min(sent) over message",
+    "cause_wait_ns": "delivered - arrived",
+    "reach_percent": "if(sent is null, null, 100 * count(delivered) over message / (nodes - 1))",
+    "rmr": "if(sent is null, null, sum(copies) over message / count(delivered) over message - 1)",
+}
 
 
-def write_events(folder: Path, rows: int) -> None:
-    """Write about so many rows."""
-    folder.mkdir()
-    names = pa.array([f"p{number}" for number in range(PROCESSES)])
-    draw = np.random.default_rng(1)
-    messages = rows // ROWS_OF_A_MESSAGE
-    for first in range(0, messages, MESSAGES_IN_A_FILE):
-        own = np.arange(first, min(first + MESSAGES_IN_A_FILE, messages))
-        copy = np.repeat(own, PROCESSES - 1)
-        other = (copy + 1 + np.tile(np.arange(PROCESSES - 1), own.size)) % PROCESSES
-        arrival = draw.integers(10**6, 10**8, copy.size)
-        delivery = arrival + draw.integers(0, 10**7, copy.size)
-        tables = [
-            pa.table(
-                {
-                    "process": names.take(process),
-                    "seq": message + 1,
-                    "event": pa.repeat(event, message.size),
-                    "origin": names.take(message % PROCESSES),
-                    "counter": message // PROCESSES + 1,
-                    "peer": names.take(peer),
-                    "time_ns": message * 10**6 + after,
-                    "payload_bytes": np.full(message.size, 100),
-                    "overhead_bytes": 20 + message % 50,
-                }
-            )
-            for event, message, process, peer, after in (
-                ("broadcast", own, own % PROCESSES, own % PROCESSES, 0),
-                ("send", copy, copy % PROCESSES, other, 0),
-                ("receive", copy, other, copy % PROCESSES, arrival),
-                ("deliver", copy, other, other, delivery),
-                ("stable", copy, other, other, 3 * delivery),
-            )
-        ]
-        events = pa.concat_tables(tables).sort_by("time_ns")
-        pq.write_table(events, folder / f"{first}.parquet", compression="zstd")
+def write_sweeps(out: Path) -> list[Path]:
+    """Write the small sweep and the large one, and return their folders."""
+    (out / "small.toml").write_text(FIVE_SYSTEMS, encoding="utf-8")
+    with spark_session(None) as spark, folders.using(spark):
+        compile_plans(spark)
+        lab.run(spark, out / "small.toml", out, events=True)
+        index = folders.SweepFolder(out / "small").index(folders.EVENTS)
+        assert index is not None
+        large = folders.SweepFolder(out / "large")
+        rows = spark.read.parquet(str(out / "small" / "rows")).drop("batch").coalesce(1)
+        runs = []
+        for copy in range(COPIES):
+            batch = large.commit(rows.withColumn("run", rows.run.substr(copy + 1, 12)))[0].batch
+            runs += [
+                replace(run, key=run.key[copy : copy + 12], seed=run.seed + 3 * copy, batch=batch) for run in index.runs
+            ]
+        kinds = {kind: COPIES * count for kind, count in index.kinds.items()}
+        large.write_index(folders.EVENTS, replace(index, runs=tuple(runs), kinds=kinds))
+    return [out / "small", out / "large"]
 
 
-def by_the_library(spark: SparkSession, folder: str) -> list[float]:
-    """All metrics by `frames`. Returns a figure of each."""
-    events = lab.events(spark, folder)
-    means = [metric.function(events, ()).collect()[0]["mean"] for metric in measuring.DISTRIBUTIONS]
-    nodes = frames.node_load(events).collect()
-    return [*means, max(row["bytes_out"] for row in nodes), len(frames.link_load(events).collect())]
+def by_hand(sweep: str) -> dict[str, dict[str, float | None]]:
+    """All metrics, as somebody would write them down for these events alone. Returns the means, by metric and stack."""
 
+    def statistics(value: str) -> str:
+        others = ", ".join(f"{function}({value})" for function in ("count", "min", "max", "sum"))
+        return f"avg({value}) as {value}, {others}, percentile_approx({value}, array(0.5, 0.9, 0.99), 10000)"
 
-def by_hand(spark: SparkSession, folder: str) -> list[float]:
-    """The same figures, as somebody would write them down for these events alone."""
-    events = spark.read.parquet(folder)
-    message = ["origin", "counter"]
-    sent, sends, receives, delivers, stables = (
-        events.where(events.event == kind) for kind in ("broadcast", "send", "receive", "deliver", "stable")
-    )
-
-    def mean(rows: DataFrame, value: Column) -> float:
-        quantiles = sql.percentile_approx(value, [0.5, 0.9, 0.99], frames.EXACT_VALUES)
-        others = (sql.count(value), sql.min(value), sql.max(value), sql.sum(value), quantiles)
-        return float(rows.agg(sql.avg(value), *others).collect()[0][0])
-
-    since = sent.select(*message, sql.col("time_ns").alias("since"))
-    elapsed = (sql.col("time_ns") - sql.col("since")).cast("double")
-    receivers = delivers.groupBy(*message).agg(sql.count("*").alias("receivers"))
-    arrivals = receives.groupBy(*message, "process").agg(sql.min("time_ns").alias("since"))
-    size = sql.sum(sql.col("payload_bytes") + sql.col("overhead_bytes")).alias("bytes")
-    links = sends.groupBy("process", "peer").agg(sql.count("*"), size).collect()
-    nodes = [sends.groupBy(end).agg(sql.count("*"), size).collect() for end in ("process", "peer")]
-    audience = events.select("process").distinct().count() - 1
-    return [
-        mean(delivers.join(since, message), elapsed),
-        mean(since.join(receivers, message, "left").fillna(0), 100 * sql.col("receivers") / audience),
-        mean(sends.groupBy(*message).count().join(receivers, message), sql.col("count") / sql.col("receivers") - 1),
-        mean(sends, sql.col("overhead_bytes")),
-        mean(delivers.join(arrivals, [*message, "process"]), elapsed),
-        mean(stables.join(since, message), elapsed),
-        max(row["bytes"] for row in nodes[0]),
-        len(links),
-    ]
-
-
-def _job(kind: str, folder: str) -> None:
     with spark_session(None) as spark:
         compile_plans(spark)
-        java: Any = spark.sparkContext._jvm
-        stat = Path(f"/proc/{java.ProcessHandle.current().pid()}/stat")
-
-        def cpu_seconds() -> float:
-            ticks = stat.read_text().rpartition(")")[2].split()[11:13]
-            return time.process_time() + sum(map(int, ticks)) / os.sysconf("SC_CLK_TCK")
-
-        began = cpu_seconds()
-        figures = (by_hand if kind == "hand" else by_the_library)(spark, folder)
-        seconds = cpu_seconds() - began
-        # In local mode the executors share the driver's JVM. What stays after a collection is the driver's.
-        java.System.gc()
-        heap = java.Runtime.getRuntime().totalMemory() - java.Runtime.getRuntime().freeMemory()
-    python = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * 1024
-    print(json.dumps({"figures": figures, "cpu": seconds, "mib": (python + heap) / 2**20}))
+        there = folders.SweepFolder(sweep)
+        index = there.index(folders.EVENTS)
+        assert index is not None
+        there.events(spark, index.runs).createTempView("events")
+        columns = ", ".join(f"{text} as {name}" for name, text in _VALUES.items())
+        values = f"select stack, {columns} from ({_AT_PROCESSES}) window message as (partition by run, origin, counter)"
+        rows = spark.sql(f"select stack, {', '.join(map(statistics, _VALUES))} from ({values}) group by all").collect()
+        sends = "from events where event = 'send'"
+        spark.sql(f"select stack, {statistics('overhead_bytes')} {sends} and origin is not null group by all").collect()
+        spark.sql(
+            f"select run, process, peer, count(*), sum(payload_bytes + overhead_bytes) {sends} group by all"
+        ).collect()
+    return {name: {row.stack: row[name] for row in rows} for name in _VALUES}
 
 
-def _in_a_process(kind: str, folder: Path) -> Any:
-    line = [sys.executable, "-m", __spec__.name, "--job", kind, str(folder)]
-    return json.loads(subprocess.run(line, check=True, stdout=subprocess.PIPE).stdout)
+def _in_a_process(*arguments: object) -> tuple[Any, float]:
+    """Return what a module prints as JSON, and the CPU seconds of its process and its JVM."""
+    before = sum(os.times()[2:4])
+    done = subprocess.run([sys.executable, "-m", *map(str, arguments)], check=True, stdout=subprocess.PIPE)
+    return json.loads(done.stdout), sum(os.times()[2:4]) - before
+
+
+def beside_a_hand_written_job(sweep: Path) -> report.Case:
+    """The CPU time of the command over that of `by_hand`, which must find the same means."""
+    ours, seconds = _in_a_process("causalcast", "measure", sweep, "--out", f"{sweep}-measured", "--json")
+    theirs, peer = _in_a_process(__spec__.name, "--by-hand", sweep)
+    for name, means in theirs.items():
+        if not all(math.isclose(row["mean"], means[row["stack"]], abs_tol=1e-9) for row in ours["metrics"][name]):
+            raise SystemExit(f"the two jobs differ: {ours['metrics'][name]} and {means}")
+    rows = sum(json.loads((sweep / folders.EVENTS).read_bytes())["kinds"].values())
+    figures = {"rows": rows, "cpu_seconds": seconds, "peer_cpu_seconds": peer, "ratio_to_peer": seconds / peer}
+    return report.Case("`measure`, beside a hand-written job", figures)
 
 
 def link_rows(name: str, folder: Path) -> report.Case:
@@ -164,25 +145,13 @@ def link_rows(name: str, folder: Path) -> report.Case:
 def main() -> None:
     """Measure, print, and keep the figures."""
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--rows", type=int, default=10_000_000)
-    parser.add_argument("--job", nargs=2, help=argparse.SUPPRESS)
+    parser.add_argument("--by-hand", help=argparse.SUPPRESS)
     options = parser.parse_args()
-    if options.job:
-        _job(*options.job)
+    if options.by_hand:
+        print(json.dumps(by_hand(options.by_hand)))
         return
-    cases = []
     with tempfile.TemporaryDirectory() as scratch:
-        for rows in (options.rows // 10, options.rows):
-            folder = Path(scratch, str(rows))
-            write_events(folder, rows)
-            ours = _in_a_process("library", folder)
-            figures = {"rows": rows, "cpu_seconds": ours["cpu"], "driver_mib": ours["mib"]}
-            if rows == options.rows:
-                theirs = _in_a_process("hand", folder)
-                if not all(map(math.isclose, ours["figures"], theirs["figures"])):
-                    raise SystemExit(f"the two jobs differ: {ours['figures']} and {theirs['figures']}")
-                figures |= {"peer_cpu_seconds": theirs["cpu"], "ratio_to_peer": ours["cpu"] / theirs["cpu"]}
-            cases.append(report.Case("all metrics" + (", beside a hand-written job" * (rows == options.rows)), figures))
+        cases = [beside_a_hand_written_job(sweep) for sweep in write_sweeps(Path(scratch))]
         cases += [link_rows(name, Path(scratch)) for name in SIMULATED]
     report.write("measure", cases)
 

@@ -16,7 +16,7 @@ from causalcast.audit.engine import javas, tuning
 from harness.processes import SyncChild
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Iterator, Mapping, Sequence
 
 SPARK: Final = Path(pyspark.__file__).parent
 PATIENCE: Final = 200.0
@@ -68,8 +68,9 @@ class _Daemons:
         self._stack.callback(process.terminate)
         self._running.append(process)
 
-    def deploy(self, role: str, *arguments: str) -> None:
+    def deploy(self, role: str, *arguments: str, within: Sequence[str] = ()) -> None:
         self.start(
+            *within,
             *(self.environment["CAUSALCAST_JAVA"], "-Xmx256m", *tuning.QUICK_JAVA.split()),
             *("-cp", f"{tuning.busiest_jars()}{os.pathsep}{SPARK}/jars/*", f"org.apache.spark.deploy.{role}"),
             *("--host", "127.0.0.1", "--port", "0", "--webui-port", "0", *arguments),
@@ -93,6 +94,34 @@ def cluster(folder: Path) -> Iterator[tuple[str, dict[str, str]]]:
         master = daemons.logged(r"master at (spark://\S+).*New state: ALIVE")
         daemons.deploy("worker.Worker", "-c", "2", "-m", "2g", "-d", str(folder / "work"), master)
         daemons.logged(r"(Successfully registered)")
+        yield master, daemons.environment
+
+
+@contextlib.contextmanager
+def separate_machines(
+    folder: Path, unshared: Path, settings: Mapping[str, str], environment: Mapping[str, str]
+) -> Iterator[tuple[str, dict[str, str]]]:
+    """As `cluster`, with two workers that are like two other machines. It needs `unshare`, and Linux 5.6.
+
+    Each has its own address of loopback, an empty folder in place of `unshared`, and a monotonic clock that is ahead.
+    """
+    with contextlib.ExitStack() as stack:
+        daemons = _Daemons(folder, stack)
+        daemons.environment |= environment
+        with (folder / "spark-defaults.conf").open("a") as defaults:
+            defaults.writelines(f"{name} {value}\n" for name, value in settings.items())
+        daemons.deploy("master.Master")
+        master = daemons.logged(r"master at (spark://\S+).*New state: ALIVE")
+        for number in (1, 2):
+            apart = ["unshare", "--map-root-user", "--mount", "--time", f"--monotonic={3600 * number}"]
+            # With `exec`, the worker is the process that is ended later.
+            apart += ["sh", "-c", 'mount -t tmpfs none "$0" && exec "$@"', str(unshared)]
+            # Spark starts a speculative attempt only on another host.
+            host = f"127.0.0.{number + 1}"
+            apart += ["env", f"SPARK_LOCAL_IP={host}"]
+            work = str(folder / f"work-{number}")
+            daemons.deploy("worker.Worker", "--host", host, "-c", "1", "-m", "2g", "-d", work, master, within=apart)
+        daemons.logged(r"(Successfully registered).*Successfully registered")
         yield master, daemons.environment
 
 

@@ -20,7 +20,7 @@ HEADINGS = {
     # The demonstration
     "verdict": "Verdict",
     "replies_early": "Replies seen too early",
-    "copies": "Copies for a delivery",
+    "redundancy": "Redundancy",
     "metadata_bytes": "Metadata (bytes)",
     # Long links
     "wall_s": "Time (s)",

@@ -26,7 +26,7 @@ from causalcast.audit.broadcasts.logs.further import check_names
 from causalcast.audit.engine.base import EngineName, LocalEngine, StageEngine
 from causalcast.audit.engine.frames import collected, is_frame
 from causalcast.audit.engine.progress import step
-from causalcast.audit.engine.session import is_connect, spark_session
+from causalcast.audit.engine.session import spark_session
 from causalcast.audit.errors import AuditError, InputUnusable
 from causalcast.audit.kafka import KafkaTopic
 from causalcast.audit.mapping.file import LogMapping, MappingSource, load_mapping
@@ -41,7 +41,7 @@ from causalcast.audit.mapping.guess.offer import (
 from causalcast.audit.mapping.guess.sample import MOST_RECORDS
 from causalcast.audit.reading import reader
 from causalcast.audit.reading.sources import Inputs, find_inputs
-from causalcast.audit.reading.storage import connectors, is_remote, output_folder
+from causalcast.audit.reading.storage import connectors_of, is_remote, output_folder
 from causalcast.audit.rules import AuditRules, Wildcards
 from causalcast.model.properties import ACROSS_TOPICS, NAMED, is_further
 
@@ -195,11 +195,11 @@ def audit_in_session(  # noqa: PLR0913 - the options of the command
     from causalcast.audit.engine.spark import as_frame, running  # noqa: PLC0415 - the local engine needs no PySpark
 
     rules = AuditRules(members_throughout, grace, across_topics, wildcards)
-    with _connectors_of(session):
+    with connectors_of(session):
         sources, mapping = _guessed(sources, mapping, None, on_guess, message_id)
     audit = _Audit.of(sources, crashed, processes, properties, rules, mapping)
     record = _record(audit.mapping, topic, group, kafka_options)
-    with named_errors(None), tempfile.TemporaryDirectory() as folder, _connectors_of(session), audit.offering(None):
+    with named_errors(None), tempfile.TemporaryDirectory() as folder, connectors_of(session), audit.offering(None):
         audit = audit.listed(None)
         if (queue := audit.of_queue(progress, record)) is not None:
             result, tables = queue.in_session(session)
@@ -238,16 +238,8 @@ def _session(master: str | None, say: Callable[[str], None] | None) -> Iterator[
     with contextlib.ExitStack() as stack:
         with step(say, "Starting Spark"):
             session = stack.enter_context(spark_session(master))
-        with _connectors_of(session):
+        with connectors_of(session):
             yield session
-
-
-def _connectors_of(session: SparkSession) -> contextlib.AbstractContextManager[None]:
-    if is_connect(session):  # its Java is out of reach
-        return contextlib.nullcontext()
-    from causalcast.audit.reading.hadoop import connector  # noqa: PLC0415 - the local engine needs no PySpark
-
-    return connectors(partial(connector, session))
 
 
 @contextlib.contextmanager

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import functools
 import time
 from typing import TYPE_CHECKING, Final, NamedTuple
@@ -17,7 +16,7 @@ from causalcast.audit.engine.session import spark_session
 from causalcast.audit.pipeline import run_audit
 from causalcast.audit.report import finding_lines, write_report
 from causalcast.demo.network import HIGH_SECONDS, LOW_SECONDS, SLOW, SLOW_FACTOR
-from causalcast.demo.stage import CONTROL, SYSTEMS, judges_prices, perform
+from causalcast.demo.stage import CONTROL, SYSTEMS, DemoError, judges_prices, perform
 from causalcast.demo.workload import MEMBERS, SCRIPT
 from causalcast.lab import events, measure_page, measuring
 
@@ -42,8 +41,8 @@ HEADINGS: Final = (
     "verdict",
     "replies seen too early",
     "median latency (ms)",
-    "copies for a delivery",
-    "metadata (bytes)",
+    "mean redundancy",
+    "mean metadata (bytes)",
 )
 
 
@@ -79,7 +78,8 @@ class SystemFigures(NamedTuple):
     verdict: str
     replies_early: int
     median_ms: float
-    copies: float
+    redundancy: float
+    """The copies that are sent for each delivery, less 1."""
     metadata_bytes: float
     was_overloaded: bool
 
@@ -89,9 +89,9 @@ class SystemFigures(NamedTuple):
             self.title,
             self.verdict,
             f"{self.replies_early:,}",
-            f"{self.median_ms:,.0f}" + "*" * self.was_overloaded,
-            f"{self.copies:.1f}",
-            f"{self.metadata_bytes:.0f}",
+            measure_page.figure(self.median_ms) + "*" * self.was_overloaded,
+            measure_page.figure(self.redundancy),
+            measure_page.figure(self.metadata_bytes),
         )
 
 
@@ -116,7 +116,7 @@ def demonstrate(out: Path, plan: TalkPlan, console: Console) -> bool:
     )
     say(setting)
     # Spark starts only after the runs, which it would slow down.
-    runs = asyncio.run(perform(SYSTEMS, out, plan, lambda system: step(f"talking on {system.title}")))
+    runs = perform(SYSTEMS, out, plan, lambda system: step(f"talking on {system.title}"))
     step("starting Spark")
     judged, found = judge_and_measure(runs, step)
     rows = [each.cells() for each in figures_of(judged, found)]
@@ -150,14 +150,16 @@ def judge_and_measure(
             audit = run_audit([run.folder / "traces"], out=run.folder / "audit", grace=0)
             write_report(audit, run.folder / "audit" / "report.html")
             judged.append(JudgedRun(run, audit))
+        step("measuring")
         parts = (
             events(spark, run.folder / "traces", run.folder / "links").withColumn("run", sql.lit(run.system.title))
             for run in runs
         )
-        rows = functools.reduce(DataFrame.unionByName, parts).drop("context").coalesce(1).cache()
+        rows = functools.reduce(DataFrame.unionByName, parts).coalesce(1)
         metrics = [metric for metric in measuring.DISTRIBUTIONS if metric.name in SHOWN]
-        found = measuring.distributions(rows, ["run"], lambda name: step(f"measuring {name}"), metrics)
-        rows.unpersist()
+        found = measuring.distributions(rows, ["run"], metrics)
+    for why in found.missing.values():
+        raise DemoError(f"not measured: {why}")
     titles = [run.system.title for run in runs]
     for table in found.tables.values():
         table.sort(key=lambda row: titles.index(row["run"]))
@@ -173,7 +175,7 @@ def figures_of(judged: Sequence[JudgedRun], found: measuring.Measurement) -> lis
             each.verdict,
             each.total("replies_early"),
             measured["latency_ns", title]["median"] / 1e6,
-            measured["rmr", title]["mean"] + 1,
+            measured["rmr", title]["mean"],
             measured["metadata_bytes", title]["mean"],
             _was_overloaded(each.run),
         )

@@ -2,18 +2,17 @@
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import shutil
-import sys
 import time
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from functools import partial
+from typing import TYPE_CHECKING, Final, NamedTuple
 
-import msgspec
-
-from causalcast.demo.member import Close, Enter, PickPort, Played, TakeTopic, Talk
-from causalcast.demo.network import DelayingRelay
+from causalcast.demo.member import DemoMember
 from causalcast.demo.workload import MEMBERS
+from causalcast.lab.errors import MeasurementError
+from causalcast.lab.sockets.children import MemberProcess, ask_all
+from causalcast.lab.sockets.relay import LOOPBACK
 from causalcast.model import CausalcastError
 from causalcast.protocols import stack
 
@@ -28,7 +27,7 @@ CONTACTS: Final = {"rachel": "", "ross": "rachel", "phoebe": "rachel", "joey": "
 LEAD_SECONDS: Final = 0.7
 """From the last member's entry to the first message, in which the links come up."""
 RUN_SECONDS: Final = 90.0
-"""The longest time that one run may take."""
+"""The longest time that one talk may take."""
 
 
 class DemoError(CausalcastError, RuntimeError):
@@ -69,77 +68,36 @@ def judges_prices(system: System) -> bool:
     return system == CONTROL or "tags" in stack(system.stack).capabilities
 
 
-class _MemberProcess(NamedTuple):
-    name: str
-    process: asyncio.subprocess.Process
-    log: Path
-
-    async def ask(self, order: msgspec.Struct, answer: Any = None) -> Any:
-        """Give an order, and return its answer, which has the type `answer`. Raises `DemoError`."""
-        assert self.process.stdin is not None
-        assert self.process.stdout is not None
-        self.process.stdin.write(msgspec.json.encode(order) + b"\n")
-        if line := await self.process.stdout.readline():
-            return msgspec.json.decode(line, type=answer)
-        raise DemoError(f"the member {self.name} has ended with status {await self.process.wait()}; see {self.log}")
-
-    async def end(self) -> None:
-        with contextlib.suppress(ProcessLookupError):
-            self.process.kill()
-        await self.process.communicate()
-
-
-async def perform(
+def perform(
     systems: Sequence[System], out: Path, plan: TalkPlan, progress: Callable[[System], None]
 ) -> list[Performance]:
     """Run the plan on each system, and write its traces to a folder below `out`. Raises `DemoError`."""
     out.mkdir(parents=True, exist_ok=True)
-    async with contextlib.AsyncExitStack() as ending:
+    with contextlib.ExitStack() as ending:
         members = {}
         for name in MEMBERS:
-            log = out / f"{name}.log"
-            pipe = asyncio.subprocess.PIPE
-            with log.open("wb") as errors:
-                # With -P, the user's working folder cannot hide a module.
-                line = (sys.executable, "-P", "-m", "causalcast.demo.member", name)
-                process = await asyncio.create_subprocess_exec(*line, stdin=pipe, stdout=pipe, stderr=errors)
-            members[name] = _MemberProcess(name, process, log)
-            ending.push_async_callback(members[name].end)
+            with (out / f"{name}.log").open("wb") as log:
+                process = MemberProcess(name, partial(DemoMember, name, plan), log=log)
+            members[name] = ending.enter_context(contextlib.closing(process))
         done = []
         for system in systems:
             progress(system)
             try:
-                async with asyncio.timeout(RUN_SECONDS):
-                    done.append(await _run(system, members, out / system.stack, plan))
-            except TimeoutError:
-                raise DemoError(f"{system.title} was not done after {RUN_SECONDS:g} s; see the logs in {out}") from None
+                done.append(_run(system, members, out / system.stack))
+            except MeasurementError as error:
+                raise DemoError(f"{system.title}: {error}; see the logs in {out}") from error
         return done
 
 
-async def _run(system: System, members: Mapping[str, _MemberProcess], folder: Path, plan: TalkPlan) -> Performance:
-    async def ask_all(order: msgspec.Struct, answer: Any = None) -> dict[str, Any]:
-        answers = await asyncio.gather(*(member.ask(order, answer) for member in members.values()))
-        return dict(zip(members, answers, strict=True))
-
+def _run(system: System, members: Mapping[str, MemberProcess], folder: Path) -> Performance:
     for part in ("traces", "links", "audit"):
         shutil.rmtree(folder / part, ignore_errors=True)
-    has = stack(system.stack).capabilities
-    files = (system.stack, str(folder / "traces"), str(folder / "links"))
-    relays = {name: DelayingRelay(name, port, plan.seed) for name, port in (await ask_all(PickPort(), int)).items()}
-    try:
-        where = {name: await relay.start() for name, relay in relays.items()}
-        for name, contact in CONTACTS.items():
-            peers = {peer: at for peer, at in where.items() if peer != name} if "peers" in has else {}
-            join = [where[contact]] if contact and not peers else []
-            await members[name].ask(Enter(*files, peers, join, where[name] if "advertise" in has else None))
-        if "unsubscribe" in has:
-            await ask_all(TakeTopic())
-        for relay in relays.values():
-            relay.began = time.monotonic() + LEAD_SECONDS
-        played = await ask_all(Talk(plan, time.time() + LEAD_SECONDS, judges_prices(system)), Played)
-        await ask_all(Close())
-    finally:
-        for relay in relays.values():
-            await relay.stop()
+    addresses = ask_all(members.values(), "listen", LOOPBACK)
+    for name, contact in CONTACTS.items():
+        members[name].ask("open", system.stack, addresses, contact, folder)
+    if "unsubscribe" in stack(system.stack).capabilities:
+        ask_all(members.values(), "take_topic")
+    played = ask_all(members.values(), "talk", time.time() + LEAD_SECONDS, judges_prices(system), patience=RUN_SECONDS)
+    ask_all(members.values(), "close")
     late = sorted(seconds for each in played.values() for seconds in each.late_seconds)
     return Performance(system, folder, {name: each.score for name, each in played.items()}, late[len(late) * 9 // 10])

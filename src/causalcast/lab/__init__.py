@@ -1,35 +1,87 @@
 """The laboratory: experiments as data, swept on Spark, their results beside what the cited works report.
 
 `experiment` loads a file in the terms of `model`. `sweeps` makes runs of the experiment, measures them by `metrics`,
-and keeps a summary; `steps` does these in order. `verdicts` compares the summary with the cited works, and `reports`
-and `export` show the outcome. `events` gives the events of a sweep or a trace as a DataFrame, and `frames` has the
-works' metrics over it. Spark, Arrow and Matplotlib are imported only by what needs them.
+and keeps their rows and a summary; `steps` does these in order. `verdicts` compares the summary with the cited works,
+and `reports` and `export` show the outcome. `run`, `results` and `events` are for a Spark session of your own, and
+`frames` has the works' metrics over events. Spark, Arrow and Matplotlib are imported only by what needs them.
 """
 
 from __future__ import annotations
 
+import os
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    import os
+    from collections.abc import Iterable
 
     from pyspark.sql import DataFrame, SparkSession
 
-__all__ = ["events"]
+__all__ = ["events", "results", "run"]
 
 
-def events(spark: SparkSession, folder: str | os.PathLike[str], *more: str | os.PathLike[str]) -> DataFrame:
-    """Return the events of a sweep or of a trace as a DataFrame, for the metrics of `causalcast.lab.frames`.
+def run(
+    spark: SparkSession,
+    experiment: str | os.PathLike[str],
+    out: str | os.PathLike[str] = "build/lab",
+    *,
+    seeds: Iterable[int] | None = None,
+    quick: bool = False,
+    events: bool = False,
+    traces: bool = False,
+) -> DataFrame:
+    """Sweep an experiment on your own Spark session, as `causalcast lab run` does, and return its `results`.
 
-    `folder` is that of an experiment after `lab run --events`, such as `build/lab/NAME`. The DataFrame then has the
-    columns of the trace, `run`, `seed`, and one for each parameter.
-
-    Otherwise `folder` and `more` are the files and folders of one run's trace, such as a group's `trace` and its
-    `link_trace`. A line that cannot be read gives a row whose `event` is null. Executors must see the same paths.
+    `experiment` is a bundled name or a `.toml` file. The rows go to the folder `out/NAME`, a path or a URI, and runs
+    that are there already are not repeated. The other arguments are the command's options. The audit's verdicts on
+    `traces` are the metric `findings`. The session, classic or Connect, keeps its settings and goes on afterwards.
 
     Raises:
-        ResultsUnusableError: there are no events, or they are of a later version.
+        ExperimentInvalidError: the experiment cannot be used.
+        ResultsUnusableError: a run has failed. The others are finished and kept, and `results` has them.
+        AuditError: Spark cannot run a job, or cannot write to `out`.
     """
-    from causalcast.lab.reading import read_events  # noqa: PLC0415 - Spark is optional, and slow to import
+    from causalcast.lab.experiment import load  # noqa: PLC0415 - see `results`
+    from causalcast.lab.steps import SweepPlan  # noqa: PLC0415
 
-    return read_events(spark, [folder, *more])
+    file = os.fspath(experiment)
+    given = None if seeds is None else tuple(dict.fromkeys(seeds))
+    plan = SweepPlan(load(file), file, os.fspath(out), given, quick, traces, events)
+    plan.carry_out(spark)
+    return results(spark, plan.path)
+
+
+def results(spark: SparkSession, folder: str | os.PathLike[str], *, partial: bool = False) -> DataFrame:
+    """Return what the probes of a sweep have measured as a DataFrame, with a row for each run and metric.
+
+    `folder` is the path or URI of an experiment after `lab run`, such as `build/lab/NAME`. The rows are those of the
+    last sweep there. Their columns are `run`, `seed`, one for each parameter, `metric`, and `value` or `text`. Of a
+    distribution, `value` is the mean, and `values`, `counts` and `sum` have the rest.
+
+    Raises:
+        ResultsUnusableError: there is no sweep, or a file of it is missing or there twice. Also if a run has failed,
+            unless `partial` is true: the others alone may be biased.
+    """
+    from causalcast.lab.reading import read_results  # noqa: PLC0415 - Spark is optional, and slow to import
+
+    return read_results(spark, folder, partial=partial)
+
+
+def events(
+    spark: SparkSession, folder: str | os.PathLike[str], *more: str | os.PathLike[str], partial: bool = False
+) -> DataFrame:
+    """Return the events of a sweep or of a trace as a DataFrame, for the metrics of `causalcast.lab.frames`.
+
+    `folder` is the path or URI of an experiment after `lab run --events`, such as `build/lab/NAME`. The DataFrame then
+    has the columns of the trace, `run`, `seed`, and one for each parameter.
+
+    Otherwise `folder` and `more` are the files and folders of one run's trace, such as a group's `trace` and its
+    `link_trace`. They are found as the audit finds them, and read once to check that each log is there once and whole.
+    A line that cannot be read gives a row whose `event` is null. Executors must reach the files.
+
+    Raises:
+        ResultsUnusableError: there are no events, or they are stale, incomplete, doubled, of several runs or of a
+            later version. Also if a run of the sweep has failed, unless `partial` is true.
+    """
+    from causalcast.lab.reading import read_events  # noqa: PLC0415 - see `results`
+
+    return read_events(spark, [folder, *more], partial=partial).rows

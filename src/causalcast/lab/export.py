@@ -14,7 +14,6 @@ import msgspec
 
 from causalcast.extras import require
 from causalcast.lab.errors import ResultsUnusableError
-from causalcast.lab.histogram import Histogram
 from causalcast.lab.metrics import metrics_of
 from causalcast.lab.reports import latex, page, plots
 from causalcast.lab.sweeps.code import write_sources
@@ -29,7 +28,7 @@ if TYPE_CHECKING:
 
     from causalcast.lab.experiment import Experiment, Plot
     from causalcast.lab.sweeps.code import UserModule
-    from causalcast.lab.sweeps.records import RunRecord
+    from causalcast.lab.sweeps.gather import RunDistribution
     from causalcast.lab.sweeps.summary import Summary
 
 __all__ = ["Results", "load"]
@@ -84,7 +83,7 @@ def export(
     experiment: Experiment,
     content: bytes,
     summary: Summary,
-    records: Sequence[RunRecord],
+    distributions: Iterable[RunDistribution],
     own: Iterable[UserModule],
     to: Path,
 ) -> list[str]:
@@ -101,7 +100,7 @@ def export(
         stem += f"-{position}" * (f"{stem}.svg" in files)
         files |= {f"{stem}.{suffix}": each for suffix, each in _figure(plot, experiment, summary, made)}
     names = list(summary.cells[0].parameters)
-    tables = _tables(experiment, summary, records, names)
+    tables = _tables(experiment, summary, distributions, names)
     for name, rows in tables.items():
         heads = [*(f"parameter_{each}" if each in COLUMNS else each for each in names), *TABLES[name]]
         files |= {f"{name}.csv": _csv(heads, rows), f"{name}.parquet": _parquet(heads, rows, made)}
@@ -149,7 +148,7 @@ def _figure(plot: Plot, experiment: Experiment, summary: Summary, made: str) -> 
 
 
 def _tables(
-    experiment: Experiment, summary: Summary, records: Sequence[RunRecord], names: Sequence[str]
+    experiment: Experiment, summary: Summary, distributions: Iterable[RunDistribution], names: Sequence[str]
 ) -> dict[str, list[tuple[Any, ...]]]:
     metrics = metrics_of(experiment.probes, experiment.calculate)
 
@@ -170,11 +169,9 @@ def _tables(
                 if numbers := [value for value in values if isinstance(value, int | float)]:
                     around = interval(numbers) or (None, None)
                     tables["summary"].append((*where, *what, len(numbers), fmean(numbers), *around))
-    for record in records:
-        for metric, found in record.measured.items():
-            if isinstance(found, Histogram):
-                first = (*(record.parameters[name] for name in names), record.seed, metric, unit(metric))
-                tables["distributions"] += [(*first, *pair) for pair in found.counts.items()]
+    for each in distributions:
+        first = (*(each.run.parameters[name] for name in names), each.run.seed, each.metric, unit(each.metric))
+        tables["distributions"] += [(*first, *pair) for pair in zip(each.values, each.counts, strict=True)]
     return tables
 
 

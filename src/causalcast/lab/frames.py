@@ -8,6 +8,9 @@ Distributions have the columns of `by`, then `metric` and the `STATISTICS`. A qu
 least this share of all values does not exceed. Up to `EXACT_VALUES` values in a group it is exact, and beyond that its
 rank is off by at most a ten-thousandth. Times of different machines are compared as they are, whatever their clocks.
 
+A process that delivers a message twice counts once, with its first delivery. A query fails, and says why, if two
+broadcasts of a run have the same name, as after a rollback, or if a message has fewer copies than deliveries.
+
 Only Spark's own operators are used, so all functions run on Spark Connect. None collects anything, but each looks for
 one row of the kinds that it needs, and raises `MissingRowsError` without one.
 """
@@ -22,7 +25,7 @@ from pyspark.sql import functions as sql
 from causalcast.lab.errors import MissingRowsError
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Collection, Mapping, Sequence
 
     from pyspark.sql import Column, DataFrame
 
@@ -30,7 +33,14 @@ __all__ = ["cause_wait", "latency", "link_load", "metadata", "node_load", "reach
 
 STATISTICS: Final = ("count", "mean", "min", "median", "p90", "p99", "max", "sum")
 EXACT_VALUES: Final = 10_000
-_QUANTILES: Final = {"median": 0.5, "p90": 0.9, "p99": 0.99}
+QUANTILES: Final = {"median": 0.5, "p90": 0.9, "p99": 0.99}
+
+REUSED_NUMBER: Final = "two broadcasts of one run have the same number, as after a rollback:"
+TOO_FEW_COPIES: Final = (
+    "a message has fewer copies than deliveries: link rows are missing, or a frame does not declare what it `carries`"
+)
+WITHOUT_BROADCAST: Final = "without_broadcast"
+"""A metric of `values`: 1 for each delivery that no other metric can use, since its `broadcast` row is missing."""
 
 _APPLICATION: Final = "they are written by `lab run --events`, `simulate --trace`, `node --trace` and `open(trace=)`"
 _LINKS: Final = "they are written by `lab run --events`, `node --link-trace` and `open(link_trace=)`"
@@ -41,22 +51,54 @@ _ADVICE: Final = {
     "send": _LINKS,
     "receive": _LINKS,
 }
+_NEEDS: Final = {
+    "latency_ns": ("latency", "broadcast", "deliver"),
+    "stability_delay_ns": ("the delay of stability", "broadcast", "stable"),
+    "cause_wait_ns": ("the wait for causes", "receive", "deliver"),
+    "metadata_bytes": ("metadata", "send"),
+    "rmr": ("redundancy", "broadcast", "deliver", "send"),
+    "reach_percent": ("reach", "broadcast"),
+    "sent_bytes": ("load", "send"),
+    WITHOUT_BROADCAST: ("latency", "deliver"),
+}
+"""For each metric, what an error calls it, and the kinds of rows that it needs."""
 
 # Working columns begin with an underscore, so that `by` may name any column of the events.
 _MESSAGE: Final = ["_run", "_topic", "_origin", "_counter"]
 _NEVER: Final = -(2**63)
+_AT_A_PROCESS: Final = {
+    "_broadcasts": "count_if(_event = 'broadcast')",
+    "_sent": "min(if(_event = 'broadcast', _time, null))",
+    "_copies": "count_if(_event = 'send')",
+    "_arrived": "min(if(_event = 'receive', _time, null))",
+    "_delivers": "count_if(_event = 'deliver') > 0 and _process != _origin",
+    "_delivered": "min(if(_event = 'deliver', _time, null))",
+    "_stable": "min(if(_event = 'stable', _time, null))",
+}
+"""What one process has done with one message."""
+_VALUES: Final = {
+    "latency_ns": "if(_at._delivers, _at._delivered - _sent, null)",
+    "stability_delay_ns": "_at._stable - _sent",
+    "cause_wait_ns": "if(_at._delivers, _at._delivered - _at._arrived, null)",
+    "rmr": "if(_at._broadcasts > 0, _rmr, null)",
+    "reach_percent": "if(_at._broadcasts > 0, _reach, null)",
+    WITHOUT_BROADCAST: "if(_at._delivers and _broadcasts = 0, 1, null)",
+}
+"""The value of each metric for a message `_at` a process. What is about the whole message counts where it was sent."""
+_OWED: Final = (
+    "filter(coalesce(try_element_at(_scopes, _topic), try_element_at(_scopes, '')),"
+    " member -> member._since <= _sent and member._process != _origin)._process"
+)
 
 
 def latency(events: DataFrame, by: Sequence[str] = ()) -> DataFrame:
     """`latency_ns`: from a broadcast to its delivery, at each other process. The probe is `latency`."""
-    _require(events, "latency", "broadcast", "deliver")
-    return _since_broadcast(events, _remote(_rows(events, "deliver", by)), "latency_ns", by)
+    return _distribution(events, "latency_ns", by)
 
 
 def stability_delay(events: DataFrame, by: Sequence[str] = ()) -> DataFrame:
     """`stability_delay_ns`: from a broadcast to its stability, at each process. The probe is `latency`."""
-    _require(events, "the delay of stability", "broadcast", "stable")
-    return _since_broadcast(events, _rows(events, "stable", by), "stability_delay_ns", by)
+    return _distribution(events, "stability_delay_ns", by)
 
 
 def cause_wait(events: DataFrame, by: Sequence[str] = ()) -> DataFrame:
@@ -64,26 +106,17 @@ def cause_wait(events: DataFrame, by: Sequence[str] = ()) -> DataFrame:
 
     The time that the application takes to fetch the message is included.
     """
-    _require(events, "the wait for causes", "receive", "deliver")
-    at_process = [*_MESSAGE, "_process"]
-    arrivals = _copies(events, "receive").groupBy(*at_process).agg(sql.min("_time").alias("_arrived"))
-    waits = _remote(_rows(events, "deliver", by)).join(arrivals, at_process)
-    return _distribution(waits, "cause_wait_ns", sql.col("_time") - sql.col("_arrived"), by)
+    return _distribution(events, "cause_wait_ns", by)
 
 
 def metadata(events: DataFrame, by: Sequence[str] = ()) -> DataFrame:
     """`metadata_bytes`: the bytes beside the payload of each copy, its frame included. The probe is `metadata`."""
-    _require(events, "metadata", "send")
-    return _distribution(_copies(events, "send", by), "metadata_bytes", sql.col("_overhead"), by)
+    return _distribution(events, "metadata_bytes", by)
 
 
 def redundancy(events: DataFrame, by: Sequence[str] = ()) -> DataFrame:
     """`rmr` of each broadcast: copies sent for each delivery elsewhere, less 1. The probe is `redundancy`."""
-    _require(events, "redundancy", "broadcast", "deliver", "send")
-    copies = _copies(events, "send").groupBy(*_MESSAGE).agg(sql.count("*").alias("_copies"))
-    receivers = _remote(_rows(events, "deliver")).groupBy(*_MESSAGE).agg(sql.count("*").alias("_receivers"))
-    messages = _rows(events, "broadcast", by).join(copies, _MESSAGE).join(receivers, _MESSAGE)
-    return _distribution(messages, "rmr", sql.col("_copies") / sql.col("_receivers") - 1, by)
+    return _distribution(events, "rmr", by).where(_unless(sql.col("min") < 0, sql.lit(TOO_FEW_COPIES)))
 
 
 def reach(events: DataFrame, by: Sequence[str] = ()) -> DataFrame:
@@ -93,24 +126,13 @@ def reach(events: DataFrame, by: Sequence[str] = ()) -> DataFrame:
     has any. Leaving after the run's last delivery does not count, since all members of a real run leave at last.
     A process is known by its own rows, and as the peer of a `send` row.
     """
-    _require(events, "reach", "broadcast")
-    audience = _audience(events)
-    topics = audience.select("_run", "_scope").distinct()
-    sent = _rows(events, "broadcast", by).drop("_process").withColumn("_scope", sql.col("_topic"))
-    scoped = sent.join(topics.withColumn("_known", sql.lit(1)), ["_run", "_scope"], "left")
-    scoped = scoped.withColumn("_scope", sql.when(sql.col("_known").isNull(), "").otherwise(sql.col("_scope")))
-    owed = _remote(scoped.join(audience, ["_run", "_scope"])).where(sql.col("_since") <= sql.col("_time"))
-    delivered = _rows(events, "deliver").select(*_MESSAGE, "_process", sql.lit(1).alias("_has"))
-    pairs = owed.join(delivered, [*_MESSAGE, "_process"], "left")
-    share = 100 * sql.count("_has") / sql.count("*")
-    messages = pairs.groupBy(*_MESSAGE, *_named(by)).agg(share.alias("_share"))
-    return _distribution(messages, "reach_percent", sql.col("_share"), by)
+    return _distribution(events, "reach_percent", by)
 
 
 def link_load(events: DataFrame, by: Sequence[str] = ()) -> DataFrame:
     """The `frames` and `bytes` from each `process` to each `peer`, control frames included. The probe is `traffic`."""
-    _require(events, "load", "send")
-    keys = _named(list(dict.fromkeys([*_listed(by), "process", "peer"])))
+    require(events, "sent_bytes")
+    keys = named(list(dict.fromkeys([*_listed(by), "process", "peer"])))
     # Only the first row of a frame has an overhead.
     frames = sql.sum((sql.coalesce("overhead_bytes", sql.lit(1)) > 0).cast("long"))
     size = sql.sum(sql.coalesce("payload_bytes", sql.lit(0)) + sql.coalesce("overhead_bytes", sql.lit(0)))
@@ -119,36 +141,124 @@ def link_load(events: DataFrame, by: Sequence[str] = ()) -> DataFrame:
 
 def node_load(events: DataFrame, by: Sequence[str] = ()) -> DataFrame:
     """What each `process` sends and is sent: `frames_out`, `bytes_out`, `frames_in` and `bytes_in`."""
-    others = [name for name in _listed(by) if name not in {"process", "peer"}]
+    return of_nodes(link_load(events, by))
+
+
+def of_nodes(links: DataFrame) -> DataFrame:
+    """Return `node_load`, given `link_load`."""
+    others = [name for name in links.columns[:-2] if name not in {"process", "peer"}]
     ends = sql.array(
         sql.struct(sql.col("process").alias("name"), sql.lit(1).alias("sends")),
         sql.struct(sql.col("peer").alias("name"), sql.lit(0).alias("sends")),
     )
-    halves = link_load(events, others).select(*_named(others), "frames", "bytes", sql.explode(ends).alias("_end"))
+    halves = links.select(*named(others), "frames", "bytes", sql.explode(ends).alias("_end"))
     sums = [
         sql.sum(sql.col(what) * share).alias(f"{what}_{way}")
         for way, share in (("out", sql.col("_end.sends")), ("in", 1 - sql.col("_end.sends")))
         for what in ("frames", "bytes")
     ]
-    return halves.groupBy(*_named(others), sql.col("_end.name").alias("process")).agg(*sums)
+    return halves.groupBy(*named(others), sql.col("_end.name").alias("process")).agg(*sums)
 
 
-def _require(events: DataFrame, metric: str, *kinds: str) -> None:
+def values(events: DataFrame, metrics: Collection[str], by: Sequence[str], of_run: Sequence[str] = ()) -> DataFrame:
+    """Return a row for each value of the `metrics`: the columns `of_run` and `by`, then `_metric` and `_value`.
+
+    Columns `of_run` have one value in a run, which makes them cheaper than those of `by`. All metrics but the metadata
+    come from one grouping of the events by message, so several cost little more than one.
+    """
+    columns = named([*of_run, *by])
+    parts = (
+        [_of_messages(events, asked, by, of_run)] if (asked := [each for each in metrics if each in _VALUES]) else []
+    )
+    if "metadata_bytes" in metrics:
+        copies = events.where("event = 'send' and origin is not null")
+        parts.append(copies.select(*columns, sql.lit("metadata_bytes"), sql.col("overhead_bytes").cast("double")))
+    found = parts[0].union(parts[1]) if len(parts) > 1 else parts[0]
+    return found.toDF(*of_run, *by, "_metric", "_value").where("_value is not null")
+
+
+def statistics(ranked: Column, quantiles: Mapping[str, float] = QUANTILES) -> list[Column]:
+    """Return the aggregates of `_value`, with the `quantiles` of `ranked`."""
+    found = sql.percentile_approx(ranked, list(quantiles.values()), EXACT_VALUES)
+    plain = {"count": sql.count, "mean": sql.avg, "min": sql.min, "max": sql.max, "sum": sql.sum}
+    return [
+        *(function("_value").alias(name) for name, function in plain.items()),
+        *(found[position].alias(name) for position, name in enumerate(quantiles)),
+    ]
+
+
+def require(events: DataFrame, metric: str) -> None:
+    """Raise `MissingRowsError` unless `events` have rows of each kind that `metric` needs."""
     # A DataFrame never changes, so what one metric has found holds for the next.
     known: dict[str, bool] = vars(events).setdefault("_causalcast_kinds", {})
+    title, *kinds = _NEEDS[metric]
     for kind in kinds:
         if kind not in known:
             known[kind] = not events.where(sql.col("event") == kind).isEmpty()
         if not known[kind]:
-            raise MissingRowsError(f"{metric} needs `{kind}` rows, and these events have none: {_ADVICE[kind]}")
+            raise MissingRowsError(f"{title} needs `{kind}` rows, and these events have none: {_ADVICE[kind]}")
+
+
+def remember_kinds(events: DataFrame, kinds: Collection[str]) -> None:
+    """Note all kinds of rows that `events` have, so that `require` need not look."""
+    vars(events)["_causalcast_kinds"] = {kind: kind in kinds for kind in _ADVICE}
+
+
+def _distribution(events: DataFrame, metric: str, by: Sequence[str]) -> DataFrame:
+    require(events, metric)
+    found = values(events, [metric], _listed(by)).groupBy(*named(by)).agg(*statistics(sql.col("_value")))
+    return found.select(*named(by), sql.lit(metric).alias("metric"), *STATISTICS)
+
+
+def _of_messages(events: DataFrame, metrics: Sequence[str], by: Sequence[str], of_run: Sequence[str]) -> DataFrame:
+    """The values of metrics in `_VALUES`, in the columns of `values`."""
+    own = [f"_by{position}" for position in range(len(by))]
+    shared = [f"_of{position}" for position in range(len(of_run))]
+    kinds = sorted({"broadcast", "deliver", *(kind for metric in metrics for kind in _NEEDS[metric][1:])})
+    rows = events.where(sql.col("event").isin(kinds) & sql.col("origin").isNotNull()).select(
+        _run(events),
+        sql.coalesce("topic", sql.lit("")).alias("_topic"),
+        *(sql.col(name).alias(f"_{name}") for name in ("origin", "counter", "process", "event")),
+        sql.col("time_ns").alias("_time"),
+        *(column.alias(name) for column, name in zip(named([*of_run, *by]), [*shared, *own], strict=True)),
+    )
+    message = [*_MESSAGE, *shared]
+    pairs = rows.groupBy(*message, "_process", *own).agg(*_computed(_AT_A_PROCESS))
+    if own:  # The arrival may lie in another group than the delivery.
+        first = sql.min("_arrived").over(Window.partitionBy(*message, "_process"))
+        pairs = pairs.repartition(*message).withColumn("_arrived", first)
+    facts = ", ".join(["_process", *own, "_broadcasts", "_arrived", "_delivers", "_delivered", "_stable"])
+    whole = {"_broadcasts": "sum(_broadcasts)", "_sent": "min(_sent)", "_copies": "sum(_copies)"}
+    messages = pairs.groupBy(*message).agg(*_computed(whole | {"_all": f"collect_list(struct({facts}))"}))
+    reused = sql.concat_ws(" ", sql.lit(REUSED_NUMBER), "_origin", "_counter", sql.lit("in run"), "_run")
+    messages = messages.where(_unless(sql.col("_broadcasts") > 1, reused))
+    messages = messages.withColumn("_got", sql.expr("array_distinct(filter(_all, at -> at._delivers)._process)"))
+    messages = messages.withColumn("_rmr", sql.expr("try_divide(_copies, size(_got)) - 1"))
+    if "reach_percent" in metrics:
+        messages = messages.join(_scopes(events).hint("broadcast"), "_run").withColumn("_owed", sql.expr(_OWED))
+        share = "try_divide(100 * size(array_intersect(_owed, _got)), size(_owed))"
+        messages = messages.withColumn("_reach", sql.expr(f"if(_owed is null, null, {share})"))
+    stacked = ", ".join(f"'{metric}', cast({_VALUES[metric]} as double)" for metric in metrics)
+    return messages.withColumn("_at", sql.explode("_all")).selectExpr(
+        *shared, *(f"_at.{name}" for name in own), f"stack({len(metrics)}, {stacked})"
+    )
+
+
+def _computed(expressions: Mapping[str, str]) -> list[Column]:
+    return [sql.expr(text).alias(name) for name, text in expressions.items()]
+
+
+def _unless(is_wrong: Column, reason: Column) -> Column:
+    """A condition that holds for every row, and fails the query at one that `is_wrong`."""
+    return sql.when(is_wrong, sql.raise_error(reason)).otherwise(True)
 
 
 def _listed(by: Sequence[str]) -> list[str]:
     return [by] if isinstance(by, str) else list(dict.fromkeys(by))
 
 
-def _named(by: Sequence[str]) -> list[Column]:
-    """The columns with these names, which may have dots."""
+def named(by: Sequence[str]) -> list[Column]:
+    """Return the columns with these names, which may have dots."""
     return [sql.col(f"`{name.replace('`', '``')}`") for name in _listed(by)]
 
 
@@ -156,32 +266,11 @@ def _run(events: DataFrame) -> Column:
     return (sql.col("run") if "run" in events.columns else sql.lit("")).alias("_run")
 
 
-def _rows(events: DataFrame, kind: str, by: Sequence[str] = ()) -> DataFrame:
-    """The rows of one kind, with the working columns and those of `by`."""
-    return events.where(sql.col("event") == kind).select(
-        _run(events),
-        sql.coalesce("topic", sql.lit("")).alias("_topic"),
-        sql.col("origin").alias("_origin"),
-        sql.col("counter").alias("_counter"),
-        sql.col("process").alias("_process"),
-        sql.col("time_ns").alias("_time"),
-        sql.col("overhead_bytes").alias("_overhead"),
-        *_named(by),
-    )
-
-
-def _copies(events: DataFrame, kind: str, by: Sequence[str] = ()) -> DataFrame:
-    """The link rows of one kind, without control frames."""
-    return _rows(events, kind, by).where(sql.col("_origin").isNotNull())
-
-
-def _remote(rows: DataFrame) -> DataFrame:
-    return rows.where(sql.col("_process") != sql.col("_origin"))
-
-
-def _since_broadcast(events: DataFrame, rows: DataFrame, metric: str, by: Sequence[str]) -> DataFrame:
-    sent = _rows(events, "broadcast").select(*_MESSAGE, sql.col("_time").alias("_sent"))
-    return _distribution(rows.join(sent, _MESSAGE), metric, sql.col("_time") - sql.col("_sent"), by)
+def _scopes(events: DataFrame) -> DataFrame:
+    """For each run, a map from each scope of `_audience` to its members."""
+    members = sql.collect_list(sql.struct("_process", "_since")).alias("_members")
+    scopes = sql.map_from_entries(sql.collect_list(sql.struct("_scope", "_members"))).alias("_scopes")
+    return _audience(events).groupBy("_run", "_scope").agg(members).groupBy("_run").agg(scopes)
 
 
 def _audience(events: DataFrame) -> DataFrame:
@@ -210,17 +299,3 @@ def _audience(events: DataFrame) -> DataFrame:
     is_there = sql.col("_in") & sql.coalesce(is_member, sql.lit(True))
     # Who has gone keeps a row without `_since`. Otherwise a topic that all have left would count as the group's.
     return states.select("_run", "_process", "_scope", sql.when(is_there, sql.col("_since")).alias("_since"))
-
-
-def _distribution(rows: DataFrame, metric: str, value: Column, by: Sequence[str]) -> DataFrame:
-    values = rows.select(*_named(by), value.cast("double").alias("_value")).where(sql.col("_value").isNotNull())
-    quantiles = sql.percentile_approx("_value", list(_QUANTILES.values()), EXACT_VALUES)
-    found = values.groupBy(*_named(by)).agg(
-        sql.count("_value").alias("count"),
-        sql.avg("_value").alias("mean"),
-        sql.min("_value").alias("min"),
-        *(quantiles[position].alias(name) for position, name in enumerate(_QUANTILES)),
-        sql.max("_value").alias("max"),
-        sql.sum("_value").alias("sum"),
-    )
-    return found.select(*_named(by), sql.lit(metric).alias("metric"), *STATISTICS)

@@ -3,28 +3,65 @@
 from __future__ import annotations
 
 import base64
+import math
 from importlib.resources import files
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from jinja2 import Environment, PackageLoader, StrictUndefined
 
-from causalcast.lab.frames import STATISTICS
+from causalcast.lab.measuring import CURVE
+from causalcast.lab.reports.plots import COLOURS
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
     from causalcast.lab.measuring import FrameMetric, Measurement
 
-MOST_BARS: Final = 60
+MOST_SHOWN: Final = 60
 """A page shows so many groups of a metric, the first ones. The CSV files have all."""
+SHOWN: Final = ("min", "p10", "median", "p90", "p99", "max", "mean")
+"""The statistics that both a chart and its table show."""
+_OVER_SEEDS: Final = ("seed_mean", "seed_low", "seed_high")
+_MOST_STEPS: Final = 8
+_WIDE_RANGE: Final = 100
+"""Positive values whose ends differ by this factor get a logarithmic axis."""
 
 
-class Bar(NamedTuple):
-    """One group in a chart: a bar up to `value`, and a whisker up to `whisker`, if there is one."""
+class ShownGroup(NamedTuple):
+    """One group of a metric, in the unit of the page. The chart and the table are both made of these."""
 
     label: str
-    value: float
-    whisker: float | None = None
+    colour: str
+    values: int
+    seeds: int
+    statistics: dict[str, float]
+    curve: list[tuple[float, float]]
+    """Values, each with the share of all values that do not exceed it."""
+
+
+class Axis(NamedTuple):
+    """An axis from its first tick to its last."""
+
+    ticks: list[float]
+    is_logarithmic: bool
+
+    @classmethod
+    def around(cls, low: float, high: float) -> Axis:
+        """Return an axis with round ticks that has both values, and 0 unless it is logarithmic."""
+        if low > 0 and high >= _WIDE_RANGE * low:
+            powers = range(math.floor(math.log10(low)), math.ceil(math.log10(high)) + 1)
+            return cls([10.0**power for power in powers], True)
+        low = min(low, 0)
+        high = max(high, 0) if high > low else low + 1
+        least = (high - low) / _MOST_STEPS
+        step = next(each for factor in (1, 2, 5, 10) if (each := factor * 10 ** math.floor(math.log10(least))) >= least)
+        return cls([step * number for number in range(math.floor(low / step), math.ceil(high / step) + 1)], False)
+
+    def place(self, value: float) -> float:
+        """Return where a value lies, from 0 to 1. An interval that reaches beyond the axis ends with it."""
+        ends = (self.ticks[0], self.ticks[-1])
+        low, high, at = map(math.log if self.is_logarithmic else float, (*ends, min(max(value, ends[0]), ends[1])))
+        return (at - low) / (high - low)
 
 
 def figure(value: float) -> str:
@@ -49,16 +86,31 @@ def _environment() -> Environment:
     return environment
 
 
-def chart(title: str, bars: Sequence[Bar]) -> str:
-    """A chart of horizontal bars from 0, as SVG."""
-    most = max(max(bar.value, bar.whisker or 0) for bar in bars)
-    return _environment().get_template("bars.svg").render(title=title, bars=bars, most=most if most > 0 else 1)
+def _groups(metric: FrameMetric, rows: Sequence[Mapping[str, Any]], by: Sequence[str]) -> list[ShownGroup]:
+    shares = {"min": 0.0, **CURVE, "p99": 0.99, "max": 1.0}
+    return [
+        ShownGroup(
+            label_of(row, by),
+            COLOURS[position if len(rows) <= len(COLOURS) else 0],
+            row["count"],
+            row["seeds"],
+            {name: row[name] * metric.scale for name in (*SHOWN, *_OVER_SEEDS) if row[name] is not None},
+            [(row[name] * metric.scale, share) for name, share in shares.items()],
+        )
+        for position, row in enumerate(rows[:MOST_SHOWN])
+    ]
 
 
-def chart_of(metric: FrameMetric, rows: Sequence[Mapping[str, Any]], by: Sequence[str]) -> str:
-    """The chart of a distribution."""
-    bars = [Bar(label_of(row, by), row["mean"] * metric.scale, row["p99"] * metric.scale) for row in rows[:MOST_BARS]]
-    return chart(f"{metric.title} ({metric.unit}): mean and 99th percentile", bars)
+def _section(metric: FrameMetric, rows: Sequence[Mapping[str, Any]], by: Sequence[str]) -> dict[str, Any]:
+    """A metric's chart and table. The chart has a box for each group, and curves while each has a colour of its own."""
+    groups = _groups(metric, rows, by)
+    shown = {"metric": metric, "groups": groups, "has_seeds": any(group.seeds > 1 for group in groups)}
+    low = min(group.statistics["min"] for group in groups)
+    axis = Axis.around(low, max(max(group.statistics.values()) for group in groups))
+    chart = (
+        _environment().get_template("distribution.svg").render(shown, axis=axis, has_curves=len(rows) <= len(COLOURS))
+    )
+    return shown | {"chart": _uri(chart.encode()), "more": len(rows) - len(groups)}
 
 
 def _uri(svg: bytes) -> str:
@@ -67,32 +119,16 @@ def _uri(svg: bytes) -> str:
 
 def to_html(title: str, found: Measurement, notes: Sequence[str] = (), lead: Sequence[Sequence[str]] = ()) -> str:
     """The page. `notes` are its first paragraphs, and `lead` is a table before the charts, with its heading first."""
-    sections = [
-        {
-            "metric": metric,
-            "chart": _uri(chart_of(metric, rows, found.by).encode()),
-            "rows": [(label_of(row, found.by), row) for row in rows[:MOST_BARS]],
-            "more": max(len(rows) - MOST_BARS, 0),
-        }
-        for metric, rows in found.tables.items()
-    ]
-    names = list(
-        dict.fromkeys([*found.by, *(["seed"] if found.busiest and "seed" in found.busiest[0] else ()), "process"])
-    )
-    busiest = [
-        Bar(label_of(row, [name for name in names if name in row]), row["bytes_out"] / 1000) for row in found.busiest
-    ]
     return (
         _environment()
         .get_template("measure.html")
         .render(
             title=title,
-            notes=notes,
+            notes=[*notes, *found.notes],
             lead=lead,
-            sections=sections,
-            statistics=STATISTICS[1:-1],
+            sections=[_section(metric, rows, found.by) for metric, rows in found.tables.items()],
+            statistics=SHOWN,
             figures=[(plot, _uri(svg)) for plot, svg in found.figures],
-            load=_uri(chart("The busiest nodes: kB sent", busiest).encode()) if busiest else "",
             missing=found.missing,
             style=files("causalcast.lab").joinpath("templates/compare.css").read_text(encoding="utf-8"),
         )

@@ -1,54 +1,66 @@
-"""What `causalcast measure` does: all metrics of `frames` over a sweep or a trace, as tables and a page."""
+"""What `causalcast measure` does: all metrics of `frames` over a sweep or a trace, in one query, as tables."""
 
 from __future__ import annotations
 
-import contextlib
 import csv
-import os
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from pyspark.sql import functions as sql
 
-from causalcast.audit.engine.session import is_connect
+from causalcast.audit.engine import jobs
+from causalcast.audit.errors import JobFailed
+from causalcast.extras import require
 from causalcast.lab import frames
 from causalcast.lab.errors import MissingRowsError, ResultsUnusableError
 from causalcast.lab.reports import plots
+from causalcast.lab.sweeps.folder import column_of
 from causalcast.lab.sweeps.summary import Summary, SummaryCell, this_machine
+from causalcast.lab.verdicts.estimate import interval
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator, Sequence
+    from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
     from pathlib import Path
 
-    from pyspark.sql import DataFrame, SparkSession
+    from pyspark.sql import DataFrame
 
     from causalcast.lab.experiment import Plot
-    from causalcast.lab.sweeps.event_files import EventSweep
+    from causalcast.lab.reading import Events
+    from causalcast.lab.sweeps.folder import SweepIndex
 
 MOST_GROUPS: Final = 10_000
 """The most groups of a distribution. The driver holds them, so grouping by message is left to `frames`."""
-BUSIEST_NODES: Final = 20
-_CONNECT_MODE: Final = "SPARK_CONNECT_MODE_ENABLED"
+MOST_ROWS: Final = 500_000
+"""The most rows on the driver, for all metrics, groups and runs."""
+CURVE: Final = {f"p{percent}": percent / 100 for percent in (1, *range(2, 100, 2))}
+"""The quantiles that a distribution is drawn from."""
+OVER_SEEDS: Final = ("seeds", "seed_mean", "seed_low", "seed_high")
+"""How many seeds have a value, the mean of their means, and the ends of its 95 % interval, if there are several."""
+COLUMNS: Final = ("metric", *frames.STATISTICS, "p10", *OVER_SEEDS)
+"""The columns of a table after those of `by`."""
 
 
 class FrameMetric(NamedTuple):
     """One distribution of `frames`, and how a page shows it."""
 
     name: str
-    function: Callable[[DataFrame, Sequence[str]], DataFrame]
     title: str
     unit: str
+    of: str
+    """What each value belongs to."""
     scale: float = 1.0
 
 
 DISTRIBUTIONS: Final = (
-    FrameMetric("latency_ns", frames.latency, "Latency", "ms", 1e-6),
-    FrameMetric("reach_percent", frames.reach, "Reach", "%"),
-    FrameMetric("rmr", frames.redundancy, "Redundancy", "further copies for a delivery"),
-    FrameMetric("metadata_bytes", frames.metadata, "Metadata", "bytes for a copy"),
-    FrameMetric("cause_wait_ns", frames.cause_wait, "Wait for causes", "ms", 1e-6),
-    FrameMetric("stability_delay_ns", frames.stability_delay, "Delay of stability", "ms", 1e-6),
+    FrameMetric("latency_ns", "Latency", "ms", "deliveries", 1e-6),
+    FrameMetric("reach_percent", "Reach", "%", "broadcasts"),
+    FrameMetric("rmr", "Redundancy", "further copies for a delivery", "broadcasts"),
+    FrameMetric("metadata_bytes", "Metadata", "bytes", "copies"),
+    FrameMetric("cause_wait_ns", "Wait for causes", "ms", "deliveries", 1e-6),
+    FrameMetric("stability_delay_ns", "Delay of stability", "ms", "notices", 1e-6),
 )
+LOAD: Final = FrameMetric("sent_bytes", "Load", "kB sent by a node", "nodes", 1e-3)
+_OF_COPIES: Final = ("rmr", "metadata_bytes", "cause_wait_ns")
 _SAME_AS: Final = {"publication_latency_ns": "latency_ns"}
 """Metrics of probes that are one of the above under another name."""
 _MEANS: Final = {("rmr", "value"): "mean"}
@@ -57,89 +69,178 @@ _MEANS: Final = {("rmr", "value"): "mean"}
 
 @dataclass
 class Measurement:
-    """What was found. All of it is small: it grows with the groups, and not with the events."""
+    """What was found. All of it is small: it grows with the groups and the runs, and not with the events."""
 
     by: Sequence[str]
     tables: dict[FrameMetric, list[dict[str, Any]]] = field(default_factory=dict)
+    """A row for each group, with the columns of `by`, the `COLUMNS` and the `CURVE`."""
+    of_runs: dict[tuple[str, str], dict[str, Any]] = field(default_factory=dict)
+    """By metric and run, the statistics of each run of a sweep, unless `by` divides the runs."""
     missing: dict[str, str] = field(default_factory=dict)
     """By the title of a metric that could not be measured, why."""
-    busiest: list[dict[str, Any]] = field(default_factory=list)
-    """The rows of `node_load` with the most bytes sent."""
-    unreadable: int = 0
-    """The lines of the trace that are no events, and were left out."""
+    notes: list[str] = field(default_factory=list)
+    """What a reader of the figures should know."""
     figures: list[tuple[Plot, bytes]] = field(default_factory=list)
     """The experiment's plots, drawn from the events as SVG."""
+
+
+def measure(events: Events, by: Sequence[str] | None, out: Path, progress: Callable[[str], None]) -> Measurement:
+    """Measure all metrics, and write a CSV file for each into `out`. Raises `ResultsUnusableError` without any.
+
+    Without `by`, the groups are the cells of a sweep.
+    """
+    rows = events.rows
+    runs = events.sweep.runs if events.sweep else ()
+    names = runs[0].parameters if runs else ()
+    if by is None:
+        by = [column_of(name) for name in names if len({run.parameters[name] for run in runs}) > 1]
+    _check_columns(rows, by)
+    of_run = ["run", *(["seed"] if runs else ()), *map(column_of, names)]
+    out.mkdir(parents=True, exist_ok=True)
+    for name in (*(metric.name for metric in (*DISTRIBUTIONS, LOAD)), "node_load", "link_load"):
+        (out / f"{name}.csv").unlink(missing_ok=True)
+    progress("all metrics")
+    try:
+        # A node or a link belongs to one run.
+        links = frames.link_load(rows, [*by, *reversed(of_run[:2])]).cache()
+    except MissingRowsError:
+        links = None
+    try:
+        ranks_runs = bool(events.sweep and any(map(_source_of, events.sweep.plots)))
+        found = distributions(rows, by, (*DISTRIBUTIONS, LOAD), of_run, links=links, ranks_runs=ranks_runs)
+        if not found.tables:
+            raise ResultsUnusableError(f"nothing can be measured: {next(iter(found.missing.values()))}")
+        if links is not None:
+            progress("load")
+            nodes = frames.of_nodes(links).coalesce(1).sortWithinPartitions(sql.desc("bytes_out"), "process")
+            for name, load in (("node_load", nodes), ("link_load", links.coalesce(1))):
+                _write_csv(out / f"{name}.csv", load.columns, load.toLocalIterator())
+    finally:
+        if links is not None:
+            links.unpersist()
+    columns = [*by, *COLUMNS]
+    for metric, table in found.tables.items():
+        _write_csv(out / f"{metric.name}.csv", columns, ([row[name] for name in columns] for row in table))
+    found.notes[:0] = events.notes
+    if events.sweep and ranks_runs:
+        progress("figures")
+        whole = found if set(by) <= set(of_run) else distributions(rows, (), DISTRIBUTIONS, of_run, ranks_runs=True)
+        found.figures = draw_figures(events.sweep, summary_of(whole, events.sweep))
+    return found
 
 
 def distributions(
     events: DataFrame,
     by: Sequence[str],
-    progress: Callable[[str], None],
-    metrics: Iterable[FrameMetric] = DISTRIBUTIONS,
+    metrics: Iterable[FrameMetric],
+    of_run: Collection[str] = ("run",),
+    *,
+    links: DataFrame | None = None,
+    ranks_runs: bool = False,
 ) -> Measurement:
-    """Measure each of `metrics` for which `events` have rows. Raises `ResultsUnusableError` for a wrong `by`."""
-    if unknown := [name for name in by if name not in events.columns]:
-        raise ResultsUnusableError(f"--by: the events have no {unknown[0]!r}; they have {', '.join(events.columns)}")
-    if taken := [name for name in by if name in {"metric", *frames.STATISTICS}]:
-        raise ResultsUnusableError(f"--by: {taken[0]!r} is the name of a statistic; rename that parameter")
+    """Measure each of `metrics` for which `events` have rows. Raises `ResultsUnusableError`.
+
+    `of_run` are the columns that have one value in a run. With `seed` among them, each run is measured too, and with
+    `ranks_runs` also its quantiles. `LOAD` is taken from `links`.
+    """
     found = Measurement(by)
+    possible = []
     for metric in metrics:
-        progress(metric.title.lower())
         try:
-            rows = metric.function(events, by).limit(MOST_GROUPS + 1).collect()
+            frames.require(events, metric.name)
         except MissingRowsError as error:
             found.missing[metric.title] = str(error)
-            continue
-        if len(rows) > MOST_GROUPS:
-            raise ResultsUnusableError(f"--by {','.join(by)} makes over {MOST_GROUPS:,} groups: name fewer columns")
-        groups = [row.asDict() for row in rows if row["count"]]
-        if groups:
-            found.tables[metric] = sorted(groups, key=lambda row: [(row[name] is None, row[name]) for name in by])
         else:
-            found.missing[metric.title] = "its rows lack `time_ns` or their sizes, or no message has all of them"
+            possible.append(metric)
+    rows = _collected(events, by, [metric.name for metric in possible], of_run, links, ranks_runs) if possible else []
+    tables: dict[str, list[dict[str, Any]]] = {}
+    by_seed: dict[tuple[str, str], dict[int, list[dict[str, Any]]]] = {}
+    for row in rows:
+        if row["_run"] is None:
+            tables.setdefault(row["metric"], []).append(row)
+        else:
+            by_seed.setdefault(_group_of(row, by), {}).setdefault(row["_seed"], []).append(row)
+            if set(by) <= set(of_run):
+                found.of_runs[row["metric"], row["_run"]] = row
+    lacks_copies = any(row["min"] < 0 for row in tables.get("rmr", ()))
+    for metric in possible:
+        table = tables.get(metric.name, [])
+        if len(table) > MOST_GROUPS:
+            raise ResultsUnusableError(f"--by {','.join(by)} makes over {MOST_GROUPS:,} groups: name fewer columns")
+        if lacks_copies and metric.name in _OF_COPIES:
+            found.missing[metric.title] = f"{metric.title.lower()}, since {frames.TOO_FEW_COPIES}"
+        elif not table:
+            found.missing[metric.title] = f"{metric.title.lower()}, since no message has all its rows, times and sizes"
+        else:
+            table = [row | _over_seeds(by_seed.get(_group_of(row, by), {}).values()) for row in table]
+            found.tables[metric] = sorted(table, key=lambda row: [(row[name] is None, row[name]) for name in by])
+    found.notes += _doubts(tables)
     return found
 
 
-@contextlib.contextmanager
-def columns_for(spark: SparkSession) -> Iterator[None]:
-    """Have `pyspark.sql.functions` make columns for `spark`, also if `spark_session` has connected it to a server.
-
-    PySpark tells by a variable of the environment, which only its own builder sets, and for good.
-    """
-    is_unmarked = is_connect(spark) and _CONNECT_MODE not in os.environ
-    if is_unmarked:
-        os.environ[_CONNECT_MODE] = "1"
-    try:
-        yield
-    finally:
-        if is_unmarked:
-            del os.environ[_CONNECT_MODE]
+def _doubts(tables: Mapping[str, Sequence[dict[str, Any]]]) -> Iterator[str]:
+    if orphans := sum(row["count"] for row in tables.get(frames.WITHOUT_BROADCAST, ())):
+        yield f"{orphans:,} deliveries have no broadcast row, and so no latency: a trace is cut short."
+    if any(row["min"] < 0 for row in tables.get("latency_ns", ())):
+        yield "Some latencies are negative, so the processes' clocks differ. All latencies include that difference."
 
 
-def measure(events: DataFrame, by: Sequence[str], out: Path, progress: Callable[[str], None]) -> Measurement:
-    """Measure all metrics, and write a CSV file for each into `out`. Raises `ResultsUnusableError` without any."""
-    found = distributions(events, by, progress)
-    out.mkdir(parents=True, exist_ok=True)
-    for name in (*(metric.name for metric in DISTRIBUTIONS), "node_load", "link_load"):
-        (out / f"{name}.csv").unlink(missing_ok=True)
-    for metric, rows in found.tables.items():
-        _write_csv(out / f"{metric.name}.csv", list(rows[0]), (row.values() for row in rows))
-    progress("load")
-    # A node or a link belongs to one run.
-    keys = list(dict.fromkeys([*by, *(name for name in ("seed", "run") if name in events.columns)]))
-    try:
-        nodes = frames.node_load(events, keys).orderBy(sql.desc("bytes_out"), "process").coalesce(1)
-        links = frames.link_load(events, keys).coalesce(1)
-    except MissingRowsError as error:
-        found.missing["Load"] = str(error)
+def _check_columns(events: DataFrame, by: Sequence[str]) -> None:
+    if unknown := [name for name in by if name not in events.columns]:
+        raise ResultsUnusableError(f"--by: the events have no {unknown[0]!r}; they have {', '.join(events.columns)}")
+    if taken := [name for name in by if name in {*COLUMNS, *CURVE}]:
+        raise ResultsUnusableError(f"--by: {taken[0]!r} is the name of a statistic; rename that parameter")
+
+
+def _collected(
+    events: DataFrame,
+    by: Sequence[str],
+    metrics: Sequence[str],
+    of_run: Collection[str],
+    links: DataFrame | None,
+    ranks_runs: bool,
+) -> list[dict[str, Any]]:
+    """The statistics of each metric and group. Rows with a `_run` and a `_seed` are those of one run in a group."""
+    has_seeds = "seed" in of_run
+    shared = [name for name in of_run if name in by or (has_seeds and name in {"run", "seed"})]
+    own = [name for name in by if name not in of_run]
+    orphans = [frames.WITHOUT_BROADCAST] * ("latency_ns" in metrics)
+    values = frames.values(events, [*metrics, *orphans], own, shared)
+    if links is not None:
+        nodes = frames.of_nodes(links).withColumn("peer", sql.lit(None).cast("string"))
+        values = values.union(nodes.select(*frames.named([*shared, *own]), sql.lit(LOAD.name), "bytes_out"))
+    if has_seeds:  # Each value counts for its group, and for its run.
+        values = values.withColumn("_run", sql.expr("explode(array(null, run))"))
+        values = values.withColumn("_seed", sql.expr("if(_run is null, null, seed)"))
     else:
-        for name, load in (("node_load", nodes), ("link_load", links)):
-            _write_csv(out / f"{name}.csv", load.columns, load.toLocalIterator())
-        found.busiest = [row.asDict() for row in nodes.limit(BUSIEST_NODES).collect()]
-    found.unreadable = events.where(sql.col("event").isNull() | sql.col("process").isNull()).count()
-    if not found.tables and not found.busiest:
-        raise ResultsUnusableError(f"nothing can be measured: {next(iter(found.missing.values()))}")
-    return found
+        values = values.withColumns(dict.fromkeys(("_run", "_seed"), sql.lit(None).cast("string")))
+    ranked = sql.expr("_value" if ranks_runs else "if(_run is null, _value, null)")
+    groups = values.groupBy(*frames.named(by), sql.col("_metric").alias("metric"), "_run", "_seed")
+    try:
+        with jobs.named_failures():
+            statistics = groups.agg(*frames.statistics(ranked, frames.QUANTILES | CURVE))
+            rows = statistics.coalesce(1).limit(MOST_ROWS + 1).collect()
+    except JobFailed as error:
+        _, is_reused, rest = str(error).partition(frames.REUSED_NUMBER)
+        if not is_reused:
+            raise
+        which = rest.partition(" SQLSTATE")[0].strip()
+        raise ResultsUnusableError(f"{frames.REUSED_NUMBER} {which}. Measure such a run by its probes") from error
+    if len(rows) > MOST_ROWS:
+        raise ResultsUnusableError(f"the groups and runs make over {MOST_ROWS:,} rows: give --by fewer columns")
+    return [row.asDict() for row in rows]
+
+
+def _group_of(row: dict[str, Any], by: Sequence[str]) -> tuple[str, str]:
+    return row["metric"], repr([row[name] for name in by])
+
+
+def _over_seeds(seeds: Iterable[Sequence[dict[str, Any]]]) -> dict[str, Any]:
+    """The columns `OVER_SEEDS`, given the rows of the runs of each seed."""
+    means = sorted(sum(run["sum"] for run in runs) / sum(run["count"] for run in runs) for runs in seeds)
+    around = interval(means)
+    figures = (sum(around) / 2, *around) if around else (None, None, None)
+    return dict(zip(OVER_SEEDS, (len(means), *figures), strict=True))
 
 
 def _write_csv(path: Path, columns: Sequence[str], rows: Iterable[Iterable[object]]) -> None:
@@ -156,22 +257,22 @@ def _source_of(plot: Plot) -> tuple[FrameMetric, str] | None:
     return (metric, statistic) if metric and plot.kind == "line" and statistic in frames.STATISTICS else None
 
 
-def summary_of(events: DataFrame, sweep: EventSweep, progress: Callable[[str], None]) -> Summary:
-    """What the sweep's plots ask for, from its events, in the form in which `lab run` keeps what probes measured."""
+def summary_of(found: Measurement, sweep: SweepIndex) -> Summary:
+    """What the sweep's plots ask for, from the statistics of its runs, in the form in which `lab run` keeps it."""
     asked = {(plot.metric, plot.statistic): source for plot in sweep.plots if (source := _source_of(plot))}
-    tables = distributions(events, ["run"], progress, dict.fromkeys(metric for metric, _ in asked.values())).tables
-    by_run = {(metric, row["run"]): row for metric, rows in tables.items() for row in rows}
     cells: dict[str, SummaryCell] = {}
     for run in sweep.runs:
         cell = cells.setdefault(repr(run.parameters), SummaryCell(run.parameters, {}))
         for (name, statistic), (metric, column) in asked.items():
+            row = found.of_runs.get((metric.name, run.key), {}) if metric in found.tables else {}
             values = cell.measured.setdefault(name, {})
-            values[statistic] = (*values.get(statistic, ()), by_run.get((metric, run.key), {}).get(column))
+            values[statistic] = (*values.get(statistic, ()), row.get(column))
     seeds = tuple(dict.fromkeys(run.seed for run in sweep.runs))
     return Summary(sweep.title, "", "", this_machine(), seeds, 0, tuple(cells.values()))
 
 
-def draw_figures(sweep: EventSweep, summary: Summary) -> list[tuple[Plot, bytes]]:
-    """Each plot of the sweep for which `summary` has points, as SVG."""
+def draw_figures(sweep: SweepIndex, summary: Summary) -> list[tuple[Plot, bytes]]:
+    """Each plot of the sweep for which `summary` has points, as SVG. Raises `MissingExtraError`."""
+    require("measure", "lab", "matplotlib")
     drawn = ((plot, plots.lines_of(plot, summary)) for plot in sweep.plots if _source_of(plot))
     return [(plot, plots.image(plot, lines, (), "svg", paper=False)) for plot, lines in drawn if lines]

@@ -1,101 +1,222 @@
-"""This module reads the events of a sweep, or of one trace, into a DataFrame. `causalcast.lab.events` documents it."""
+"""This module reads a sweep, or the trace of one run, into a DataFrame. It refuses what would give wrong figures."""
 
 from __future__ import annotations
 
-import re
-from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from collections import Counter
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 import msgspec
+import pyarrow.parquet as pq
 from pyspark.sql import functions as sql
 
+from causalcast.audit.errors import NoTraceFile
+from causalcast.audit.reading import formats, storage
+from causalcast.audit.reading.sources import find_inputs
+from causalcast.audit.reading.spark_rows import is_legible
+from causalcast.lab import frames
 from causalcast.lab.errors import ResultsUnusableError
-from causalcast.lab.sweeps import event_files
+from causalcast.lab.sweeps import folder
+from causalcast.lab.sweeps.records import EVENT_COLUMNS, EVENT_SCALARS
 from causalcast.trace.schema import SCHEMA_FIELD, SCHEMA_KEY, other_schema
 
 if TYPE_CHECKING:
     import os
-    from collections.abc import Sequence
+    from collections.abc import Iterator, Sequence
 
-    from pyspark.sql import DataFrame, SparkSession
+    from pyspark.sql import DataFrame, DataFrameReader, Row, SparkSession
 
-_SCALARS: Final = (
-    "process string, seq long, event string, origin string, counter long, topic string, peer string, time_ns long, "
-    "payload_bytes long, overhead_bytes long"
-)
-_IN_PARQUET: Final = f"{_SCALARS}, context array<struct<origin: string, counter: long>>"
-_IN_JSON: Final = f"{_SCALARS}, context array<array<string>>"
+    from causalcast.audit.reading.sources import Inputs
+
+_IN_JSON: Final = f"{EVENT_SCALARS}, context array<array<string>>"
 _CONTEXT: Final = "transform(context, dot -> named_struct('origin', dot[0], 'counter', cast(dot[1] as long)))"
-_SUFFIXES: Final = (".jsonl", ".parquet")
-_FIRST_LINE_BYTES: Final = 2**20
+_HOW_TO_WRITE: Final = "write them with `lab run --events`, or `--trace`"
+_LINKS: Final = ("send", "receive")
 
 
-def is_sweep(path: Path) -> bool:
-    """Whether `path` is the folder of a sweep with events."""
-    return (path / event_files.RUNS).is_file()
+class Events(NamedTuple):
+    """Events that have been checked."""
+
+    rows: DataFrame
+    sweep: folder.SweepIndex | None
+    size: int | None
+    """The number of rows, if it is known."""
+    notes: list[str]
+    """What a reader of the figures should know about the input."""
+    unreadable: int = 0
+    """The lines of a trace that are no events."""
 
 
-def files_of(sources: Sequence[str | os.PathLike[str]]) -> list[Path]:
-    """Return the files that have the events. Raises `ResultsUnusableError` for a source without any."""
-    found: list[Path] = []
-    for source in (Path(each).absolute() for each in sources):
-        if is_sweep(source):
+def read_results(spark: SparkSession, source: str | os.PathLike[str], *, partial: bool) -> DataFrame:
+    """See `causalcast.lab.results`."""
+    with folder.using(spark):
+        there = folder.SweepFolder(source)
+        if (index := there.index(folder.RESULTS)) is None:
+            return there.results_of_0_4(spark)
+        _refuse_incomplete(there, index, partial=partial)
+        there.check(spark, index.runs)
+        return there.results(spark, index.runs)
+
+
+def find_events(sources: Sequence[str | os.PathLike[str]], *, partial: bool = False) -> folder.SweepIndex | Inputs:
+    """Return the index of a sweep, or the files of a trace. Raises `ResultsUnusableError`. It needs no session."""
+    with folder.named_inputs():
+        for there in map(folder.SweepFolder, sources):
+            if (index := there.index(folder.EVENTS)) is None:
+                if there.index(folder.RESULTS) is not None:
+                    raise ResultsUnusableError(f"{there.path} has no events: repeat `lab run` with --events")
+                continue
             if len(sources) > 1:
-                raise ResultsUnusableError(f"{source} is a sweep, and not part of one run: give it alone")
-            files = [event_files.path_of(source / "events", run.key) for run in event_files.read_runs(source).runs]
-        elif source.is_dir():
-            files = sorted(file for file in source.iterdir() if file.suffix in _SUFFIXES and file.name[0] != ".")
-        else:
-            files = [source]
-        if not files:
-            raise ResultsUnusableError(f"{source} has no events: write them with `lab run --events`, or `--trace`")
-        if missing := next((file for file in files if not file.is_file()), None):
-            raise ResultsUnusableError(f"there is no file or folder {missing}")
-        # Spark would pass over such a file without a word.
-        if hidden := next((file for file in files if file.name[0] in "_."), None):
-            raise ResultsUnusableError(f"Spark reads no file whose name begins with {hidden.name[0]}: rename {hidden}")
-        found += files
-    return list(dict.fromkeys(found))
+                raise ResultsUnusableError(f"{there.path} is a sweep, and not part of one run: give it alone")
+            if index.is_stale:
+                raise ResultsUnusableError(
+                    f"the events in {there.path} are stale, since the experiment or its code has changed: repeat "
+                    "`lab run` with --events"
+                )
+            _refuse_incomplete(there, index, partial=partial)
+            return index
+        return _trace_files(sources)
 
 
-def read_events(spark: SparkSession, sources: Sequence[str | os.PathLike[str]]) -> DataFrame:
+def read_events(spark: SparkSession, sources: Sequence[str | os.PathLike[str]], *, partial: bool = False) -> Events:
     """See `causalcast.lab.events`."""
-    files = files_of(sources)
-    first = Path(sources[0]).absolute()
-    if is_sweep(first):
-        # With one path for all runs, Spark lists the files on the driver. The join leaves out those of other sweeps.
-        rows = spark.read.schema(f"{_IN_PARQUET}, run string").parquet(_address(first / "events"))
-        return rows.join(sql.broadcast(spark.read.parquet(_address(first / event_files.RUNS))), "run")
-    for file in files:
+    with folder.using(spark):
+        found = find_events(sources, partial=partial)
+        if not isinstance(found, folder.SweepIndex):
+            return _read_trace(spark, found, storage.canonical(str(sources[0])).rpartition("/")[2])
+        there = folder.SweepFolder(sources[0])
+        rows = there.events(spark, found.runs)
+        if all(run.batch for run in found.runs):
+            there.check(spark, found.runs)
+            frames.remember_kinds(rows, found.kinds)
+        return Events(rows, found, sum(found.kinds.values()) or None, [])
+
+
+def _refuse_incomplete(there: folder.SweepFolder, index: folder.SweepIndex, *, partial: bool) -> None:
+    if index.failures and not (partial and index.runs):
+        raise ResultsUnusableError(
+            f"{len(index.failures)} runs in {there.path} have failed, and the others alone would be biased: repeat "
+            f"`lab run`. The first is {index.failures[0]}"
+        )
+    if not index.runs:
+        raise ResultsUnusableError(f"{there.path} has no runs: repeat `lab run` with one seed or more")
+
+
+def _trace_files(sources: Sequence[str | os.PathLike[str]]) -> Inputs:
+    try:
+        inputs = find_inputs([str(source) for source in sources])
+    except NoTraceFile as error:
+        raise ResultsUnusableError(f"{error}. It has no events: {_HOW_TO_WRITE}") from error
+    for unread in inputs.unread:
+        if unread.suspect:
+            raise ResultsUnusableError(unread.detail)
+    if not inputs.files:
+        raise ResultsUnusableError(f"{sources[0]} has no events: {_HOW_TO_WRITE}")
+    for file in inputs.files:
+        if not is_legible(file) or file.partition:
+            raise ResultsUnusableError(
+                f"Spark cannot read {file.path} as it is: give Parquet, or whole JSON lines in UTF-8, plain, .gz or "
+                ".bz2, with all columns, under a name that begins with neither _ nor a dot"
+            )
         if reason := other_schema(_version_of(file)):
-            raise ResultsUnusableError(f"{file} has {reason}: upgrade causalcast")
-    parts = []
-    if columnar := [_address(file) for file in files if file.suffix == ".parquet"]:
-        parts.append(spark.read.schema(_IN_PARQUET).parquet(*columnar))
-    if lines := [_address(file) for file in files if file.suffix != ".parquet"]:
-        parts.append(spark.read.schema(_IN_JSON).json(lines).withColumn("context", sql.expr(_CONTEXT)))
-    rows = parts[0].unionByName(parts[1]) if len(parts) > 1 else parts[0]
-    return rows.withColumn("run", sql.lit(first.name))
+            raise ResultsUnusableError(f"{file.path} has {reason}: upgrade causalcast")
+    return inputs
 
 
-def _address(path: Path) -> str:
-    """`path` as Spark takes it, which would read brackets and stars as a pattern."""
-    return "file:" + re.sub(r"([\[\]{}*?\\])", r"\\\1", str(path))
-
-
-def _version_of(file: Path) -> object:
+def _version_of(file: formats.File) -> object:
     """The version of the trace schema that `file` declares, if any. Raises `ResultsUnusableError`."""
-    if file.suffix == ".parquet":
-        import pyarrow.parquet as pq  # noqa: PLC0415 - traces in JSON need none
-
+    if file.form == "parquet":
         try:
-            schema = pq.read_schema(file)
+            with storage.open_file(file.path) as opened:
+                return (pq.read_schema(opened).metadata or {}).get(SCHEMA_KEY)
         except (OSError, ValueError) as error:
-            raise ResultsUnusableError(f"{file} is no whole Parquet file ({error}); was its writer closed?") from error
-        return (schema.metadata or {}).get(SCHEMA_KEY)
-    with file.open("rb") as lines:
-        try:
-            row = msgspec.json.decode(lines.readline(_FIRST_LINE_BYTES))
-        except (msgspec.DecodeError, UnicodeDecodeError):
-            return None
+            raise ResultsUnusableError(f"{file.path} is no whole Parquet file ({error}); was it closed?") from error
+    try:
+        row = msgspec.json.decode(formats.head_of(file.path, file.compression).partition(b"\n")[0])
+    except (msgspec.DecodeError, UnicodeDecodeError):
+        return None
     return row.get(SCHEMA_FIELD) if isinstance(row, dict) else None
+
+
+def _read_trace(spark: SparkSession, inputs: Inputs, name: str) -> Events:
+    def reader(schema: str) -> DataFrameReader:
+        return spark.read.schema(schema).options(ignoreCorruptFiles=False, ignoreMissingFiles=False)
+
+    parts = []
+    if columnar := [storage.for_spark(file.path) for file in inputs.files if file.form == "parquet"]:
+        parts.append(reader(EVENT_COLUMNS).parquet(*columnar))
+    if lines := [storage.for_spark(file.path) for file in inputs.files if file.form != "parquet"]:
+        parts.append(reader(_IN_JSON).json(lines).withColumn("context", sql.expr(_CONTEXT)))
+    rows = parts[0].unionByName(parts[1]) if len(parts) > 1 else parts[0]
+    rows = rows.withColumn("run", sql.lit(name))
+    figures = (
+        "count(*) as rows",
+        "coalesce(max(seq), 0) as last",
+        "coalesce(sum(cast(seq as decimal(38, 0))), 0) as total",
+        "collect_set(if(event = 'deliver' and origin != process, origin, null)) as origins",
+        "collect_set(peer) as peers",
+    )
+    logs = rows.groupBy("process", "event").agg(*map(sql.expr, figures)).collect()
+    unreadable = sum(log.rows for log in logs if log.process is None or log.event is None)
+    notes = [each.detail for each in inputs.unread]
+    notes += [f"{unreadable:,} lines are no events, and were left out."] * bool(unreadable)
+    logs = [log for log in logs if log.process is not None and log.event is not None]
+    for mistake in (*_misnumbered(logs), *_missing(logs), *_unrelated(logs)):
+        raise ResultsUnusableError(" ".join([f"{mistake}.", *notes]))
+    kinds: Counter[str] = Counter()
+    for log in logs:
+        kinds[log.event] += log.rows
+    frames.remember_kinds(rows, kinds)
+    return Events(rows, None, kinds.total(), notes, unreadable)
+
+
+def _misnumbered(logs: Sequence[Row]) -> Iterator[str]:
+    """Name each process whose rows are not numbered 1, 2, 3, ... Its link rows may be numbered apart.
+
+    `logs` have a row for each process and kind of event.
+    """
+
+    def mistake(kinds: Sequence[Row]) -> str:
+        rows = sum(kind.rows for kind in kinds)
+        last = max((kind.last for kind in kinds), default=0)
+        if rows == last and sum(kind.total for kind in kinds) == rows * (rows + 1) // 2:
+            return ""
+        cause = "a file is missing or damaged" if rows < last else "a file is there twice, or runs are mixed"
+        return f"has {rows:,} rows with numbers up to {last:,}, so {cause}: give the files of one run, each once"
+
+    by_process: dict[str, list[Row]] = {}
+    for log in logs:
+        by_process.setdefault(log.process, []).append(log)
+    for process, kinds in sorted(by_process.items()):
+        for title, is_link in (("trace", False), ("link trace", True)):
+            if mistake(kinds) and (text := mistake([kind for kind in kinds if (kind.event in _LINKS) == is_link])):
+                yield f"the {title} of {process} {text}"
+
+
+def _missing(logs: Sequence[Row]) -> Iterator[str]:
+    """Name each process that must have a log, by the rows of others or by its own, and has none."""
+    traced = {log.process for log in logs if log.event not in _LINKS}
+    linked = {log.process for log in logs if log.event in _LINKS}
+    for name in sorted({origin for log in logs for origin in log.origins} - traced):
+        yield f"others deliver messages of {name}, but its trace is missing: give the files of all processes"
+    senders = {peer for log in logs if log.event == "receive" for peer in log.peers}
+    receivers = {log.process for log in logs if log.origins}
+    for name in sorted((senders | receivers) - linked) if linked else ():
+        yield f"{name} has sent or received, but its link trace is missing: give those of all processes, or of none"
+
+
+def _unrelated(logs: Sequence[Row]) -> Iterator[str]:
+    """Name two groups that each exchange messages, and know nothing of each other. As one group, their reach is wrong.
+
+    With subscriptions that is no sign of two runs, and does no harm: the audience of a topic are its subscribers.
+    """
+    if any(log.event == "subscribe" for log in logs):
+        return
+    groups: list[set[str]] = []
+    for log in logs:
+        if others := [*log.origins, *(log.peers if log.event in _LINKS else ())]:
+            known = {log.process, *others}
+            related = [group for group in groups if not group.isdisjoint(known)]
+            groups = [group for group in groups if group.isdisjoint(known)] + [known.union(*related)]
+    if len(groups) > 1:
+        one, other, *_ = sorted(map(min, groups))
+        yield f"no message connects the group of {one} with that of {other}, as in two runs: measure each alone"

@@ -1,34 +1,41 @@
-"""The steps of `causalcast lab run`: make the runs of an experiment, sweep them, and summarize their records."""
+"""The steps of `causalcast lab run`: make the runs of an experiment, sweep them, index them, and summarize them."""
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+import os
+from collections import Counter
+from dataclasses import dataclass, replace
+from functools import cached_property
 from typing import TYPE_CHECKING, NamedTuple
 
-from msgspec.structs import replace
+import msgspec
 
 from causalcast.lab.errors import ExperimentInvalidError
 from causalcast.lab.experiment import name_of
-from causalcast.lab.sweeps import code, event_files, grid, records, summary, sweep, task
+from causalcast.lab.sockets import job
+from causalcast.lab.sockets.beside import Beside, beside
+from causalcast.lab.sweeps import code, folder, gather, grid, summary, sweep, task
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Sequence
-    from pathlib import Path
+    from collections.abc import Callable, Mapping, Sequence
+
+    from pyspark.sql import SparkSession
 
     from causalcast.lab.experiment import Experiment
-    from causalcast.lab.sockets.run import Beside
     from causalcast.lab.sweeps.grid import LabRun
-    from causalcast.lab.sweeps.records import RunRecord
-    from causalcast.lab.sweeps.summary import Summary
-    from causalcast.lab.sweeps.sweep import SweepProgress, Swept
+    from causalcast.lab.sweeps.records import Audited
+    from causalcast.lab.sweeps.summary import Summary, SummaryCell
 
 
 class SweepOutcome(NamedTuple):
     """What a sweep has done, and the summary of the runs that have not failed."""
 
-    swept: Swept
+    swept: sweep.Swept
     summary: Summary
-    stopped: int = 0
+    file: str
+    """Where the summary is written."""
+    audits: tuple[Audited, ...]
+    stopped: int
     """How many runs never came to rest, and were stopped."""
     beside: Sequence[Beside] = ()
     """Of a sweep on sockets: each figure beside the simulator's."""
@@ -36,72 +43,143 @@ class SweepOutcome(NamedTuple):
 
 @dataclass(frozen=True)
 class SweepPlan:
-    """The runs of one experiment, and where their records are kept."""
+    """The runs of one experiment, and where their rows are kept."""
 
     experiment: Experiment
     file: str
     """The experiment's name or file, as the user has given it."""
-    seeds: Sequence[int]
-    quick: bool
-    out: Path
-    command: str
-    """The command that repeats the sweep, for the summary."""
+    out: str
+    """A path or a URI."""
+    given_seeds: Sequence[int] | None = None
+    quick: bool = False
+    traces: bool = False
+    events: bool = False
+    all_probes: bool | None = None
+    cpu_limit: float = task.CPU_LIMIT
+    sockets: bool = False
+    """Whether the members are real processes."""
 
-    def on_spark(
-        self,
-        progress: Callable[[SweepProgress], None],
-        *,
-        master: str | None,
-        traces: bool,
-        all_probes: bool | None,
-        cpu_limit: float,
-        events: bool = False,
-    ) -> SweepOutcome:
-        """Simulate the runs that are not done yet. Raises `AuditError` and `ExperimentInvalidError`."""
-        runs = grid.runs(self.experiment, self.file, quick=self.quick, seeds=self.seeds, all_probes=all_probes)
-        if events and not self.experiment.run:
+    @property
+    def command(self) -> str:
+        """The command that repeats the sweep, for the summary."""
+        seeds = list(self.given_seeds or ())
+        is_span = len(seeds) > 1 and seeds == list(range(seeds[0], seeds[0] + len(seeds)))
+        listed = f"{seeds[0]}-{seeds[-1]}" if is_span else ",".join(map(str, seeds))
+        options = {
+            "--quick": self.quick,
+            f"--seeds {listed}": seeds,
+            "--traces": self.traces,
+            "--sockets": self.sockets,
+        }
+        return " ".join(["causalcast lab run", self.file, *filter(options.get, options)])
+
+    @property
+    def seeds(self) -> Sequence[int]:
+        """The seeds of the sweep."""
+        return grid.seeds_of(self.experiment, quick=self.quick) if self.given_seeds is None else self.given_seeds
+
+    @property
+    def path(self) -> str:
+        """The experiment's folder."""
+        return os.path.join(self.out, name_of(self.file))
+
+    @cached_property
+    def runs(self) -> list[LabRun]:
+        """The runs. Raises `ExperimentInvalidError`."""
+        if self.events and not self.experiment.run:
             raise ExperimentInvalidError(self.file, "--events needs a [run], and this experiment only calculates")
-        folders = sweep.Folders.under(self.out, name_of(self.file))
-        wants_traces = traces or self.experiment.traces
-        swept = sweep.sweep(
-            runs, folders, master=master, traces=wants_traces, events=events, progress=progress, cpu_limit=cpu_limit
-        )
-        if events:
-            event_files.write_runs(folders.runs.parent, self.experiment, _done(runs, swept))
-        kept = [records.read(folders.runs, run.key, run.marks.values()) for run in _done(runs, swept)]
-        stopped = sum(record.measured.get("ended") in {"idle", "endless"} for record in kept)
-        return SweepOutcome(swept, self._summarize(runs, swept, sweep.with_audits(kept, swept.audits)), stopped)
+        return grid.runs(self.experiment, self.file, quick=self.quick, seeds=self.seeds, all_probes=self.all_probes)
 
-    def on_sockets(self, progress: Callable[[SweepProgress], None]) -> SweepOutcome:
-        """Do the runs on real processes, and in the simulator beside them. Raises `ExperimentInvalidError`."""
-        from causalcast.lab.sockets import run as on_sockets  # noqa: PLC0415 - a sweep on Spark needs no runtime
+    def check(self) -> None:
+        """Raise `ExperimentInvalidError` for the mistakes that show without Spark."""
+        runs = self.runs
+        if self.sockets:
+            job.check(runs, self.file)
 
-        runs = grid.runs(self.experiment, self.file, quick=self.quick, seeds=self.seeds, all_probes=False)
-        on_sockets.check(runs, self.file)
-        folder = sweep.Folders.under(self.out, name_of(self.file)).runs
-        swept = on_sockets.sweep(runs, folder, progress)
-        done = _done(runs, swept)
-        real = self._summarize(runs, swept, (records.read(folder, run.key, run.marks.values()) for run in done))
-        simulated = self._summarize(runs, swept, map(task.measure, done))
-        return SweepOutcome(swept, real, beside=on_sockets.beside(simulated, real))
+    def carry_out(
+        self, spark: SparkSession, progress: Callable[[sweep.SweepProgress], None] = lambda _: None
+    ) -> SweepOutcome:
+        """Do the runs that are not done yet, and write the indices and the summary. On sockets, simulate them too.
 
-    def write(self, found: Summary) -> Path:
-        """Write the summary beside the records, and return its file."""
-        return summary.write(found, self.out / "quick" if self.quick else self.out)
+        Raises `AuditError`, `ExperimentInvalidError` and `ResultsUnusableError`.
+        """
+        self.check()
+        if not self.sockets:
+            return self._sweep(spark, progress, sweep.Simulated())
+        real = self._sweep(spark, progress, job.OnSockets(spark, self.runs, self.file))
+        twin = replace(self, out=os.path.join(self.out, "simulated"), traces=False, events=False, sockets=False)
+        return real._replace(beside=beside(twin.carry_out(spark).summary, real.summary))
 
-    def _summarize(self, runs: Sequence[LabRun], swept: Swept, kept: Iterable[RunRecord]) -> Summary:
-        found = summary.summarize(
-            self.experiment,
-            kept,
-            self.seeds,
-            name=name_of(self.file),
-            command=self.command,
-            version=code.code_version(),
-            digest=grid.experiment_digest(runs),
-        )
-        return replace(found, failed=len({failure.run.key for failure in swept.failures}))
+    def details(self, spark: SparkSession) -> tuple[tuple[SummaryCell, ...], list[gather.RunDistribution]] | None:
+        """Return all usual statistics and all distributions of the runs, for an export. `None` unless all are done."""
+        with folder.using(spark):
+            there = folder.SweepFolder(self.path)
+            receipts = there.receipts(spark)
+            for wishes in (task.Wishes(traces=True), task.Wishes()):
+                done = sweep.finished(receipts, self.runs, wishes)
+                if all(run.key in done for run in self.runs):
+                    kept = self._kept(done, wishes)
+                    cells = self._cells(spark, kept, everything=True)
+                    return cells, gather.distributions(there.results(spark, kept), kept)
+        return None
 
+    def _sweep(
+        self, spark: SparkSession, progress: Callable[[sweep.SweepProgress], None], maker: sweep.JobMaker
+    ) -> SweepOutcome:
+        wishes = task.Wishes(self.traces or self.experiment.traces, self.events, self.cpu_limit)
+        with folder.using(spark):
+            there = folder.SweepFolder(self.path)
+            earlier = None if self.events else there.index(folder.EVENTS)
+            if earlier is not None and not earlier.is_stale and not self._is_current(earlier):
+                there.write_index(folder.EVENTS, msgspec.structs.replace(earlier, is_stale=True))
+            swept = sweep.sweep(spark, self.runs, there, wishes, progress, maker)
+            kept = self._kept(swept.done, wishes)
+            receipts = [swept.done[run.key].receipt for run in kept]
+            for name in (folder.RESULTS, folder.EVENTS) if self.events else (folder.RESULTS,):
+                there.write_index(name, self._index(kept, swept))
+            if wishes.traces and self.experiment.run:
+                there.copy_traces(spark, kept, swept.earlier)
+            found = summary.Summary(
+                name_of(self.file),
+                self.command,
+                code.code_version(),
+                summary.this_machine(),
+                tuple(self.seeds),
+                round(sum(receipt.seconds for receipt in receipts), 1),
+                self._cells(spark, kept, everything=False) if kept else (),
+                grid.experiment_digest(self.runs),
+                len(swept.failures),
+            )
+            file = summary.write(found, os.path.join(self.out, "quick") if self.quick else self.out)
+        audits = tuple(receipt.audit for receipt in receipts if receipt.audit and wishes.traces)
+        return SweepOutcome(swept, found, file, audits, sum(receipt.was_stopped for receipt in receipts))
 
-def _done(runs: Sequence[LabRun], swept: Swept) -> list[LabRun]:
-    failed = {failure.run.key for failure in swept.failures}
-    return [run for run in runs if run.key not in failed]
+    def _kept(self, done: Mapping[str, folder.Committed], wishes: task.Wishes) -> list[folder.KeptRun]:
+        return [
+            folder.KeptRun(run.key, run.parameters, run.seed, done[run.key].batch, tuple(wishes.marks(run)))
+            for run in {run.key: run for run in self.runs}.values()
+            if run.key in done
+        ]
+
+    def _cells(
+        self, spark: SparkSession, kept: Sequence[folder.KeptRun], *, everything: bool
+    ) -> tuple[SummaryCell, ...]:
+        results = folder.SweepFolder(self.path).results(spark, kept)
+        return gather.cells(results, kept, self.experiment, self.seeds, everything=everything)
+
+    def _index(self, kept: Sequence[folder.KeptRun], swept: sweep.Swept) -> folder.SweepIndex:
+        kinds: Counter[str] = Counter()
+        for each in swept.done.values():
+            kinds.update(each.receipt.kinds)
+        is_whole = not self.experiment.run.get("warmup_ns") and not any(self.experiment.probes.values())
+        plots = self.experiment.plots if is_whole else ()
+        failures = tuple(map(str, swept.failures))
+        return folder.SweepIndex(folder.VERSION, self.experiment.title, tuple(kept), plots, dict(kinds), failures)
+
+    def _is_current(self, earlier: folder.SweepIndex) -> bool:
+        """Whether the experiment and the code of today would make the runs of an earlier sweep."""
+        keys = {run.key for run in earlier.runs}
+        if keys <= {run.key for run in self.runs}:
+            return True
+        seeds = list(dict.fromkeys(run.seed for run in earlier.runs))
+        return keys <= {run.key for run in grid.runs(self.experiment, self.file, seeds=seeds, all_probes=False)}

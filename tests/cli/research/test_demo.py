@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-import asyncio
 import importlib.util
 import io
+import re
 import shlex
-import socket
 import subprocess
 import sys
 
@@ -14,10 +13,9 @@ import pytest
 from rich.console import Console
 
 from causalcast.demo import run, stage
-from causalcast.demo.member import Close, DemoMember, Enter, PickPort
-from causalcast.demo.network import HOST
 from causalcast.demo.workload import TalkPlan
 from causalcast.extras import install_command
+from causalcast.lab.measure_page import SHOWN
 from tests.audit.conftest import spark
 from tests.cli.command import assert_one_line
 from tests.cli.in_process import invoke
@@ -39,13 +37,20 @@ def test_the_systems_pass_and_the_control_fails(tmp_path, monkeypatch):
     monkeypatch.setattr(run, "SYSTEMS", systems)
     is_as_expected, rows = demonstrated(tmp_path)
     assert is_as_expected
+    page = (tmp_path / "demo.html").read_text()
     for system in systems:
-        verdict, early, _, copies, metadata = rows[system.title]
+        verdict, early, *figures = rows[system.title]
         assert (verdict, int(early) > 0) == (("fail", True) if system == stage.CONTROL else ("pass", False))
-        assert float(copies) >= 1
-        assert int(metadata) > 13
+        assert float(figures[1]) >= 0
+        assert float(figures[2]) > 13
+        # Below the summary, the page has a table for each chart, with these columns.
+        latency, redundancy, metadata = (
+            dict(zip(("values", *SHOWN), re.findall(r"<td>(.*?)</td>", row), strict=True))
+            for row in re.findall(rf'<th scope="row">{re.escape(system.title)}</th>(.*)', page)
+        )
+        assert [figures[0].rstrip("*"), *figures[1:]] == [latency["median"], redundancy["mean"], metadata["mean"]]
     assert rows["judged wrongly"][0] == "0"
-    assert (tmp_path / "demo.html").read_text().count("<img") == 3
+    assert page.count("<img") == 3
 
 
 @pytest.mark.thorough
@@ -53,19 +58,6 @@ def test_the_systems_pass_and_the_control_fails(tmp_path, monkeypatch):
 def test_a_system_that_breaks_the_order_fails_the_demonstration(tmp_path, monkeypatch):
     monkeypatch.setattr(run, "SYSTEMS", (stage.System("impostor", "unordered"),))
     assert not demonstrated(tmp_path)[0]
-
-
-def test_nobody_else_gets_a_members_port_before_it_enters(tmp_path):
-    async def main():
-        member = DemoMember("ross")
-        port = await member.obey(PickPort())
-        with pytest.raises(OSError, match="in use"):
-            socket.create_server((HOST, port))
-        await member.obey(Enter("tcb-dynamic", str(tmp_path / "traces"), str(tmp_path / "links")))
-        socket.create_connection((HOST, port)).close()
-        await member.obey(Close())
-
-    asyncio.run(main())
 
 
 def test_without_spark_it_prints_the_command_that_installs_it(monkeypatch):

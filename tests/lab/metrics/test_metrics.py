@@ -9,10 +9,10 @@ import pytest
 
 from causalcast.lab.experiment import load, parse
 from causalcast.lab.histogram import Histogram, InvalidStatisticError
-from causalcast.lab.metrics import metrics_of
+from causalcast.lab.metrics import PROBES, metrics_of
 from causalcast.lab.sweeps import records
 from causalcast.lab.sweeps.grid import runs
-from causalcast.lab.sweeps.task import execute, measure
+from causalcast.lab.sweeps.task import Wishes, execute, measure
 from causalcast.protocols import stack
 from causalcast.simulation import Simulator, process_names
 from tests.lab.tiny import write_tiny
@@ -149,25 +149,19 @@ def test_a_probe_looks_only_where_it_is_told() -> None:
     assert work.count == 10 * 4
 
 
-def test_a_record_comes_back_as_it_was(tmp_path: Path) -> None:
+def test_what_was_measured_comes_back_from_its_rows_as_it_was() -> None:
     measured = {"a": Histogram(Counter({1: 3, 5: 2})), "b": 2.5, "c": "{A2,C1}", "d": None, "e": Histogram({})}
-    record = records.RunRecord("key", {"nodes": 3, "stack": "tcb", "slow": False}, 7, measured, 1.5)
-    records.write(record, tmp_path)
-    back = records.read(tmp_path, "key")
-    assert (back.parameters, back.seed, back.seconds) == (record.parameters, 7, 1.5)
-    assert [back.measured[name] for name in "bcd"] == [2.5, "{A2,C1}", None]
+    rows = records.probe_rows("key", records.RunReceipt(), {"": measured}).to_pylist()
+    back = {row["metric"]: records.measured_of(row) for row in rows}
+    assert [back[name] for name in "bcd"] == [2.5, "{A2,C1}", None]
     for name in "ae":
-        histogram = back.measured[name]
-        assert isinstance(histogram, Histogram)
-        assert histogram.counts == measured[name].counts  # type: ignore[union-attr]
+        assert back[name].counts == measured[name].counts
 
 
-def test_a_run_that_fails_leaves_nothing_and_says_why(tmp_path: Path) -> None:
-    path = write_tiny(tmp_path, ("latency = {}", "memory = {}"), ('stack = ["tcb", "cbcast"]', 'stack = ["tcb"]'))
-    run = runs(load(path), path)[0]
-    broken = run._replace(calculate=("weibull_mean",))
-    (tmp_path / "runs").mkdir()
-    failure = execute(broken, tmp_path / "runs", None)
-    assert failure is not None
-    assert "weibull_mean" in failure.reason
-    assert not [*(tmp_path / "runs").iterdir()]
+def test_a_run_that_fails_leaves_no_event_and_says_why(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    path = write_tiny(tmp_path)
+    monkeypatch.setattr(PROBES["latency"], "result", lambda _: {"latency_ns": [1]})
+    (batch,) = execute(runs(load(path), path)[0], Wishes(events=True))
+    (row,) = batch.to_pylist()
+    assert row["probe"] == records.RECEIPT
+    assert "has a list under 'latency_ns'" in row["text"]

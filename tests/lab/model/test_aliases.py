@@ -32,7 +32,7 @@ def test_both_names_give_the_same_runs():
 
 
 def test_results_stored_under_a_first_name_are_found_by_both(tmp_path):
-    assert summary.write(summary.read(RESULTS[1], "004-formulas"), tmp_path).name == "004-formulas.json"
+    assert summary.write(summary.read(RESULTS[1], "004-formulas"), tmp_path).endswith("/004-formulas.json")
     for name in ("004-formulas", "tcb-formulas"):
         rows = json.loads(printed("compare", name, "--results", str(tmp_path), "--json"))["rows"]
         assert (rows[0]["experiment"], rows[0]["document"], rows[0]["verdict"]) == (name, "004", "met")

@@ -6,8 +6,9 @@ import pickle
 import shutil
 import sys
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
+import msgspec
 import pyarrow.parquet as pq
 import pytest
 
@@ -19,8 +20,7 @@ from causalcast.lab.metrics import PROBES, Histogram, metrics_of
 from causalcast.lab.reports import latex
 from causalcast.lab.sweeps import records, spare
 from causalcast.lab.sweeps.grid import LabRun, runs
-from causalcast.lab.sweeps.sweep import Folders
-from causalcast.lab.sweeps.task import execute, measure
+from causalcast.lab.sweeps.task import Wishes, execute, measure
 from causalcast.lab.verdicts.estimate import interval
 from causalcast.model import Roster, Tag
 from causalcast.protocols import STACKS
@@ -57,6 +57,26 @@ def change(file: Path, old: str, new: str) -> None:
     file.write_text(file.read_text().replace(old, new))
 
 
+class Executed(NamedTuple):
+    """The rows that a task yields for a run."""
+
+    receipt: records.RunReceipt
+    by_probe: dict[str, dict[str, Any]]
+
+    def holds(self, run: LabRun) -> bool:
+        return Wishes().are_met(run, self.receipt)
+
+    def measured(self, run: LabRun) -> dict[str, Any]:
+        return records.chosen(self.by_probe, run.marks.values())
+
+
+def executed(run: LabRun, cpu_limit: float = 0) -> Executed:
+    by_probe: dict[str, dict[str, Any]] = {}
+    for row in (row for batch in execute(run, Wishes(cpu_limit=cpu_limit)) for row in batch.to_pylist()):
+        by_probe.setdefault(row["probe"], {})[row["metric"]] = records.measured_of(row)
+    return Executed(msgspec.json.decode(by_probe[records.RECEIPT][""], type=records.RunReceipt), by_probe)
+
+
 def first(folder: Path) -> LabRun:
     file = str(folder / "fanout.toml")
     return runs(load(file), file)[0]
@@ -73,7 +93,7 @@ def test_a_key_follows_imported_code_and_input_files_but_no_comment(folder: Path
     assert len(set(keys)) == 3
 
 
-def test_a_worker_needs_none_of_the_files_and_keeps_no_old_code(folder: Path, tmp_path: Path) -> None:
+def test_a_worker_needs_none_of_the_files_and_keeps_no_old_code(folder: Path) -> None:
     (folder / "calls.py").write_text(OWN_PROBE)
     change(folder / "fanout.toml", "[probes]", '[probes]\n"calls:Calls" = {}')
     old = first(folder)
@@ -81,34 +101,27 @@ def test_a_worker_needs_none_of_the_files_and_keeps_no_old_code(folder: Path, tm
     new = first(folder)
     shutil.rmtree(folder)
     for run, deliveries in ((old, 150), (new, 0)):
-        assert execute(pickle.loads(pickle.dumps(run)), tmp_path, None) is None
-        measured: Any = records.read(tmp_path, run.key).measured
+        measured = executed(pickle.loads(pickle.dumps(run))).measured(run)
         assert measured["deliveries"] == deliveries
         assert measured["calls"] >= 180
 
 
-def test_an_endless_loop_fails_its_run_at_the_limit(folder: Path, tmp_path: Path) -> None:
+def test_an_endless_loop_fails_its_run_at_the_limit(folder: Path) -> None:
     change(folder / "gossip.py", "self.upward(message)", "while True: self.fanout = 1")
-    failure = execute(first(folder), tmp_path, None, 0.5)
-    assert failure is not None
-    assert all(words in failure.reason for words in ("0.5 CPU s", "gossip.py, line", "virtual time, seed 1"))
+    failure = executed(first(folder), 0.5).receipt.failure
+    assert all(words in failure for words in ("0.5 CPU s", "gossip.py, line", "virtual time, seed 1"))
 
 
-def test_a_standard_probe_more_needs_no_run_and_nothing_measured_is_lost(tmp_path: Path) -> None:
+def test_a_standard_probe_more_needs_no_run(tmp_path: Path) -> None:
     def asking(probe: str) -> LabRun:
         return runs(load(write_tiny(tmp_path, ("latency = {}", probe))), "f")[0]
 
-    def held(run: LabRun) -> bool:
-        return records.holds(tmp_path, run.key, run.marks.values())
-
     often, seldom = asking("memory = { every = 1 }"), asking("memory = { every = 3 }")
-    execute(often, tmp_path, None)
-    assert held(asking("traffic = {}\nreach = {}\nlatency = {}"))
-    assert held(asking("operations = {}\nmemory = { every = 10 }"))
-    assert not held(seldom)
-    execute(seldom, tmp_path, None)
-    words: Any = [records.read(tmp_path, run.key, run.marks.values()).measured["words"] for run in (often, seldom)]
-    assert [each.count for each in words] == [9, 3]
+    done = executed(often)
+    assert done.holds(asking("traffic = {}\nreach = {}\nlatency = {}"))
+    assert done.holds(asking("operations = {}\nmemory = { every = 10 }"))
+    assert not done.holds(seldom)
+    assert [executed(run).measured(run)["words"].count for run in (often, seldom)] == [9, 3]
 
 
 MORE_PROBES = """
@@ -131,7 +144,7 @@ class Draft(Probe): pass
 """
 
 
-def test_own_probes_are_spares_too_and_cannot_spoil_the_run(folder: Path, tmp_path: Path) -> None:
+def test_own_probes_are_spares_too_and_cannot_spoil_the_run(folder: Path) -> None:
     (folder / "calls.py").write_text(OWN_PROBE + MORE_PROBES)
     text = (folder / "fanout.toml").read_text()
 
@@ -139,17 +152,16 @@ def test_own_probes_are_spares_too_and_cannot_spoil_the_run(folder: Path, tmp_pa
         (folder / "fanout.toml").write_text(text.replace("[probes]", f'[probes]\n"calls.py:{name}" = {{}}'))
         return first(folder)
 
-    assert execute(asking("Calls"), tmp_path, None) is None
+    done = executed(asking("Calls"))
     for run in map(asking, ("Calls", "Seen", "AtOne")):
-        kept = records.read(tmp_path, run.key, run.marks.values())
-        assert plain(kept) == plain(measure(run._replace(standard={})))
+        assert plain(done.measured(run)) == plain(measure(run._replace(standard={})).measured)
     for run in map(asking, ("Active", "Raising", "Listing")):
-        assert not records.holds(tmp_path, run.key, run.marks.values())
-    assert "Listing.result has a list under 'calls'" in str(execute(asking("Listing"), tmp_path, None))
+        assert not done.holds(run)
+    assert "Listing.result has a list under 'calls'" in executed(asking("Listing")).receipt.failure
 
 
-def plain(record: records.RunRecord) -> dict[str, object]:
-    return {metric: getattr(each, "counts", each) for metric, each in record.measured.items()}
+def plain(measured: dict[str, Any]) -> dict[str, object]:
+    return {metric: getattr(each, "counts", each) for metric, each in measured.items()}
 
 
 @pytest.mark.sampled(11)
@@ -168,7 +180,7 @@ def test_spare_probes_change_no_run(name: str) -> None:
     watched, bare = (runs(parse(text.encode(), "f"), "f", all_probes=each)[0] for each in (None, False))
     assert watched.standard
     assert not bare.standard
-    assert plain(measure(watched)) == plain(measure(bare))
+    assert plain(measure(watched).measured) == plain(measure(bare).measured)
 
 
 def test_a_spare_probe_that_takes_most_of_the_run_is_dropped(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -221,7 +233,7 @@ def test_every_probe_leaves_out_the_warm_up_and_says_which_metrics_are_distribut
 
 @pytest.mark.sampled(2)
 @pytest.mark.parametrize("stack", SCENES)
-def test_all_probes_at_once_measure_what_each_does_alone(stack: str, tmp_path: Path) -> None:
+def test_all_probes_at_once_measure_what_each_does_alone(stack: str) -> None:
     workload, names = SCENES[stack]
 
     def asking(name: str) -> LabRun:
@@ -235,12 +247,11 @@ def test_all_probes_at_once_measure_what_each_does_alone(stack: str, tmp_path: P
         return runs(parse(text.encode(), "f"), "f")[0]
 
     everything = asking("latency")
-    assert execute(everything, tmp_path, None) is None
-    assert not records.holds(tmp_path, everything.key, everything.standard.values())
+    done = executed(everything)
+    assert not set(done.receipt.probes) >= set(everything.standard.values())
     for run in map(asking, set(names.split()) - {"cpu", "links"}):
-        assert records.holds(tmp_path, run.key, run.marks.values())
-        kept = records.read(tmp_path, run.key, run.marks.values())
-        assert plain(kept) == plain(measure(run._replace(standard={})))
+        assert done.holds(run)
+        assert plain(done.measured(run)) == plain(measure(run._replace(standard={})).measured)
 
 
 def test_reach_counts_those_who_were_there_throughout(tmp_path: Path) -> None:
@@ -258,13 +269,12 @@ def test_reach_counts_those_who_were_there_throughout(tmp_path: Path) -> None:
     assert (found["reach_percent"].counts, found["atomic_percent"]) == ({50: 1}, 0)
 
 
+@pytest.mark.usefixtures("spark")
 def test_an_export_agrees_with_its_runs_and_is_refused_when_stale(
     folder: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     file = str(folder / "fanout.toml")
     assert _run(["lab", "export", file, "--out", "paper"]) == 2
-    for run in runs(load(file), file):
-        execute(run, Folders.under(Path("build/lab"), "fanout").runs, None)
     assert _run(["lab", "run", file]) == 0
     change(Path(file), 'label = "latency (ms)"', "label = 'in $ \\oops $ & 100 %'\nlog_x = true")
     assert _run(["lab", "export", file, "--out", "paper"]) == 0
@@ -284,14 +294,13 @@ def test_an_export_agrees_with_its_runs_and_is_refused_when_stale(
     assert "has changed since" in capsys.readouterr().err
 
 
+@pytest.mark.usefixtures("spark")
 @pytest.mark.parametrize("command", ["show", "compare"])
 def test_results_that_are_stale_or_lack_runs_are_shown_with_a_warning(
     command: str, folder: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     file = str(folder / "fanout.toml")
-    for run in runs(load(file), file, seeds=[1], all_probes=False):
-        execute(run, Folders.under(Path("build/lab"), "fanout").runs, None)
-    assert _run(["lab", "run", file, "--seeds", "1"]) == 0
+    assert _run(["lab", "run", file, "--seeds", "1", "--named-probes"]) == 0
 
     def warning() -> str:
         capsys.readouterr()

@@ -1,74 +1,149 @@
-"""Sweeps on Spark: nothing is run twice, nothing half done is taken for done, traces are audited."""
+"""Sweeps on Spark: nothing is run twice, nothing half done is taken for done, and a run's end is its own."""
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+import json
+import shutil
+import sys
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
 import pytest
 
+from causalcast import lab
+from causalcast.audit import run_audit
+from causalcast.audit.errors import AuditError
+from causalcast.lab.errors import ResultsUnusableError
 from causalcast.lab.experiment import load
-from causalcast.lab.sweeps import records
-from causalcast.lab.sweeps.grid import runs
-from causalcast.lab.sweeps.sweep import Folders, SweepProgress, sweep, with_audits
+from causalcast.lab.steps import SweepPlan
+from causalcast.lab.sweeps import summary, sweep, task
+from tests.cli.command import assert_one_line
+from tests.cli.in_process import invoke
 from tests.lab.tiny import write_tiny
 
-if TYPE_CHECKING:
-    from pathlib import Path
-
-    from pyspark.sql import SparkSession
-
-
-@pytest.mark.usefixtures("spark")
-def test_a_sweep_that_was_killed_goes_on_with_what_is_missing(tmp_path: Path) -> None:
-    path = write_tiny(tmp_path)
-    tasks = runs(load(path), path)
-    folders = Folders.under(tmp_path, "tiny")
-    first = sweep(tasks[:3], folders)
-    assert (first.ran, first.skipped, first.failures) == (3, 0, ())
-    # As a killed worker leaves it: a hidden file that was never renamed.
-    (folders.runs / f".{tasks[3].key}.parquet").write_bytes(b"PAR1 half of it")
-    before = {file.name: file.stat().st_mtime_ns for file in folders.runs.glob("[!.]*")}
-    told: list[SweepProgress] = []
-    second = sweep(tasks, folders, progress=told.append)
-    assert (second.ran, second.skipped) == (5, 3)
-    after = {file.name: file.stat().st_mtime_ns for file in folders.runs.glob("[!.]*")}
-    assert after.keys() == {f"{run.key}.parquet" for run in tasks}
-    assert before == {name: after[name] for name in before}
-    assert told[0] == SweepProgress(0, 5, "Starting Spark")
-    third = sweep(tasks, folders, progress=lambda _: pytest.fail("nothing is left to do"))
-    assert (third.ran, third.skipped) == (0, 8)
+MISBEHAVING = """
+import os
+from causalcast.lab.metrics import Metric, Probe
+class Misbehaving(Probe):
+    metrics = (Metric("nothing", "", ""),)
+    def begin(self, simulator): self.seed = simulator.seed
+    def result(self):
+        if os.path.exists(MARK) and self.seed == 2: os._exit(137)
+        if os.path.exists(MARK) and self.seed == 3: raise KeyError("three")
+        return {}
+"""
 
 
-@pytest.mark.usefixtures("spark")
-def test_a_failed_run_stops_no_other_and_is_tried_again(tmp_path: Path) -> None:
-    path = write_tiny(tmp_path)
-    tasks = runs(load(path), path)[:2]
-    broken = tasks[0]._replace(calculate=("weibull_mean",))
-    folders = Folders.under(tmp_path, "tiny")
-    swept = sweep([broken, tasks[1]], folders)
-    assert (swept.ran, len(swept.failures)) == (1, 1)
-    assert "weibull_mean" in swept.failures[0].reason
-    assert sweep(tasks, folders).ran == 1
+def plan_of(folder, *changes, **options):
+    file = write_tiny(folder, *changes)
+    return SweepPlan(load(file), file, str(folder / "out"), all_probes=False, **options)
 
 
-def test_traces_are_audited_once_each_by_itself(tmp_path: Path, spark: SparkSession) -> None:
-    path = write_tiny(
+def files_of(plan):
+    return sorted(Path(plan.path).glob("rows/*/*.parquet"))
+
+
+def test_a_sweep_that_was_stopped_goes_on_with_what_is_missing_also_in_another_folder(spark, tmp_path, limits):
+    plan = plan_of(tmp_path)
+
+    def stop(step):
+        if step.done:
+            raise KeyboardInterrupt
+
+    limits(sweep, BATCH_SECONDS=0.0)
+    with pytest.raises(KeyboardInterrupt):
+        plan.carry_out(spark, stop)
+    with pytest.raises(ResultsUnusableError, match="no finished sweep"):
+        lab.results(spark, plan.path)
+    # As a killed job leaves it: a file that was never committed.
+    draft = Path(plan.path, "rows/batch=0/_temporary/0/part-0.parquet")
+    draft.parent.mkdir(parents=True)
+    draft.write_bytes(b"PAR1 half of it")
+    limits(sweep, BATCH_SECONDS=600.0)
+    before = len(files_of(plan))
+    second = plan.carry_out(spark)
+    assert 0 < len(second.swept.earlier) == 8 - second.swept.ran < 8
+    assert len(files_of(plan)) - before < second.swept.ran, "small runs share a job"
+    here = summary.summarize(plan.experiment, map(task.measure, plan.runs), (1, 2), name="", command="", version="")
+    assert second.summary.cells == here.cells
+    shutil.move(plan.out, tmp_path / "moved")
+    third = SweepPlan(plan.experiment, plan.file, (tmp_path / "moved").as_uri(), all_probes=False).carry_out(spark)
+    assert (third.swept.ran, len(third.swept.earlier), third.summary.cells) == (0, 8, here.cells)
+
+
+def test_a_run_that_is_killed_or_raises_is_named_stops_no_other_and_is_tried_again(spark, tmp_path, monkeypatch):
+    monkeypatch.setattr(sys, "path", list(sys.path))
+    (mark := tmp_path / "misbehave").touch()
+    (tmp_path / "misbehaving.py").write_text(MISBEHAVING.replace("MARK", repr(str(mark))))
+    changes = (
+        ("latency = {}", '"misbehaving.py:Misbehaving" = {}'),
+        ("{ nodes = [3] }", '{ nodes = [3], stack = ["tcb"] }'),
+    )
+    file = write_tiny(tmp_path, *changes)
+    running = ("lab", "run", file, "--quick", "--seeds", "1-4", "--named-probes", "--events", "--out", str(tmp_path))
+    done = invoke(*running, "--json")
+    said = json.loads(done.stdout)
+    assert (done.returncode, said["ran"]) == (1, 2)
+    killed, raised = said["failures"]
+    assert (killed["seed"], raised["seed"]) == (2, 3)
+    assert "killed" in killed["reason"]
+    assert "three" in raised["reason"]
+    assert_one_line(invoke("measure", str(tmp_path / "tiny")), 2, "2 runs", "have failed", "seed 2")
+    with pytest.raises(ResultsUnusableError, match="have failed"):
+        lab.results(spark, tmp_path / "tiny")
+    assert {row.seed for row in lab.results(spark, tmp_path / "tiny", partial=True).collect()} == {1, 4}
+    mark.unlink()
+    assert "2 runs done, 2 were done before, 0 failed" in invoke(*running).stdout
+    sys.modules.pop("misbehaving", None)
+
+
+def test_what_fails_every_job_is_blamed_on_no_run(spark, tmp_path):
+    plan = plan_of(tmp_path)
+    Path(plan.out).touch()
+    with pytest.raises(AuditError, match="out"):
+        plan.carry_out(spark)
+
+
+def test_two_starts_at_once_count_each_run_once_and_a_lost_or_copied_file_is_named(spark, tmp_path):
+    plan = plan_of(tmp_path, quick=True, events=True)
+    with ThreadPoolExecutor(2) as pool:
+        first, second = pool.map(lambda _: plan.carry_out(spark), range(2))
+    assert first.summary.cells == second.summary.cells
+    assert lab.events(spark, plan.path).where("event = 'deliver' and process != origin").count() == 2 * 18
+    assert lab.results(spark, plan.path).where("metric = 'deliveries'").count() == 2
+    copies = [Path(shutil.copy(file, file.with_name("copy.parquet"))) for file in files_of(plan)]
+    with pytest.raises(ResultsUnusableError, match="has a run twice"):
+        lab.events(spark, plan.path)
+    for file in {*copies, *files_of(plan)}:
+        file.unlink()
+    with pytest.raises(ResultsUnusableError, match="has lost its file"):
+        lab.results(spark, plan.path)
+
+
+def test_events_outlast_a_sweep_without_them_until_the_experiment_changes(spark, tmp_path):
+    plan = plan_of(tmp_path, quick=True, events=True)
+    plan.carry_out(spark)
+    plan_of(tmp_path, quick=True, given_seeds=[2]).carry_out(spark)
+    assert lab.events(spark, plan.path).select("seed").distinct().collect() == [(1,)]
+    plan_of(tmp_path, ("weibull:10", "weibull:20"), quick=True, given_seeds=[2]).carry_out(spark)
+    assert_one_line(invoke("measure", plan.path), 2, "stale", "--events")
+
+
+def test_traces_are_audited_each_by_itself_and_kept_for_the_command(spark, tmp_path):
+    file = write_tiny(
         tmp_path,
-        ('stack = ["tcb", "cbcast"]', 'stack = ["tcb", "tests.simulation.own_stacks:SEQUENCER", "unordered"]'),
+        ('stack = ["tcb", "cbcast"]', 'stack = ["cbcast", "tests.simulation.own_stacks:SEQUENCER", "unordered"]'),
         ('delay = "weibull:10"', 'delay = "uniform:1:90", fifo = false'),
         ("messages = 3", "messages = 8"),
+        ("{ nodes = [3] }", "{ nodes = [4] }"),
+        ('stack = "tcb" }', 'stack = "cbcast" }'),
     )
-    tasks = [run for run in runs(load(path), path) if run.seed == 1 and run.parameters["nodes"] == 4]
-    folders = Folders.under(tmp_path, "tiny")
-    assert sweep(tasks, folders).ran == 3
-    swept = sweep(tasks, folders, traces=True)
-    assert swept.ran == 3
-    assert spark.read.parquet(str(records.path_of(folders.traces, tasks[0].key))).count() > 8 * 4 * 4
-    assert [audited.verdict for audited in swept.audits] == ["pass", "fail", "pass"], "each by what it promises"
-    found = [records.read(folders.runs, run.key) for run in tasks]
-    findings = [record.measured["findings"] for record in with_audits(found, swept.audits)]
-    assert findings[0] == 0
-    assert isinstance(findings[1], float)
-    assert findings[1] > 0
-    again = sweep(tasks, folders, traces=True, progress=lambda _: pytest.fail("nothing is left to do"))
-    assert again.audits == swept.audits
+    results = lab.run(spark, file, tmp_path, quick=True, traces=True, events=True)
+    audited = {row.stack: row for row in results.where("metric = 'findings'").collect()}
+    broken = audited.pop("tests.simulation.own_stacks:SEQUENCER")
+    assert [row.value for row in audited.values()] == [0, 0], "each by what it promises"
+    assert broken.value > 0
+    assert run_audit(tmp_path / "tiny/traces" / f"{audited['cbcast'].run}.parquet", engine="local").verdict == "pass"
+    again = invoke("lab", "run", file, "--quick", "--traces", "--out", str(tmp_path))
+    assert again.returncode == 1
+    assert all(words in again.stdout for words in ("0 runs done, 3 were", "2 of 3 traces pass", broken.run))

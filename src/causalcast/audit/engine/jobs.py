@@ -31,6 +31,23 @@ def cores(session: SparkSession) -> int:
         return int(last.collect()[0][0]) + 1
 
 
+def join_group(session: SparkSession, group: str) -> None:
+    """Put the jobs that the calling thread starts from now on into a group, for `cancel_group`."""
+    if is_connect(session):
+        session.addTag(group)
+    else:
+        session.sparkContext.setLocalProperty(_GROUP, group)
+
+
+def cancel_group(session: SparkSession, group: str) -> None:
+    """Cancel the running jobs of a group, if Spark still answers."""
+    with contextlib.suppress(EnvironmentUnusable), named_failures():
+        if is_connect(session):
+            session.interruptTag(group)
+        else:
+            session.sparkContext.cancelJobGroup(group)
+
+
 @contextlib.contextmanager
 def counting(session: SparkSession) -> Iterator[Callable[[], tuple[int, int] | None]]:
     """Yield a function that returns the finished and the total tasks of the block's job. Any thread may call it."""
@@ -99,6 +116,10 @@ def named_failures() -> Iterator[None]:
             )
         elif "sun.misc.Unsafe or java.nio.DirectByteBuffer" in reason:
             reason += ": the Arrow of this Spark does not run on its Java; give Spark 3.5 Java 17"
+        elif re.search(r"ClassNotFoundException.*FileSystem|No FileSystem for scheme", reason):
+            reason += ": give Spark the storage's Hadoop connector, such as --packages in PYSPARK_SUBMIT_ARGS"
+        elif "FileNotFoundException: File file:" in reason:
+            reason += ": executors must see a local file under the same path; otherwise give a URI"
         raise JobFailed(f"a Spark job failed: {reason}") from error
 
 

@@ -42,6 +42,7 @@ CONNECT_SECONDS: Final = 15.0
 """The time that a Connect server has to accept the connection. PySpark itself would try for ten minutes."""
 _INTERRUPTED: Final = ("KeyboardInterrupt while sending command", "Exception while sending command")
 """What py4j logs on Ctrl-C. The second message appears if Ctrl-C comes while Spark starts."""
+_CONNECT_MODE: Final = "SPARK_CONNECT_MODE_ENABLED"
 _GIVEN: Final[ContextVar[SparkSession | None]] = ContextVar("session", default=None)
 
 
@@ -106,6 +107,22 @@ def is_connect(session: SparkSession) -> bool:
     return any(kind.__module__.startswith("pyspark.sql.connect") for kind in type(session).__mro__)
 
 
+@contextlib.contextmanager
+def columns_for(session: SparkSession) -> Iterator[None]:
+    """Have `pyspark.sql.functions` make columns for `session`, also if `spark_session` has connected it to a server.
+
+    PySpark tells by a variable of the environment, which only its own builder sets, and for good.
+    """
+    is_unmarked = is_connect(session) and _CONNECT_MODE not in os.environ
+    if is_unmarked:
+        os.environ[_CONNECT_MODE] = "1"
+    try:
+        yield
+    finally:
+        if is_unmarked:
+            del os.environ[_CONNECT_MODE]
+
+
 def on_this_machine(session: SparkSession) -> bool:
     """Whether a session's executors are known to see this process's files."""
     return not is_connect(session) and is_local(session.sparkContext.master)
@@ -132,7 +149,7 @@ def _is_submitted() -> bool:
 
 def _remote(master: str | None) -> str | None:
     """Return the Connect server to use. `SPARK_REMOTE` counts under Spark's scripts, such as `spark-submit`."""
-    if master is None and not {"SPARK_ENV_LOADED", "SPARK_CONNECT_MODE_ENABLED"}.isdisjoint(os.environ):
+    if master is None and not {"SPARK_ENV_LOADED", _CONNECT_MODE}.isdisjoint(os.environ):
         master = os.environ.get("SPARK_REMOTE")
     return master if master and master.startswith("sc://") else None
 

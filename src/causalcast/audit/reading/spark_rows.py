@@ -72,18 +72,26 @@ def tasks(session: SparkSession, files: Sequence[File]) -> Numbered:
 
 def is_fetchable(file: File, columns: pa.Schema | None) -> bool:
     """Return whether Spark would read a file as the audit does. `columns` are those of Parquet; lines have none."""
-    name = posixpath.basename(file.path)
-    if not storage.is_remote(file.path) or storage.is_being_written(file.path) or MEMBER_PATH.fullmatch(file.path):
-        return False
-    if _HIDDEN.fullmatch(name) or _CODECS.get(posixpath.splitext(name)[1], "") != file.compression:
+    if not storage.is_remote(file.path) or not is_legible(file):
         return False
     if columns is not None:
-        return not (file.compression or any(_ALTERED.search(str(t).replace("not null", "")) for t in columns.types))
-    return file.form == "lines" and file.utf8 and not (file.headless or file.completion)
+        return not any(_ALTERED.search(str(t).replace("not null", "")) for t in columns.types)
+    return file.form == "lines"
+
+
+def is_legible(file: File) -> bool:
+    """Return whether Spark's own readers get all lines, or all rows of Parquet, out of a file."""
+    name = posixpath.basename(file.path)
+    if storage.is_being_written(file.path) or MEMBER_PATH.fullmatch(file.path) or _HIDDEN.fullmatch(name):
+        return False
+    if file.form == "parquet":
+        return not file.compression
+    is_plain = file.form == "lines" and file.utf8 and not (file.headless or file.completion)
+    return is_plain and _CODECS.get(posixpath.splitext(name)[1], "") == file.compression
 
 
 def _fetched(session: SparkSession, files: Mapping[str, tuple[int, File]], columns: pa.Schema | None) -> FrameTasks:
-    paths = [re.sub(r"([\\\[\]{}*?])", r"\\\1", file.path) for _, file in files.values()]
+    paths = [storage.for_spark(file.path) for _, file in files.values()]
     compile_plans(session)
     source = session.read.options(recursiveFileLookup=True, ignoreCorruptFiles=False, ignoreMissingFiles=False)
     if columns is None:

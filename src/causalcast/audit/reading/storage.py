@@ -13,7 +13,7 @@ import stat
 import tempfile
 from contextvars import ContextVar
 from fnmatch import fnmatchcase
-from functools import cache, lru_cache
+from functools import cache, lru_cache, partial
 from pathlib import Path
 from typing import IO, TYPE_CHECKING, Final, NamedTuple, TypeAlias
 from urllib.parse import unquote
@@ -21,11 +21,15 @@ from urllib.parse import unquote
 import pyarrow as pa
 from pyarrow import fs
 
+from causalcast.audit.engine.session import is_connect
 from causalcast.audit.errors import InputUnusable
 from causalcast.audit.reading import archives
+from causalcast.whole_files import replacing
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
+
+    from pyspark.sql import SparkSession
 
 Look: TypeAlias = tuple[int, int, int, int]
 """Size, modification time, change time and inode of a file; 0 for those that its storage does not have."""
@@ -73,6 +77,15 @@ def connectors(connect: Callable[[str, str], fs.FileSystem | None]) -> Iterator[
         yield
     finally:
         _CONNECTORS.reset(token)
+
+
+def connectors_of(session: SparkSession) -> contextlib.AbstractContextManager[None]:
+    """Prefer, within the block, the Hadoop connectors of a session. Those of a Connect server are out of reach."""
+    if is_connect(session):
+        return contextlib.nullcontext()
+    from causalcast.audit.reading.hadoop import connector  # noqa: PLC0415 - the local engine needs no PySpark
+
+    return connectors(partial(connector, session))
 
 
 @contextlib.contextmanager
@@ -140,6 +153,33 @@ def open_file(path: str) -> IO[bytes]:
     system, inner = _locate(path)
     opened: IO[bytes] = system.open_input_file(inner)
     return opened
+
+
+def read_small(path: str) -> bytes | None:
+    """Return the content of a small file, or `None` if there is no such file. Raises `InputUnusable`."""
+    with named_errors(path):
+        if look_of(path) is None:
+            return None
+        with open_file(path) as file:
+            return file.read()
+
+
+def write_whole(path: str, content: bytes) -> None:
+    """Replace a file, and make its folder. On disk and in a bucket, nobody sees a part. Raises `InputUnusable`."""
+    with named_errors(path, "written"):
+        if is_remote(path):
+            system, inner = _locate(path)
+            with system.open_output_stream(inner, None) as file:
+                file.write(content)
+        else:
+            Path(path).parent.mkdir(parents=True, exist_ok=True)
+            with replacing(Path(path)) as file:
+                file.write(content)
+
+
+def for_spark(path: str) -> str:
+    """Return a canonical path or URI as Spark's readers take it, which would read brackets and stars as a pattern."""
+    return re.sub(r"([\\\[\]{}*?])", r"\\\1", path if is_remote(path) else f"file:{path}")
 
 
 def look_of(path: str) -> Look | None:

@@ -9,13 +9,16 @@ import typer
 
 from causalcast.cli.common.console import stdout_console
 from causalcast.cli.common.errors import EXIT_FAILED, CommandError
+from causalcast.cli.research.folders import local_only
 from causalcast.extras import require
 
 OUT: Final = Path("build/demo")
 
 
 def demo(
-    out: Annotated[Path, typer.Option(metavar="DIR", help="Where to write the traces, reports and demo.html.")] = OUT,
+    out: Annotated[
+        Path, typer.Option(metavar="DIR", callback=local_only, help="Where to write the traces, reports and demo.html.")
+    ] = OUT,
 ) -> None:
     """Run one conversation on TCB, PC-broadcast, CPTCast, VCube-PS, LoCaMu and a control without order.
 

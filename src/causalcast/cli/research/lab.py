@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import dataclasses
 import functools
+import os
 import re
 import shlex
 import time
@@ -18,19 +20,21 @@ from rich.text import Text
 from causalcast.cli.common.console import forget_stdout, stderr_console, stdout_console
 from causalcast.cli.common.errors import EXIT_FAILED, CommandError
 from causalcast.cli.common.progress import showing, time_left
+from causalcast.cli.research.folders import local_only
 from causalcast.extras import require
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Callable, Sequence
 
     from causalcast.lab.experiment import Experiment
-    from causalcast.lab.sockets.run import Beside
-    from causalcast.lab.steps import SweepPlan
-    from causalcast.lab.sweeps.summary import Repetition, Summary
-    from causalcast.lab.sweeps.sweep import SweepProgress, Swept
+    from causalcast.lab.sockets.beside import Beside
+    from causalcast.lab.steps import SweepOutcome
+    from causalcast.lab.sweeps.gather import RunDistribution
+    from causalcast.lab.sweeps.summary import Repetition, Summary, SummaryCell
+    from causalcast.lab.sweeps.sweep import SweepProgress
     from causalcast.lab.verdicts.compare import PaperComparison
 
-OUT: Final = Path("build/lab")
+OUT: Final = "build/lab"
 RESULTS: Final = (Path("results"), Path(__file__).parents[2] / "lab" / "results")
 """Where summaries are looked for without `--results`: the user's own, then those in the package."""
 NEEDED: Final = ("pyspark", "pyarrow", "numpy", "pandas")
@@ -50,8 +54,11 @@ lab = typer.Typer(
 )
 
 Results = Annotated[
-    Path | None,
-    typer.Option(metavar="DIR", help="Summaries of full runs. Default: ./results, then those in the package."),
+    str | None,
+    typer.Option(
+        metavar="DIR",
+        help="Summaries of full runs, in a folder or at a URI. Default: ./results, then those in the package.",
+    ),
 ]
 Json = Annotated[bool, typer.Option("--json", help="Print one JSON object and nothing else.")]
 
@@ -104,12 +111,14 @@ def run(  # noqa: PLR0913, PLR0917 - the options of the command
         str | None,
         typer.Option(metavar="URL", help="A Spark master instead of this machine: spark://HOST:7077, sc://HOST"),
     ] = None,
-    out: Annotated[Path, typer.Option(metavar="DIR", help="Where finished runs are kept, and found again.")] = OUT,
+    out: Annotated[
+        str, typer.Option(metavar="DIR", help="A folder or URI where runs are kept, and found again.")
+    ] = OUT,
     traces: Annotated[bool, typer.Option("--traces", help="Keep the trace of each run, and audit it.")] = False,
     events: Annotated[
         bool, typer.Option("--events", help="Keep each run's events and frames, for `causalcast measure` and Spark.")
     ] = False,
-    save: Annotated[Path | None, typer.Option(metavar="DIR", help="Write the summary there too: results")] = None,
+    save: Annotated[str | None, typer.Option(metavar="DIR", help="Write the summary there too: results")] = None,
     results: Results = None,
     json: Json = False,
     cpu_limit: Annotated[
@@ -125,10 +134,10 @@ def run(  # noqa: PLR0913, PLR0917 - the options of the command
         ),
     ] = None,
     sockets: Annotated[
-        bool, typer.Option("--sockets", help="Run a small experiment on real processes, beside the simulator.")
+        bool, typer.Option("--sockets", help="Run real members on Spark's executors, beside the simulator.")
     ] = False,
 ) -> None:
-    """Run an experiment: one Spark task for each combination of its grid and seed.
+    """Run an experiment on Spark: one run for each combination of its grid and seed.
 
     A sweep that was stopped goes on where it was. Exit status: 0 done, 1 a run failed, the audit found a violation, or
     a figure of `--quick` does not repeat, 2 the experiment cannot be used, 3 Spark cannot run here.
@@ -139,14 +148,16 @@ def run(  # noqa: PLR0913, PLR0917 - the options of the command
 
     - `causalcast lab run tcb-constant-rate --quick --traces`
 
-    - `causalcast lab run mine.toml --seeds 1-30 --master spark://host:7077 --out /shared/lab`
+    - `causalcast lab run mine.toml --seeds 1-30 --master spark://host:7077 --out s3a://bucket/lab`
     """
     require("lab run", "lab", *NEEDED)
-    from causalcast.audit.errors import AuditError  # noqa: PLC0415 - see `list_`
+    from causalcast.audit.engine.session import spark_session  # noqa: PLC0415 - see `list_`
+    from causalcast.audit.errors import AuditError  # noqa: PLC0415
+    from causalcast.audit.reading.storage import connectors_of  # noqa: PLC0415
     from causalcast.cli.auditing.audit import MASTER  # noqa: PLC0415
     from causalcast.lab.experiment import load, name_of  # noqa: PLC0415
     from causalcast.lab.steps import SweepPlan  # noqa: PLC0415
-    from causalcast.lab.sweeps import grid, summary  # noqa: PLC0415
+    from causalcast.lab.sweeps import summary  # noqa: PLC0415
 
     if master is not None and not MASTER.match(master):
         raise CommandError(
@@ -156,69 +167,46 @@ def run(  # noqa: PLR0913, PLR0917 - the options of the command
         raise CommandError("--save keeps the summary of a full run: leave out --quick", 2)
     chosen = load(experiment)
     name = name_of(experiment)
-    numbers = _seeds(seeds) if seeds is not None else grid.seeds_of(chosen, quick=quick)
+    numbers = None if seeds is None else _seeds(seeds)
+    plan = SweepPlan(chosen, experiment, out, numbers, quick, traces, events, all_probes, cpu_limit)
     if sockets:
-        _refuse_on_sockets(
-            {"--master": master, "--traces": traces, "--events": events, "--save": save, "--all-probes": all_probes}
-        )
-        command = _command(experiment, quick, ",".join(map(str, numbers)), traces=False) + " --sockets"
-        _run_on_sockets(SweepPlan(chosen, experiment, numbers, quick, out / "sockets", command), name, json)
-        return
-    plan = SweepPlan(chosen, experiment, numbers, quick, out, _command(experiment, quick, seeds, traces))
-    began: dict[str, float] = {}
+        for given in filter(None, (save is not None and "--save", all_probes and "--all-probes")):
+            raise CommandError(f"--sockets runs the named probes, into --out: leave out {given}", 2)
+        plan = dataclasses.replace(plan, out=os.path.join(out, "sockets"), all_probes=False, sockets=True)
+    plan.check()
     try:
         with showing(name) as show:
-
-            def tell(step: SweepProgress) -> None:
-                left = time_left(began.setdefault(step.what, time.monotonic()), step.done / max(step.of, 1))
-                show(f"{step.what.lower()}, {step.done} of {step.of} runs done{left}")
-
-            outcome = plan.on_spark(
-                tell, master=master, traces=traces, events=events, all_probes=all_probes, cpu_limit=cpu_limit
-            )
+            show("starting Spark")
+            with spark_session(master) as spark, connectors_of(spark):
+                outcome = plan.carry_out(spark, functools.partial(_tell, show, time.monotonic()))
+                found = outcome.summary
+                files = [outcome.file, *([summary.write(found, save)] if save is not None and not found.failed else ())]
+                before = _kept(results, name) if quick and not sockets else None
     except AuditError as error:
         raise CommandError(str(error), error.exit_code) from error
-    swept = outcome.swept
-    found = outcome.summary
     if outcome.stopped:
         note = f"{outcome.stopped} runs never came to rest and were stopped; set until_ns where traffic is measured"
         stderr_console().print(Text(note), soft_wrap=True)
-    files = [plan.write(found)]
-    if save is not None and not found.failed:
-        files.append(summary.write(found, save))
-    before = _kept(results, name) if quick else None
     repetition = summary.repeat(chosen, before, found) if before is not None else None
     if json:
-        print(msgspec.json.encode(_run_report(name, swept, repetition, files)).decode())
+        more = {"beside": outcome.beside} if sockets else {}
+        print(msgspec.json.encode(_run_report(name, outcome, repetition, files) | more).decode())
     else:
-        _show_run(name, swept, repetition, files, quick)
+        _show_beside(chosen, outcome.beside)
+        _show_run(name, outcome, repetition, files, quick and not sockets)
         if events:
-            print(f"Events: causalcast measure {shlex.quote(str(out / name))}")
+            print(f"Events: causalcast measure {shlex.quote(plan.path)}")
     differs = repetition is not None and bool(repetition.different)
     if differs and before is not None and before.version != found.version:
         note = f"The kept summary is from {before.version}, not {found.version}; a full run with --save renews it."
         stderr_console().print(Text(note), soft_wrap=True)
-    violated = any(each.verdict != "pass" for each in swept.audits)
-    if swept.failures or violated or differs:
+    violated = any(each.verdict != "pass" for each in outcome.audits)
+    if outcome.swept.failures or violated or differs:
         raise typer.Exit(EXIT_FAILED)
 
 
-def _refuse_on_sockets(options: dict[str, object]) -> None:
-    for given in filter(options.get, options):
-        raise CommandError(f"--sockets runs the named probes on this machine, into --out: leave out {given}", 2)
-
-
-def _run_on_sockets(plan: SweepPlan, name: str, json: bool) -> None:
-    with showing(name) as show:
-        outcome = plan.on_sockets(lambda step: show(f"on sockets, {step.done} of {step.of} runs done"))
-    files = [plan.write(outcome.summary)]
-    if json:
-        print(msgspec.json.encode(_run_report(name, outcome.swept, None, files) | {"beside": outcome.beside}).decode())
-    else:
-        _show_beside(plan.experiment, outcome.beside)
-        _show_run(name, outcome.swept, None, files, quick=False)
-    if outcome.swept.failures:
-        raise typer.Exit(EXIT_FAILED)
+def _tell(show: Callable[[str], None], began: float, step: SweepProgress) -> None:
+    show(f"running, {step.done} of {step.of} runs done{time_left(began, step.done / step.of)}")
 
 
 def _show_beside(experiment: Experiment, rows: Sequence[Beside]) -> None:
@@ -275,7 +263,9 @@ def compare(
     ] = None,
     everything: Annotated[bool, typer.Option("--all", help="All reference values, answered or not.")] = False,
     results: Results = None,
-    out: Annotated[Path | None, typer.Option(metavar="DIR", help="Write compare.html and compare.csv there.")] = None,
+    out: Annotated[
+        Path | None, typer.Option(metavar="DIR", callback=local_only, help="Write compare.html and compare.csv there.")
+    ] = None,
     json: Json = False,
 ) -> None:
     """Reference values of the cited works beside ours: expected, measured with its interval, tolerance, verdict.
@@ -296,7 +286,7 @@ def compare(
 
     if bool(experiments) == everything:
         raise CommandError("name experiments (`causalcast lab list`), or give --all, not both", 2)
-    if results is not None and not results.is_dir():
+    if results is not None and "://" not in results and not os.path.isdir(results):
         raise CommandError(f"there is no folder {results}: give --results DIR, where the summaries are", 2)
     if out is not None:
         require("lab compare --out", "lab", *NEEDED_FOR_PAGES)
@@ -324,7 +314,7 @@ def compare(
 @lab.command("export")
 def export(
     experiment: Annotated[str, typer.Argument(metavar="NAME|FILE", help="Of `lab list`, or a file (.toml).")],
-    out: Annotated[Path, typer.Option(metavar="DIR", help="Where to write.")],
+    out: Annotated[Path, typer.Option(metavar="DIR", callback=local_only, help="Where to write.")],
     results: Results = None,
 ) -> None:
     """Results for a paper: CSV, Parquet and LaTeX tables, SVG and PDF figures, and a manifest of what made them.
@@ -341,8 +331,7 @@ def export(
     from causalcast.lab import export as exporting  # noqa: PLC0415 - see `list_`
     from causalcast.lab.experiment import EXPERIMENTS, load, name_of  # noqa: PLC0415
     from causalcast.lab.model.aliases import current_name  # noqa: PLC0415
-    from causalcast.lab.sweeps import grid, sweep  # noqa: PLC0415
-    from causalcast.lab.sweeps.summary import summarize  # noqa: PLC0415
+    from causalcast.lab.sweeps import grid  # noqa: PLC0415
 
     chosen = load(experiment)
     name = name_of(experiment)
@@ -355,20 +344,39 @@ def export(
     tasks = grid.runs(chosen, experiment, seeds=found.seeds) if found.digest else []
     if tasks and grid.experiment_digest(tasks) != found.digest:
         raise CommandError(f"{_changed(experiment)}: {again}", 2)
-    kept = sweep.finished(tasks, results or OUT, name)
-    if kept:
-        whole = summarize(chosen, kept, found.seeds, name=name, command="", version="", everything=True)
-        found = msgspec.structs.replace(found, cells=whole.cells)
+    details = _details(chosen, experiment, results or OUT, found.seeds) if tasks else None
+    if details is not None:
+        found = msgspec.structs.replace(found, cells=details[0])
     file = EXPERIMENTS / f"{current_name(name)}.toml" if name == experiment else Path(experiment)
     own = {source for task in tasks for source in task.own}
-    for written in exporting.export(chosen, file.read_bytes(), found, kept, own, out):
+    for written in exporting.export(chosen, file.read_bytes(), found, details[1] if details else (), own, out):
         print(out / written)
     for path, content in grid.input_files(chosen, str(file)).items():
         (out / "source" / path).parent.mkdir(parents=True, exist_ok=True)
         (out / "source" / path).write_bytes(content)
-    if not kept:
+    if details is None:
         note = "The single runs of this version are not here, so only the statistics in the summary were exported."
         stderr_console().print(note, soft_wrap=True)
+
+
+def _details(
+    chosen: Experiment, file: str, out: str, seeds: Sequence[int]
+) -> tuple[tuple[SummaryCell, ...], list[RunDistribution]] | None:
+    """Return `SweepPlan.details`. Spark starts only where a sweep has left its rows."""
+    from causalcast.lab.experiment import name_of  # noqa: PLC0415 - see `list_`
+
+    if "://" not in out and not Path(out, name_of(file), "rows").is_dir():
+        return None
+    require("lab export", "lab", *NEEDED)
+    from causalcast.audit.engine.session import spark_session  # noqa: PLC0415
+    from causalcast.audit.errors import AuditError  # noqa: PLC0415
+    from causalcast.lab.steps import SweepPlan  # noqa: PLC0415
+
+    try:
+        with spark_session(None) as spark:
+            return SweepPlan(chosen, file, out, seeds, all_probes=False).details(spark)
+    except AuditError as error:
+        raise CommandError(str(error), error.exit_code) from error
 
 
 def _warn_if_unsound(experiment: str, chosen: Experiment, found: Summary) -> None:
@@ -398,19 +406,19 @@ def _changed(experiment: str) -> str:
     return f"{experiment} or its code has changed since these results were made"
 
 
-def _latest(results: Path | None, experiment: str) -> Summary | None:
+def _latest(results: str | Path | None, experiment: str) -> Summary | None:
     """Return the summary of an experiment. For the user's own file, that of its last sweep counts if it is newer."""
     from causalcast.lab.experiment import name_of  # noqa: PLC0415
     from causalcast.lab.sweeps import summary  # noqa: PLC0415 - see `list_`
 
     name = name_of(experiment)
     if results is None and name != experiment:
-        files = [file for folder in (RESULTS[0], OUT) if (file := summary.file_of(folder, name)).exists()]
+        files = [file for folder in (RESULTS[0], OUT) if (file := Path(summary.file_of(folder, name))).exists()]
         results = max(files, key=lambda file: file.stat().st_mtime).parent if files else RESULTS[0]
     return _kept(results, name)
 
 
-def _kept(results: Path | None, name: str) -> Summary | None:
+def _kept(results: str | Path | None, name: str) -> Summary | None:
     from causalcast.lab.sweeps import summary  # noqa: PLC0415 - see `list_`
 
     for folder in RESULTS if results is None else (results,):
@@ -434,34 +442,35 @@ def _seeds(text: str) -> tuple[int, ...]:
     return found
 
 
-def _command(experiment: str, quick: bool, seeds: str | None, traces: bool) -> str:
-    options = [("--quick", quick), (f"--seeds {seeds}", seeds is not None), ("--traces", traces)]
-    return " ".join(["causalcast lab run", experiment, *(text for text, given in options if given)])
-
-
-def _run_report(name: str, swept: Swept, repetition: Repetition | None, files: Sequence[Path]) -> dict[str, Any]:
+def _run_report(
+    name: str, outcome: SweepOutcome, repetition: Repetition | None, files: Sequence[str]
+) -> dict[str, Any]:
+    swept = outcome.swept
     return {
         "experiment": name,
         "ran": swept.ran,
-        "skipped": swept.skipped,
+        "skipped": len(swept.earlier),
         "failures": [
             {"parameters": each.run.parameters, "seed": each.run.seed, "reason": each.reason} for each in swept.failures
         ],
-        "audited": len(swept.audits),
-        "violated": [each for each in swept.audits if each.verdict != "pass"],
+        "audited": len(outcome.audits),
+        "violated": [each for each in outcome.audits if each.verdict != "pass"],
         "repetition": repetition,
-        "summary": str(files[-1]),
+        "summary": files[-1],
     }
 
 
-def _show_run(name: str, swept: Swept, repetition: Repetition | None, files: Sequence[Path], quick: bool) -> None:
+def _show_run(
+    name: str, outcome: SweepOutcome, repetition: Repetition | None, files: Sequence[str], quick: bool
+) -> None:
     line = functools.partial(stdout_console().print, markup=False, highlight=False, soft_wrap=True)
-    line(f"{name}: {swept.ran} runs done, {swept.skipped} were done before, {len(swept.failures)} failed")
+    swept = outcome.swept
+    line(f"{name}: {swept.ran} runs done, {len(swept.earlier)} were done before, {len(swept.failures)} failed")
     for failure in swept.failures[:LISTED]:
-        line(f"  {_cell(failure.run.parameters)}, seed {failure.run.seed}: {failure.reason}")
-    if swept.audits:
-        bad = [each for each in swept.audits if each.verdict != "pass"]
-        line(f"Audit: {len(swept.audits) - len(bad)} of {len(swept.audits)} traces pass")
+        line(f"  {failure}")
+    if outcome.audits:
+        bad = [each for each in outcome.audits if each.verdict != "pass"]
+        line(f"Audit: {len(outcome.audits) - len(bad)} of {len(outcome.audits)} traces pass")
         for each in bad[:LISTED]:
             counts = ", ".join(f"{number} {kind}" for kind, number in sorted(each.counts.items()))
             line(f"  run {each.key}: {counts or each.verdict}")
@@ -472,7 +481,7 @@ def _show_run(name: str, swept: Swept, repetition: Repetition | None, files: Seq
             line(f"  {_cell(one.parameters)}, seed {one.seed}: {what} is {one.found}, was {one.was}")
     elif quick:
         line("There is no kept summary to repeat.")
-    line("Summary: " + ", ".join(map(str, files)))
+    line("Summary: " + ", ".join(files))
 
 
 def _cell(parameters: dict[str, Any]) -> str:

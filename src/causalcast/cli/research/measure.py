@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+import os
 import re
-from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Final
 
 import msgspec
@@ -18,30 +18,27 @@ from causalcast.extras import require
 from causalcast.printable import printable
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
-
-    from pyspark.sql import DataFrame
+    from collections.abc import Sequence
 
     from causalcast.lab.measuring import Measurement
-    from causalcast.lab.sweeps.event_files import EventSweep
 
-OUT: Final = Path("build/measure")
+OUT: Final = "build/measure"
 SHOWN_GROUPS: Final = 12
 """How many groups of each metric the terminal shows."""
-COMPILED_FROM_BYTES: Final = 4 * 2**20
-"""For less input than this, compiling Spark's plans takes longer than it saves."""
+COMPILED_FROM_ROWS: Final = 50_000
+"""For fewer events than this, compiling Spark's plans takes longer than it saves."""
 
 
 def measure(
     sources: Annotated[
-        list[Path],
+        list[str],
         typer.Argument(metavar="PATH...", help="The folder of a sweep, or the files and folders of one run's trace."),
     ],
     by: Annotated[
         str | None,
         typer.Option(metavar="COLUMN,...", help="Group by these. Default: the parameters of a sweep that vary."),
     ] = None,
-    out: Annotated[Path, typer.Option(metavar="DIR", help="Where to write the tables and measure.html.")] = OUT,
+    out: Annotated[str, typer.Option(metavar="DIR", help="A folder or URI for the tables and measure.html.")] = OUT,
     master: Annotated[
         str | None,
         typer.Option(metavar="URL", help="A Spark master instead of this machine: spark://HOST:7077, sc://HOST"),
@@ -52,6 +49,7 @@ def measure(
 
     It writes a CSV file for each metric, and a page with charts. Of a sweep it also draws the experiment's figures. A
     metric whose rows are missing is named, with the option that writes them. It judges nothing: `audit` does that.
+    Exit status: 0 measured, 2 the input would give wrong figures, 3 Spark cannot run here.
 
     Examples:
 
@@ -62,57 +60,45 @@ def measure(
     require("measure", "lab", "pyspark", "pyarrow", "jinja2")
     from causalcast.audit.engine.session import compile_plans, spark_session  # noqa: PLC0415 - slow to import
     from causalcast.audit.errors import AuditError  # noqa: PLC0415
+    from causalcast.audit.reading import storage  # noqa: PLC0415
     from causalcast.cli.auditing.audit import MASTER  # noqa: PLC0415
     from causalcast.lab import measure_page, measuring, reading  # noqa: PLC0415
-    from causalcast.lab.sweeps import event_files  # noqa: PLC0415
+    from causalcast.lab.sweeps import folder  # noqa: PLC0415
 
     if master is not None and not MASTER.match(master):
         raise CommandError(
             f"--master: {master!r} is no Spark master; write local[N], spark://HOST:PORT or sc://HOST", 2
         )
-    size = sum(file.stat().st_size for file in reading.files_of(sources))
-    sweep = event_files.read_runs(sources[0]) if reading.is_sweep(sources[0]) else None
-    if sweep is not None and sweep.plots:
-        require("measure", "lab", "matplotlib")
-    columns = _varying(sweep) if by is None else [name.strip() for name in by.split(",") if name.strip()]
+    if not any(map(storage.is_remote, sources)):  # A URI may need Spark's connectors.
+        reading.find_events(sources)
+    columns = None if by is None else list(dict.fromkeys(filter(None, map(str.strip, by.split(",")))))
     try:
-        with showing("Measuring") as show, spark_session(master) as spark, measuring.columns_for(spark):
-            if size > COMPILED_FROM_BYTES:
+        with (
+            showing("Measuring") as show,
+            spark_session(master) as spark,
+            folder.using(spark),
+            storage.output_folder(out) as local,
+        ):
+            events = reading.read_events(spark, sources)
+            if events.size is None or events.size >= COMPILED_FROM_ROWS:
                 compile_plans(spark)
-            found = _measure(reading.read_events(spark, sources), sweep, columns, out, show)
+            found = measuring.measure(events, columns, local, show)
+            for number, (plot, svg) in enumerate(found.figures, 1):
+                (local / f"figure-{number}-{re.sub(r'[^A-Za-z0-9.]+', '-', plot.figure)}.svg").write_bytes(svg)
+            html = measure_page.to_html(events.sweep.title if events.sweep else sources[0], found)
+            (local / "measure.html").write_text(html, encoding="utf-8")
     except AuditError as error:
         raise CommandError(str(error), error.exit_code) from error
-    notes = [f"{found.unreadable:,} lines are no events, and were left out."] if found.unreadable else []
-    page = out / "measure.html"
-    page.write_text(measure_page.to_html(sweep.title if sweep else str(sources[0]), found, notes), encoding="utf-8")
+    page = os.path.join(out, "measure.html")
     if json:
-        metrics = {metric.name: rows for metric, rows in found.tables.items()}
-        report = {"by": columns, "metrics": metrics, "missing": found.missing, "unreadable": found.unreadable}
-        print(msgspec.json.encode(report | {"page": str(page)}).decode())
+        names = [*found.by, *measuring.COLUMNS]
+        metrics = {
+            metric.name: [{name: row[name] for name in names} for row in rows] for metric, rows in found.tables.items()
+        }
+        report = {"by": found.by, "metrics": metrics, "missing": found.missing, "unreadable": events.unreadable}
+        print(msgspec.json.encode(report | {"notes": found.notes, "page": page}).decode())
     else:
-        _show(found, [*notes, f"Tables and charts: {page}"])
-
-
-def _varying(sweep: EventSweep | None) -> list[str]:
-    """The columns of the parameters that tell the cells of a sweep apart."""
-    from causalcast.lab.sweeps.event_files import column_of  # noqa: PLC0415 - see `measure`
-
-    runs = sweep.runs if sweep else ()
-    names = runs[0].parameters if runs else ()
-    return [column_of(name) for name in names if len({run.parameters[name] for run in runs}) > 1]
-
-
-def _measure(
-    events: DataFrame, sweep: EventSweep | None, by: Sequence[str], out: Path, show: Callable[[str], None]
-) -> Measurement:
-    from causalcast.lab import measuring  # noqa: PLC0415 - see `measure`
-
-    found = measuring.measure(events, by, out, show)
-    if sweep is not None:
-        found.figures = measuring.draw_figures(sweep, measuring.summary_of(events, sweep, show))
-    for number, (plot, svg) in enumerate(found.figures, 1):
-        (out / f"figure-{number}-{re.sub(r'[^A-Za-z0-9.]+', '-', plot.figure)}.svg").write_bytes(svg)
-    return found
+        _show(found, [*found.notes, f"Tables and charts: {page}"])
 
 
 def _show(found: Measurement, lines: Sequence[str]) -> None:
@@ -132,4 +118,4 @@ def _show(found: Measurement, lines: Sequence[str]) -> None:
         table.add_section()
     console.print(table)
     for line in (*(f"Not measured: {why}" for why in found.missing.values()), *lines):
-        console.print(Text(line), soft_wrap=True)
+        console.print(Text(printable(line)), soft_wrap=True)

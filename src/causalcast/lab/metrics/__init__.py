@@ -75,6 +75,9 @@ CALCULATIONS: Final = FORMULAS | TOPIC_CALCULATIONS | HYPERCUBE_CALCULATIONS | O
 AUDIT: Final = Metric("findings", "findings", "what the audit finds wrong in the trace of the run")
 """Measured wherever traces are written."""
 ENDED: Final = Metric("ended", "", "why the run ended: quiescent, until, idle or endless")
+CLOCK_ERROR: Final = Metric(
+    "clock_error_ns", "ns", "on sockets, the most that two members' corrected clocks differ", repeats=False
+)
 
 
 class MetricOptionsError(CausalcastError, ValueError):
@@ -94,7 +97,7 @@ class Metrics:
 
 def metrics_of(probes: Iterable[str], calculations: Iterable[str]) -> Metrics:
     """The metrics that these yield together, and what the audit adds."""
-    found = [AUDIT, ENDED]
+    found = [AUDIT, ENDED, CLOCK_ERROR]
     for name in probes:
         found.extend(probe_class(name).metrics)
     for name in calculations:

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 
 _STYLE: Final[Any] = {"svg.hashsalt": "causalcast", "pdf.fonttype": 42}
 """Files repeat to the byte, and a PDF has no Type 3 font, which publishers refuse."""
-_COLOURS: Final = ("#0072B2", "#D55E00", "#009E73", "#CC79A7", "#E69F00", "#56B4E9", "#000000")
+COLOURS: Final = ("#0072B2", "#D55E00", "#009E73", "#CC79A7", "#E69F00", "#56B4E9", "#000000")
 """Okabe and Ito's, which the colour-blind tell apart. Markers and dashes differ too, for print in grey."""
 _COLUMN_INCHES: Final = (3.4, 2.4)
 _MOST_INSIDE: Final = 6
@@ -250,7 +250,7 @@ def image(plot: Plot, lines: dict[str, list[Point]], marks: Sequence[PlotMark], 
 
 def _draw_lines(axes: Any, plot: Plot, lines: dict[str, list[Point]]) -> list[Any]:
     handles = []
-    looks = zip(*map(itertools.cycle, (_COLOURS, "os^Dv", ("-", "--", "-.", ":"))), strict=True)
+    looks = zip(*map(itertools.cycle, (COLOURS, "os^Dv", ("-", "--", "-.", ":"))), strict=True)
     for points, (colour, marker, dashes) in zip(lines.values(), looks, strict=False):
         xs, ys, halves, _ = zip(*points, strict=True)
         look = {"color": colour, "linewidth": 1.1, "linestyle": "none" if isinstance(xs[0], str) else dashes}
@@ -266,7 +266,7 @@ def _draw_lines(axes: Any, plot: Plot, lines: dict[str, list[Point]]) -> list[An
 def _draw_marks(axes: Any, marks: Sequence[PlotMark], lines: dict[str, list[Point]]) -> list[Any]:
     """Each mark in the colour of its line. Returns a black one for each label, for the legend."""
     named = any(isinstance(points[0].x, str) for points in lines.values())
-    colours = dict(zip(lines, itertools.cycle(_COLOURS), strict=False))
+    colours = dict(zip(lines, itertools.cycle(COLOURS), strict=False))
     look = {"markersize": 11, "fillstyle": "none", "markeredgewidth": 0.9, "linestyle": "none"}
     for mark in marks:
         x = str(mark.x) if named else mark.x

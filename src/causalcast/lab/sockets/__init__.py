@@ -1,1 +1,1 @@
-"""A run of an experiment on real processes: `member` is one of them, `run` starts them and feeds the probes."""
+"""Runs on real processes across the executors: see `job`. The demonstration shares `children` and `relay`."""

@@ -1,63 +1,73 @@
 """One member of a run on sockets, in a process of its own: a real group, the simulator's workload, and a log.
 
-Others reach the member through its relay, which delays what passes by draws from the experiment's `delay`. The log has
-every call that a probe could want, with the time of the machine's monotonic clock, which all processes share.
+The log has every call that a probe could want, and the rows of the trace, each with the time of the machine's
+monotonic clock.
 """
 
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import inspect
 import io
 import logging
+import os
 import pickle
 import random
 import signal
-import socket
 import time
 from dataclasses import fields
-from typing import TYPE_CHECKING, Any, Final, TypeAlias
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
 
-import causalcast
 from causalcast.lab.metrics.base import Probe
+from causalcast.lab.sockets.children import ChildMember
 from causalcast.lab.sweeps.observe import ObservedPort, ObservedProcess, Watchers
 from causalcast.model import Roster
-from causalcast.model.loading import describe
 from causalcast.protocols import stack
 from causalcast.protocols.tree.process import TreeStack
-from causalcast.simulation import process_names
+from causalcast.simulation import Crash, process_names
+from causalcast.trace import TraceEvent
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping, Sequence
-    from multiprocessing.connection import Connection
+    from collections.abc import Callable, Collection, Mapping, Sequence
+    from pathlib import Path
 
     from causalcast.lab.model.spec import RunSpec
     from causalcast.model import ProcessId, Tag
     from causalcast.protocols import Port, Stack, WireMessage
-    from causalcast.simulation import Delay
 
-HOST: Final = "127.0.0.1"
-CHUNK_BYTES: Final = 2**16
-RELAYED_CHUNKS: Final = 4_096
-"""Chunks on their way in one direction; at this number the relay reads no more."""
 MOST_CALLS: Final = 1_000_000
 """The most calls that the log of one member may have."""
+AT_PROCESSES: Final = ("received", "handled", "delivered", "stable")
+HOOKS: Final = ("broadcast", "published", "sent", "taken", *AT_PROCESSES)
+ROW: Final = "row"
+"""In place of a hook: the second argument is a row of the trace."""
 
 Call: TypeAlias = tuple[int, str, tuple[Any, ...]]
 """The time, the name of a hook, and its arguments."""
 
 
+class MemberLog(NamedTuple):
+    """What a member leaves."""
+
+    calls: list[Call]
+    seconds: float
+    """The CPU time of its process."""
+
+
 class SocketLog(Probe):
-    """Writes down the calls of the wanted hooks."""
+    """Writes down the calls of the wanted hooks. It is also the sink of the member's trace."""
 
     metrics = ()
 
-    def __init__(self, hooks: Sequence[str]) -> None:
+    def __init__(self, hooks: Collection[str]) -> None:
         self.calls: list[Call] = []
+        self.held_ns: int | None = None
+        """While it is set, the time of every call."""
+        self.rows = 0
         self._hooks = hooks
         for hook in hooks:
-            setattr(self, hook, lambda *arguments, hook=hook: self.calls.append((time.monotonic_ns(), hook, arguments)))
+            setattr(self, hook, partial(self._note, hook))
 
     def wants(self, hook: str) -> bool:
         return hook in self._hooks
@@ -65,28 +75,41 @@ class SocketLog(Probe):
     def result(self) -> Mapping[str, Any]:
         return {}
 
+    def write(self, event: TraceEvent) -> None:
+        self.rows += 1
+        self._note(ROW, event.process, event)
 
-def dumps(calls: list[Call], chosen: Stack) -> bytes:
-    """A log in which a payload is one object, as in its process. Some wire types have no name to import them by."""
+    def flush(self) -> None:
+        """The log is in memory."""
+
+    def close(self) -> None:
+        """The log is in memory."""
+
+    def _note(self, hook: str, *arguments: object) -> None:
+        self.calls.append((self.held_ns or time.monotonic_ns(), hook, arguments))
+
+
+def dumps(log: MemberLog, chosen: Stack) -> bytes:
+    """Return a log as bytes. Some wire types have no name to import them by, so all go by their place in the stack."""
     positions = {id(kind): position for position, kind in enumerate(chosen.wire_types)}
 
     class Pickler(pickle.Pickler):
         def persistent_id(self, obj: object) -> int | None:
             return positions.get(id(obj))
 
-    Pickler(file := io.BytesIO()).dump(calls)
+    Pickler(file := io.BytesIO()).dump(log)
     return file.getvalue()
 
 
-def loads(log: bytes, chosen: Stack) -> list[Call]:
-    """Undo `dumps` of a child of this process."""
+def loads(log: bytes, chosen: Stack) -> MemberLog:
+    """Undo `dumps` of a member of this job."""
 
     class Unpickler(pickle.Unpickler):
         def persistent_load(self, pid: int) -> type:
             return chosen.wire_types[pid]
 
-    calls: list[Call] = Unpickler(io.BytesIO(log)).load()
-    return calls
+    found: MemberLog = Unpickler(io.BytesIO(log)).load()
+    return found
 
 
 class _ObservedProcess(ObservedProcess):
@@ -120,87 +143,55 @@ def _observed(chosen: Stack, log: SocketLog) -> Stack:
     return made
 
 
-async def _relay(target: int, delay: Delay, source: random.Random) -> asyncio.Server:
-    """A server that passes connections on to the port `target`, and delays each chunk in both directions."""
-
-    async def carry(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        chunks: asyncio.Queue[tuple[float, bytes]] = asyncio.Queue(RELAYED_CHUNKS)
-
-        async def accept() -> None:
-            with contextlib.suppress(OSError):
-                while chunk := await reader.read(CHUNK_BYTES):
-                    await chunks.put((time.monotonic() + delay.draw(source) / 1e9, chunk))
-            await chunks.put((0, b""))
-
-        accepting = asyncio.create_task(accept())
-        with contextlib.suppress(OSError), contextlib.closing(writer):
-            while (next_one := await chunks.get())[1]:
-                await asyncio.sleep(next_one[0] - time.monotonic())
-                writer.write(next_one[1])
-                await writer.drain()
-        accepting.cancel()
-
-    async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        with contextlib.suppress(OSError), contextlib.closing(writer):
-            inner_reader, inner_writer = await asyncio.open_connection(HOST, target)
-            await asyncio.gather(carry(reader, inner_writer), carry(inner_reader, writer))
-
-    return await asyncio.start_server(serve, HOST, 0)
-
-
-class SocketMember:
+class SocketMember(ChildMember):
     """What a workload's application takes for its `SimulatedHost`. Its coroutines are the commands of the run."""
 
     leaving = False
 
-    def __init__(self, name: ProcessId, spec: RunSpec, seed: int, hooks: Sequence[str]) -> None:
-        self.name = name
+    def __init__(self, name: ProcessId, spec: RunSpec, seed: int, hooks: Collection[str], file: Path) -> None:
+        """The log goes to `file` when the run ends, or before a planned crash."""
+        super().__init__(name)
         self.roster = Roster(process_names(spec.nodes))
         self._spec = spec
         self._seed = seed
+        self._file = file
         self._stack = stack(spec.stack)
         self._log = SocketLog(hooks)
         self._application: Any = spec.workload.application(name, self.roster, seed)
+        self._delays = random.Random(f"{seed}={name}")
         self._zero_ns = 0
         self._active_ns = 0
         self._planned = 0
         self._failure: BaseException | None = None
+        asyncio.get_running_loop().set_exception_handler(self._fail)
+        logging.getLogger("causalcast").setLevel(logging.CRITICAL)
 
-    async def listen(self) -> str:
-        """Return the address at which the others reach this member."""
-        with socket.create_server((HOST, 0)) as free:
-            self._port = free.getsockname()[1]
-            self._server = await _relay(
-                self._port, self._spec.network.delay, random.Random(f"{self._seed}={self.name}")
-            )
-        return f"{HOST}:{self._server.sockets[0].getsockname()[1]}"
+    def delay(self, sender: str, receiver: str) -> float:
+        return self._spec.network.delay.draw(self._delays) / 1e9
 
     async def open(self, addresses: Mapping[ProcessId, str]) -> None:
         """Enter the group. Those before it in the roster are there."""
-        chosen = self._stack
         position = self.roster.slot(self.name)
-        options: dict[str, Any] = {"advertise": addresses[self.name]} if chosen.dynamic else {}
-        if chosen.dynamic and isinstance(chosen, TreeStack):
-            children = inspect.signature(chosen.membership).parameters["children"].default
-            options["join"] = addresses[self.roster.names[(position - 1) // children]] if position else ()
-        elif chosen.session_links:
-            contact = random.Random(f"{self._seed}=contact/{self.name}").randrange(position or 1)
-            options["join"] = addresses[self.roster.names[contact]] if position else ()
+        if self._stack.dynamic and isinstance(self._stack, TreeStack):
+            contact = (position - 1) // inspect.signature(self._stack.membership).parameters["children"].default
         else:
-            options["peers"] = {peer: addresses[peer] for peer in self.roster.others(self.name)}
-        group = causalcast.open(self.name, listen=f"{HOST}:{self._port}", stack=_observed(chosen, self._log), **options)
-        self._group = await group.__aenter__()
+            contact = random.Random(f"{self._seed}=contact/{self.name}").randrange(position or 1)
+        through = self.roster.names[contact] if position else ""
+        await self.enter(_observed(self._stack, self._log), addresses, through, trace=self._log)
         self._taking = asyncio.create_task(self._take())
 
     async def connected(self) -> bool:
         """Return whether all links of this member are up."""
-        return all(link.connected for link in self._group.links())
+        return all(link.connected for link in self.group.links())
 
     async def start(self, zero_ns: int) -> None:
         """Start the application at this moment of the clock, which is time 0 of the run."""
         self._zero_ns = zero_ns
         self._active_ns = zero_ns
         self.call_after(zero_ns - time.monotonic_ns(), lambda: self._application.start(self))
+        for fault in self._spec.faults:
+            if isinstance(fault, Crash) and fault.process == self.name:
+                self.call_after(fault.at_ns - self.now_ns(), self._crash)
 
     async def active(self) -> int:
         """When its application last did or took something; now, if it has plans. Raises what stopped the member."""
@@ -210,13 +201,27 @@ class SocketMember:
             raise OverflowError(f"more than {MOST_CALLS:,} events at one member are too many for --sockets")
         return time.monotonic_ns() if self._planned else self._active_ns
 
-    async def report(self) -> tuple[bytes, float]:
-        """Return this member's log and its CPU seconds."""
-        return dumps(self._log.calls, self._stack), time.process_time()
+    async def report(self) -> None:
+        """Write the log."""
+        await self.active()
+        self._write_log()
+
+    def _write_log(self) -> None:
+        self._file.write_bytes(dumps(MemberLog(self._log.calls, time.process_time()), self._stack))
+
+    def _crash(self) -> None:
+        """End at once: nothing that waits in this process or its relay is sent, and no peer is told."""
+        self._log.write(TraceEvent(self.name, self._log.rows + 1, "crash"))
+        self._write_log()
+        os.kill(os.getpid(), signal.SIGKILL)
+
+    def _fail(self, _: object, context: Mapping[str, Any]) -> None:
+        """Take an error that no task has caught, such as one of a protocol's timer."""
+        self._failure = self._failure or context.get("exception")
 
     async def _take(self) -> None:
         try:
-            async for event in self._group:
+            async for event in self.group:
                 self._log.taken(self.name, event)
                 if 0 < self._zero_ns <= time.monotonic_ns():
                     self._active_ns = time.monotonic_ns()
@@ -236,18 +241,23 @@ class SocketMember:
 
     def broadcast(self, payload: bytes, topic: str = "") -> Tag:
         """Broadcast now."""
-        tag = self._group.send(payload, topic)
-        self._log.broadcast(self.name, tag)
-        self._log.published(self.name, tag, topic)
+        # Another process may deliver the message before this one gets a core again. So the time is taken first.
+        self._log.held_ns = time.monotonic_ns()
+        try:
+            tag = self.group.send(payload, topic)
+            self._log.broadcast(self.name, tag)
+            self._log.published(self.name, tag, topic)
+        finally:
+            self._log.held_ns = None
         return tag
 
     def subscribe(self, topic: str) -> None:
         """Ask for a topic."""
-        self._group.subscribe(topic)
+        self.group.subscribe(topic)
 
     def unsubscribe(self, topic: str) -> None:
         """Ask for no more of a topic."""
-        self._group.unsubscribe(topic)
+        self.group.unsubscribe(topic)
 
     def call_after(self, delay_ns: int, call: Callable[[], None]) -> None:
         """Run `call` after `delay_ns`."""
@@ -259,26 +269,3 @@ class SocketMember:
 
         self._planned += 1
         asyncio.get_running_loop().call_later(delay_ns / 1e9, due)
-
-    def fail(self, _: object, context: Mapping[str, Any]) -> None:
-        """Take an error that no task has caught, such as one of a protocol's timer."""
-        self._failure = self._failure or context.get("exception")
-
-
-def main(pipe: Connection, name: ProcessId, spec: RunSpec, seed: int, hooks: Sequence[str]) -> None:
-    """Answer each command with an error's text and a result, until the pipe is closed."""
-
-    async def obey() -> None:
-        member = SocketMember(name, spec, seed, hooks)
-        asyncio.get_running_loop().set_exception_handler(member.fail)
-        while True:
-            command, arguments = await asyncio.to_thread(pipe.recv)
-            try:
-                pipe.send(("", await getattr(member, command)(*arguments)))
-            except Exception as error:  # the run reports it
-                pipe.send((describe(error), None))
-
-    signal.signal(signal.SIGINT, signal.SIG_IGN)
-    logging.getLogger("causalcast").setLevel(logging.CRITICAL)
-    with contextlib.suppress(EOFError, OSError):
-        asyncio.run(obey())

@@ -8,16 +8,20 @@ of those processes alone that a probe looks at.
 from __future__ import annotations
 
 from dataclasses import dataclass, fields, replace
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, ClassVar
 
-from causalcast.lab.metrics.base import is_timed
+import msgspec
+
+from causalcast.lab.metrics.base import Probe, is_timed
 from causalcast.protocols import Stack, stack
+from causalcast.protocols.link_rows import LinkRows
+from causalcast.protocols.wire import FRAME_HEADER_BYTES
 from causalcast.simulation import Simulator, process_names
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
+    from collections.abc import Callable, Mapping, Sequence
 
-    from causalcast.lab.metrics.base import Probe
+    from causalcast.lab.metrics.base import Measured
     from causalcast.lab.model.spec import RunSpec
     from causalcast.model import Event, Message, ProcessId, Roster, Tag
     from causalcast.protocols import Port, Process, WireMessage
@@ -84,6 +88,31 @@ class ObservedSimulator(Simulator):
         Simulator.log_event(self, host, event)
         for tell in self._taken:
             tell(host.name, event)
+
+
+class LinkProbe(Probe):
+    """Writes the link rows of a simulated run, and measures nothing."""
+
+    metrics: ClassVar = ()
+    tallies = ()
+
+    def __init__(self, sink: TraceSink) -> None:
+        self._sink = sink
+        self._encode = msgspec.msgpack.Encoder().encode
+
+    def begin(self, simulator: Simulator) -> None:
+        self._queue = simulator.queue
+        self._rows = LinkRows(self._sink.write, simulator.stack, simulator.members)
+
+    def sent(self, process: ProcessId, destinations: Sequence[ProcessId], message: WireMessage) -> None:
+        size = FRAME_HEADER_BYTES + len(self._encode(message))
+        self._rows.sent(process, destinations, message, size, self._queue.now)
+
+    def received(self, process: ProcessId, sender: ProcessId, message: WireMessage) -> None:
+        self._rows.received(process, sender, message, self._queue.now)
+
+    def result(self) -> Mapping[str, Measured]:
+        return {}
 
 
 class Watchers:

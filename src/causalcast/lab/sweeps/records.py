@@ -1,23 +1,41 @@
-"""What one run measured, as a Parquet file of its own: a row for each metric, whole or not there at all."""
+"""The rows in which a sweep keeps a run: its events, a row for each metric of its probes, and a receipt.
+
+All rows of a run lie in one Parquet file. So whoever finds the receipt has the whole run.
+"""
 
 from __future__ import annotations
 
+import functools
 from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
-from causalcast.lab.errors import ResultsUnusableError
 from causalcast.lab.experiment import Scalar
 from causalcast.lab.histogram import Histogram
 from causalcast.lab.metrics import Measured
-from causalcast.whole_files import put_in_place
+from causalcast.trace.writer import parquet_schema
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping
+    from collections.abc import Iterable, Iterator, Mapping
     from pathlib import Path
 
+    import pyarrow as pa
 
-SUFFIX: Final = ".parquet"
+EVENT_SCALARS: Final = (
+    "process string, seq long, event string, origin string, counter long, topic string, peer string, time_ns long, "
+    "payload_bytes long, overhead_bytes long"
+)
+EVENT_COLUMNS: Final = f"{EVENT_SCALARS}, context array<struct<origin: string, counter: long>>"
+PROBE_COLUMNS: Final = (
+    "probe string, metric string, number double, text string, values array<double>, counts array<long>, sum double"
+)
+COLUMNS: Final = f"run string, {PROBE_COLUMNS}, {EVENT_COLUMNS}"
+
+RECEIPT: Final = "receipt"
+"""The `probe` of the row whose `text` is a `RunReceipt`. That of other rows is a mark, or empty for the run itself."""
+AUDITED: Final = "audit"
+"""The `probe` of the row with the number of the audit's findings."""
+_ROWS_AT_ONCE: Final = 20_000
 
 
 class RunRecord(msgspec.Struct, frozen=True):
@@ -30,64 +48,33 @@ class RunRecord(msgspec.Struct, frozen=True):
     seconds: float
     """The CPU time that the run took."""
     by_probe: dict[str, dict[str, Measured]] = {}
-    """All that was ever measured of the run, by the mark of its probe; under "" what no probe has measured."""
+    """All that was measured, also by spare probes, under each probe's mark; under "" what no probe has measured."""
 
 
-def path_of(folder: Path, key: str) -> Path:
-    """Return the file in which the run with this key is recorded once it has finished."""
-    return folder / f"{key}{SUFFIX}"
+class Audited(msgspec.Struct, frozen=True):
+    """What the audit says of the trace of one run."""
+
+    key: str
+    verdict: str
+    findings: int
+    counts: dict[str, int]
 
 
-def write(record: RunRecord, folder: Path) -> None:
-    """Put the file there at once: a reader, or a sweep that resumes, never sees half of one."""
-    import pyarrow as pa  # noqa: PLC0415 - an optional dependency
-    import pyarrow.parquet as pq  # noqa: PLC0415
+class RunReceipt(msgspec.Struct, frozen=True):
+    """What the rows of one attempt at a run contain."""
 
-    rows = [
-        _row(record, metric, measured) | {"probe": mark}
-        for mark, found in (record.by_probe or {"": record.measured}).items()
-        # A probe that found nothing has a row too, or it would be taken for missing.
-        for metric, measured in (found or {"": None}).items()
-    ]
-    schema = pa.schema(
-        [
-            ("key", pa.string()),
-            ("parameters", pa.string()),
-            ("seed", pa.int64()),
-            ("seconds", pa.float64()),
-            ("metric", pa.string()),
-            ("number", pa.float64()),
-            ("text", pa.string()),
-            ("values", pa.list_(pa.float64())),
-            ("counts", pa.list_(pa.int64())),
-            ("sum", pa.float64()),
-            ("probe", pa.string()),
-        ]
-    )
-    hidden = folder / f".{record.key}{SUFFIX}"
-    pq.write_table(pa.Table.from_pylist(rows, schema=schema), hidden, compression="zstd")
-    put_in_place(hidden, path_of(folder, record.key))
-
-
-def read(folder: Path, key: str, marks: Iterable[str] | None = None) -> RunRecord:
-    """The record of a finished run; `measured` is by the probes of `marks`, or all. Raises `ResultsUnusableError`."""
-    import pyarrow.parquet as pq  # noqa: PLC0415 - an optional dependency
-
-    path = path_of(folder, key)
-    try:
-        rows: list[dict[str, Any]] = pq.read_table(path).to_pylist()
-        first = rows[0]
-        parameters = msgspec.json.decode(first["parameters"], type=dict[str, Any])
-        by_probe: dict[str, dict[str, Measured]] = {}
-        for row in rows:
-            found = by_probe.setdefault(row.get("probe", ""), {})
-            if row["metric"]:
-                found[row["metric"]] = _measured(row)
-    except Exception as error:
-        reason = " ".join(str(error).split()) or type(error).__name__
-        raise ResultsUnusableError(f"{path} is no record of a run ({reason}); remove it and run again") from error
-    measured = chosen(by_probe, by_probe if marks is None else marks)
-    return RunRecord(first["key"], parameters, first["seed"], measured, first["seconds"], by_probe)
+    probes: tuple[str, ...] = ()
+    """The marks of the probes that have measured it, also of those that found nothing."""
+    seconds: float = 0.0
+    was_stopped: bool = False
+    """Whether the run never came to rest."""
+    has_links: bool = False
+    """Whether all events were kept, and not only the trace."""
+    kinds: dict[str, int] = {}
+    """The number of rows of each kind of event."""
+    audit: Audited | None = None
+    failure: str = ""
+    """Why the run has no other rows."""
 
 
 def chosen(by_probe: Mapping[str, Mapping[str, Measured]], marks: Iterable[str]) -> dict[str, Measured]:
@@ -95,33 +82,53 @@ def chosen(by_probe: Mapping[str, Mapping[str, Measured]], marks: Iterable[str])
     return {metric: value for mark in ("", *marks) for metric, value in by_probe.get(mark, {}).items()}
 
 
-def holds(folder: Path, key: str, marks: Iterable[str]) -> bool:
-    """Whether the run is finished and all these probes have measured it."""
-    return path_of(folder, key).exists() and read(folder, key).by_probe.keys() >= set(marks)
+def probe_rows(key: str, receipt: RunReceipt, by_probe: Mapping[str, Mapping[str, Measured]]) -> pa.RecordBatch:
+    """Return the rows of a run's metrics, and its receipt."""
+    import pyarrow as pa  # noqa: PLC0415 - an optional dependency
+
+    every = {**by_probe, RECEIPT: {"": msgspec.json.encode(receipt).decode()}}
+    rows = [
+        {"run": key, "probe": mark, "metric": metric, **_fields(measured)}
+        for mark, found in every.items()
+        for metric, measured in found.items()
+    ]
+    return pa.RecordBatch.from_pylist(rows, _schema())
 
 
-def _row(record: RunRecord, metric: str, measured: Measured) -> dict[str, Any]:
-    row: dict[str, Any] = {
-        "key": record.key,
-        "parameters": msgspec.json.encode(record.parameters).decode(),
-        "seed": record.seed,
-        "seconds": record.seconds,
-        "metric": metric,
-    }
-    if isinstance(measured, Histogram):
-        return row | {"values": [*measured.counts], "counts": [*measured.counts.values()], "sum": measured.sum}
-    if isinstance(measured, str):
-        return row | {"text": measured}
-    return row | {"number": measured}
+def event_rows(key: str, file: Path) -> Iterator[pa.RecordBatch]:
+    """Yield the rows of a trace in Parquet, in `COLUMNS`."""
+    import pyarrow as pa  # noqa: PLC0415 - an optional dependency
+    import pyarrow.parquet as pq  # noqa: PLC0415
+
+    with pq.ParquetFile(file) as opened:
+        for batch in opened.iter_batches(_ROWS_AT_ONCE, use_threads=False):
+            given = dict(zip(batch.schema.names, batch.columns, strict=True), run=pa.repeat(key, len(batch)))
+            columns = [given.get(field.name, pa.nulls(len(batch), field.type)).cast(field.type) for field in _schema()]
+            yield pa.record_batch(columns, schema=_schema())
 
 
-def _measured(row: Mapping[str, Any]) -> Measured:
+def measured_of(row: Mapping[str, Any]) -> Measured:
+    """Return what a probe's row says."""
     if row["values"] is not None:
         histogram = Histogram(dict(zip(row["values"], row["counts"], strict=True)))
         histogram.sum = row["sum"]
         return histogram
-    if row["text"] is not None:
-        text: str = row["text"]
-        return text
-    number: float | None = row["number"]
-    return number
+    found: Measured = row["number"] if row["text"] is None else row["text"]
+    return found
+
+
+def _fields(measured: Measured) -> dict[str, Any]:
+    if isinstance(measured, Histogram):
+        return {"values": [*measured.counts], "counts": [*measured.counts.values()], "sum": measured.sum}
+    return {"text" if isinstance(measured, str) else "number": measured}
+
+
+@functools.cache
+def _schema() -> pa.Schema:
+    """`COLUMNS` for Arrow."""
+    import pyarrow as pa  # noqa: PLC0415 - an optional dependency
+
+    names = [(name, pa.string()) for name in ("run", "probe", "metric")]
+    value = [("number", pa.float64()), ("text", pa.string())]
+    histogram = [("values", pa.list_(pa.float64())), ("counts", pa.list_(pa.int64())), ("sum", pa.float64())]
+    return pa.schema([*names, *value, *histogram, *(field.with_nullable(True) for field in parquet_schema())])

@@ -4,20 +4,20 @@ from __future__ import annotations
 
 import os
 import platform
+from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 import msgspec
 
+from causalcast.extras import require
 from causalcast.lab.errors import ResultsUnusableError
 from causalcast.lab.experiment import Experiment, Scalar
 from causalcast.lab.histogram import Histogram
-from causalcast.lab.metrics import metrics_of
+from causalcast.lab.metrics import CLOCK_ERROR, metrics_of
 from causalcast.lab.model.aliases import current_name, first_name
-from causalcast.whole_files import put_in_place
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping, Sequence
-    from pathlib import Path
+    from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 
     from causalcast.lab.metrics import Measured
     from causalcast.lab.sweeps.records import RunRecord
@@ -29,6 +29,8 @@ USUAL: Final = ("count", "mean", "min", "median", "p90", "p99", "max")
 """The statistics of a distribution that are given without being asked for."""
 
 Number: TypeAlias = int | float | str | None
+BySeed: TypeAlias = dict[tuple[str, str], dict[int, Number]]
+"""For each metric and statistic of one cell, the value of each seed."""
 
 
 class MeasuringMachine(msgspec.Struct, frozen=True):
@@ -93,56 +95,51 @@ def this_machine() -> MeasuringMachine:
     return MeasuringMachine(platform.system(), platform.machine(), os.cpu_count() or 1, platform.python_version())
 
 
-def summarize(
-    experiment: Experiment,
-    records: Iterable[RunRecord],
-    seeds: Sequence[int],
-    *,
-    name: str,
-    command: str,
-    version: str,
-    digest: str = "",
-    everything: bool = False,
-) -> Summary:
-    """What the plots and answers of `experiment` ask of its results. Cells come in the order of the records.
+def statistics_of(
+    asked: Mapping[str, Collection[str]], metric: str, measured: Measured, *, everything: bool
+) -> Iterator[tuple[str, Number]]:
+    """Yield the statistics that a summary keeps of one metric of one run. `asked` is `Experiment.statistics`.
 
-    With `everything`, or if they ask nothing, the usual statistics of all that was measured are there too.
+    With `everything`, or if nothing is asked, the usual statistics are there too. The clocks' error always is.
     """
-    asked = {metric: set(statistics) for metric, statistics in experiment.statistics.items()}
-    cells: dict[bytes, tuple[dict[str, Scalar], dict[int, Mapping[str, Measured]]]] = {}
+    statistics = set(asked.get(metric, ()))
+    if measured is not None and (everything or not asked or metric == CLOCK_ERROR.name):
+        statistics.update(USUAL if isinstance(measured, Histogram) else ("value",))
+    for statistic in statistics:
+        yield statistic, _number(measured, statistic)
+
+
+def arranged(
+    experiment: Experiment, cells: Iterable[tuple[dict[str, Scalar], BySeed]], seeds: Sequence[int]
+) -> tuple[SummaryCell, ...]:
+    """Return the cells of a summary. All have the same metrics and statistics, with `None` where a run has no value."""
+    cells = list(cells)
+    asked = {(metric, statistic) for metric, statistics in experiment.statistics.items() for statistic in statistics}
+    kept = sorted(asked.union(*(found for _, found in cells)))
+    made = []
+    for parameters, found in cells:
+        measured: dict[str, dict[str, tuple[Number, ...]]] = {}
+        own_seeds = seeds[: experiment.repetitions_of(parameters)]
+        for metric, statistic in kept:
+            measured.setdefault(metric, {})[statistic] = tuple(map(found.get((metric, statistic), {}).get, own_seeds))
+        made.append(SummaryCell(parameters, measured))
+    return tuple(made)
+
+
+def summarize(
+    experiment: Experiment, records: Iterable[RunRecord], seeds: Sequence[int], *, name: str, command: str, version: str
+) -> Summary:
+    """Return the summary of runs that this process has made, without Spark. That of a sweep comes from `gather`."""
+    cells: dict[bytes, tuple[dict[str, Scalar], BySeed]] = {}
     seconds = 0.0
     for record in records:
-        cell_key = msgspec.json.encode(record.parameters, order="sorted")
-        cells.setdefault(cell_key, (record.parameters, {}))[1][record.seed] = record.measured
         seconds += record.seconds
-        for metric, found in record.measured.items() if everything or not experiment.statistics else ():
-            if found is not None:
-                asked.setdefault(metric, set()).update(USUAL if isinstance(found, Histogram) else ("value",))
-    return Summary(
-        name,
-        command,
-        version,
-        this_machine(),
-        tuple(seeds),
-        round(seconds, 1),
-        tuple(
-            SummaryCell(
-                parameters,
-                {
-                    metric: {
-                        statistic: tuple(
-                            _number(by_seed.get(seed, {}).get(metric), statistic)
-                            for seed in seeds[: experiment.repetitions_of(parameters)]
-                        )
-                        for statistic in sorted(statistics)
-                    }
-                    for metric, statistics in sorted(asked.items())
-                },
-            )
-            for parameters, by_seed in cells.values()
-        ),
-        digest,
-    )
+        _, found = cells.setdefault(place_of(record.parameters), (record.parameters, {}))
+        for metric, measured in record.measured.items():
+            for statistic, value in statistics_of(experiment.statistics, metric, measured, everything=False):
+                found.setdefault((metric, statistic), {})[record.seed] = value
+    made = arranged(experiment, cells.values(), seeds)
+    return Summary(name, command, version, this_machine(), tuple(seeds), round(seconds, 1), made)
 
 
 def _number(measured: Measured, statistic: str) -> Number:
@@ -153,24 +150,23 @@ def _number(measured: Measured, statistic: str) -> Number:
     return int(found) if found.is_integer() and abs(found) < 1e15 else float(f"{found:.{DIGITS}g}")
 
 
-def file_of(folder: Path, name: str) -> Path:
-    """Return the file that has the summary of an experiment."""
-    return folder / f"{name}.json"
+def file_of(folder: str | Path, name: str) -> str:
+    """Return the path or URI of the file that has the summary of an experiment."""
+    return os.path.join(folder, f"{name}.json")
 
 
-def write(summary: Summary, folder: Path) -> Path:
-    """One cell a line, so that versions of the file can be compared."""
-    folder.mkdir(parents=True, exist_ok=True)
+def write(summary: Summary, folder: str | Path) -> str:
+    """Write a summary, and return its file. It has one cell a line, so that its versions can be compared."""
+    from causalcast.audit.reading import storage  # noqa: PLC0415 - needs pyarrow, which a reader of summaries may lack
+
     head = msgspec.json.encode({name: getattr(summary, name) for name in Summary.__struct_fields__ if name != "cells"})
     cells = ",\n".join(msgspec.json.encode(cell).decode() for cell in summary.cells)
-    path = file_of(folder, summary.experiment)
-    hidden = folder / f".{path.name}"
-    hidden.write_text(f'{head.decode()[:-1]},"cells":[\n{cells}\n]}}\n', encoding="utf-8")
-    put_in_place(hidden, path)
-    return path
+    file = file_of(folder, summary.experiment)
+    storage.write_whole(storage.canonical(file), f'{head.decode()[:-1]},"cells":[\n{cells}\n]}}\n'.encode())
+    return file
 
 
-def read(folder: Path, name: str) -> Summary | None:
+def read(folder: str | Path, name: str) -> Summary | None:
     """The summary of an experiment under either of its names, if there is one. Raises `ResultsUnusableError`."""
     if (found := _read(file_of(folder, name))) is not None:
         return found
@@ -180,23 +176,35 @@ def read(folder: Path, name: str) -> Summary | None:
     return None
 
 
-def _read(path: Path) -> Summary | None:
+def _read(file: str) -> Summary | None:
     try:
-        return msgspec.json.decode(path.read_bytes(), type=Summary)
+        content = _fetched(file) if "://" in file else Path(file).read_bytes()
+        return None if content is None else msgspec.json.decode(content, type=Summary)
     except FileNotFoundError:
         return None
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
-        raise ResultsUnusableError(f"{path}: {error}") from error
+        raise ResultsUnusableError(f"{file}: {error}") from error
+
+
+def _fetched(uri: str) -> bytes | None:
+    require("reading results at a URI", "lab", "pyarrow")
+    from causalcast.audit.errors import InputUnusable  # noqa: PLC0415 - see `write`
+    from causalcast.audit.reading import storage  # noqa: PLC0415
+
+    try:
+        return storage.read_small(storage.canonical(uri))
+    except InputUnusable as error:
+        raise ResultsUnusableError(str(error)) from error
 
 
 def repeat(experiment: Experiment, kept: Summary, found: Summary) -> Repetition:
     """Compare figures that the same seed must give again: all but CPU times."""
     same = 0
     different = []
-    cells = {_place(cell.parameters): cell for cell in kept.cells}
+    cells = {place_of(cell.parameters): cell for cell in kept.cells}
     metrics = metrics_of(experiment.probes, experiment.calculate)
     for cell in found.cells:
-        before = cells.get(_place(cell.parameters))
+        before = cells.get(place_of(cell.parameters))
         if before is None:
             continue
         for metric, statistics in cell.measured.items():
@@ -215,5 +223,6 @@ def repeat(experiment: Experiment, kept: Summary, found: Summary) -> Repetition:
     return Repetition(same, tuple(different))
 
 
-def _place(parameters: Mapping[str, Any]) -> bytes:
+def place_of(parameters: Mapping[str, Any]) -> bytes:
+    """Return what names the cell with these parameters."""
     return msgspec.json.encode(parameters, order="sorted")

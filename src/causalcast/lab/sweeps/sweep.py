@@ -1,40 +1,44 @@
-"""A sweep on Spark: one task for each run, a file for each finished one, nothing done twice.
+"""A sweep on Spark: jobs carry out the runs that a folder lacks, and Spark commits their rows there.
 
-Runs leave their records, and traces where asked, in folders that driver and workers share. The name of a file is the
-key of its run, so a sweep that was killed, or that another grid shares runs with, goes on with what is missing.
+A job has one task, and as many jobs run at once as there are cores. So what a job has committed outlasts the sweep, and
+a run whose process is killed fails no job but its own. Spark's commit protocol settles retries and speculation.
+
+A job costs more than a tiny run, and nobody knows beforehand which runs are tiny. So a job is offered many runs, begins
+them for `BATCH_SECONDS`, and leaves the rest to later jobs. The runs of a job that fails are tried again in two halves,
+until the run that fails is alone.
 """
 
 from __future__ import annotations
 
-import contextlib
-import tempfile
-import threading
+import math
+import uuid
+from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
 from functools import partial
-from pathlib import Path
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
 
-import msgspec
-
-from causalcast.audit.engine.session import spark_session
-from causalcast.audit.errors import EnvironmentUnusable, FolderNotShared, NothingJudged
-from causalcast.lab.metrics import AUDIT
-from causalcast.lab.sweeps import event_files, records
-from causalcast.lab.sweeps.task import CPU_LIMIT, Failure, execute
-from causalcast.model.properties import UNTRACED
-from causalcast.protocols import stack
+from causalcast.audit.engine import jobs
+from causalcast.audit.engine.session import on_this_machine
+from causalcast.audit.errors import JobFailed
+from causalcast.lab.sweeps import records, task
 from causalcast.protocols.parameters import split
 from causalcast.simulation.simulator.trial import try_out
-from causalcast.whole_files import put_in_place
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator, Sequence
+    from collections.abc import Callable, Iterable, Sequence
 
-    from pyspark.sql import SparkSession
+    from pyspark.sql import DataFrame, SparkSession
 
+    from causalcast.lab.sweeps.folder import Committed, SweepFolder
     from causalcast.lab.sweeps.grid import LabRun
 
-PROGRESS_S: Final = 0.5
-"""How often a sweep on Spark reports its progress."""
+BATCH_SECONDS: Final = 10.0
+"""For how long a job begins further runs. A sweep that is killed loses this much on each core, and the runs begun."""
+BATCH_RUNS: Final = 250
+"""The most runs that one job is offered."""
+MOST_JOBS: Final = 512
+"""The most jobs at once. Each has a thread in the driver."""
+CANCEL_S: Final = 0.5
+"""How often the jobs of an interrupted sweep are cancelled, until none is left."""
 
 
 class SweepProgress(NamedTuple):
@@ -42,195 +46,161 @@ class SweepProgress(NamedTuple):
 
     done: int
     of: int
-    what: str
 
 
-class Audited(msgspec.Struct, frozen=True):
-    """What the audit says of the trace of one run."""
+class Failure(NamedTuple):
+    """A run that did not come to its end."""
 
-    key: str
-    verdict: str
-    findings: int
-    counts: dict[str, int]
+    run: LabRun
+    reason: str
+
+    def __str__(self) -> str:
+        cell = (f"{name} {value}" for name, value in self.run.parameters.items())
+        return f"{', '.join([*cell, f'seed {self.run.seed}'])}: {self.reason}"
 
 
 class Swept(NamedTuple):
     """What a sweep did."""
 
-    ran: int
-    skipped: int
-    """The number of runs that had finished before this sweep."""
+    done: dict[str, Committed]
+    """By their keys, the runs that have not failed."""
+    earlier: frozenset[str]
+    """Those of them that had finished before this sweep."""
     failures: tuple[Failure, ...]
-    audits: tuple[Audited, ...]
-
-
-class _RunAndAudit(NamedTuple):
-    """What one task does for a run: carry it out if it `is_missing`, and audit its trace for what is `promised`."""
-
-    run: LabRun
-    is_missing: bool
-    promised: frozenset[str] | None
-
-
-class _Wishes(NamedTuple):
-    """What each run of a sweep is to leave beside its record, and how many CPU seconds it may take."""
-
-    traces: bool = False
-    events: bool = False
-    cpu_limit: float = CPU_LIMIT
-
-
-class Folders(NamedTuple):
-    """The folders for the files of one experiment."""
-
-    runs: Path
-    traces: Path
-    audits: Path
 
     @property
-    def events(self) -> Path:
-        """The folder of `event_files`, which only a sweep with events makes."""
-        return self.runs.with_name("events")
+    def ran(self) -> int:
+        """How many runs this sweep has finished."""
+        return len(self.done) - len(self.earlier)
 
-    @classmethod
-    def under(cls, out: Path, name: str) -> Folders:
-        """Made where they are missing. Absolute, since workers have working folders of their own."""
-        folders = cls(*(out.absolute() / name / part for part in cls._fields))
-        for folder in folders:
-            folder.mkdir(parents=True, exist_ok=True)
-        return folders
+
+class JobMaker(Protocol):
+    """Makes the jobs of a sweep."""
+
+    most_runs: int
+    """How many runs one job may be offered."""
+
+    def at_once(self, spark: SparkSession) -> int:
+        """Return how many jobs may run at once."""
+
+    def rows(self, spark: SparkSession, runs: Sequence[LabRun], wishes: task.Wishes) -> DataFrame:
+        """Return the rows of one or more of `runs` as one partition, as `task.carry_out` yields them."""
+
+
+class Simulated:
+    """The `JobMaker` of simulated runs. Each job takes one core."""
+
+    most_runs = BATCH_RUNS
+
+    def at_once(self, spark: SparkSession) -> int:
+        return jobs.cores(spark)
+
+    def rows(self, spark: SparkSession, runs: Sequence[LabRun], wishes: task.Wishes) -> DataFrame:
+        carry_out = partial(task.carry_out, task.JobOrder.of(runs, wishes), BATCH_SECONDS)
+        return spark.range(1, numPartitions=1).mapInArrow(carry_out, records.COLUMNS)
+
+
+def finished(receipts: Iterable[Committed], runs: Sequence[LabRun], wishes: task.Wishes) -> dict[str, Committed]:
+    """Return, by their keys, the latest receipt that has all that is wished of each of `runs`."""
+    by_key = {run.key: run for run in runs}
+    return {
+        each.key: each for each in receipts if each.key in by_key and wishes.are_met(by_key[each.key], each.receipt)
+    }
 
 
 def sweep(
-    tasks: Sequence[LabRun],
-    folders: Folders,
-    *,
-    master: str | None = None,
-    traces: bool = False,
-    events: bool = False,
+    spark: SparkSession,
+    runs: Sequence[LabRun],
+    folder: SweepFolder,
+    wishes: task.Wishes,
     progress: Callable[[SweepProgress], None] = lambda _: None,
-    cpu_limit: float = CPU_LIMIT,
+    maker: JobMaker | None = None,
 ) -> Swept:
-    """Bring every run to its end, and its trace before the audit if `traces`. With `events`, keep those.
+    """Bring every run to its end. Call it within `folder.using`.
 
-    A run fails after `cpu_limit` seconds. Raises `audit.errors.EnvironmentUnusable`, and what `trial.try_out` raises.
+    Raises `EnvironmentUnusable` if no job can succeed, `ResultsUnusableError`, and what `trial.try_out` raises.
     """
-    wishes = _Wishes(traces, events, cpu_limit)
-    missing = [run for run in tasks if not _finished(run, folders, wishes)]
-    unaudited = [run for run in tasks if traces and run.spec is not None and not _audit_file(folders, run).exists()]
-    failures: tuple[Failure, ...] = ()
+    done = finished(folder.receipts(spark), runs, wishes)
+    missing = list({run.key: run for run in runs if run.key not in done}.values())
     for spec, seed in {split(run.spec.stack)[0]: (run.spec, run.seed) for run in missing if run.spec}.values():
         try_out(spec, seed)
-    if missing or unaudited:
-        jobs = _jobs(missing, unaudited)
-        progress(SweepProgress(0, len(jobs), "Starting Spark"))
-        with spark_session(master) as session:
-            failures = _run(session, jobs, folders, wishes, progress)
-    audits = tuple(_audited(folders, run) for run in tasks if traces and _audit_file(folders, run).exists())
-    return Swept(len(missing) - len(failures), len(tasks) - len(missing), failures, audits)
+    schedule = _Schedule(spark, folder, wishes, maker or Simulated(), missing)
+    if missing:
+        schedule.run(progress)
+    failures = tuple(schedule.failures[run.key] for run in missing if run.key in schedule.failures)
+    return Swept(done | schedule.done, frozenset(done), failures)
 
 
-def with_audits(found: Iterable[records.RunRecord], audits: Iterable[Audited]) -> Iterator[records.RunRecord]:
-    """The records, with the number of findings among what was measured where the audit has seen the trace."""
-    findings = {audited.key: float(audited.findings) for audited in audits}
-    for record in found:
-        more = {AUDIT.name: findings[record.key]} if record.key in findings else {}
-        yield msgspec.structs.replace(record, measured=record.measured | more)
+class _Schedule:
+    """The runs that wait, and the outcome of the others. Only `_job` runs in other threads."""
 
+    def __init__(
+        self, spark: SparkSession, folder: SweepFolder, wishes: task.Wishes, maker: JobMaker, runs: Sequence[LabRun]
+    ) -> None:
+        self.done: dict[str, Committed] = {}
+        self.failures: dict[str, Failure] = {}
+        self._spark = spark
+        self._folder = folder
+        self._wishes = wishes
+        self._maker = maker
+        self._group = f"causalcast-{uuid.uuid4().hex}"
+        # The largest go first, so that none of them is still running when all others are done.
+        self._waiting = sorted(runs, key=lambda run: run.spec.nodes if run.spec else 0, reverse=True)
+        self._suspects: list[list[LabRun]] = []
+        """Halves of jobs that have failed."""
 
-def finished(tasks: Sequence[LabRun], out: Path, name: str) -> list[records.RunRecord]:
-    """The records of an earlier sweep with what its audits found; none unless all are there."""
-    folders = Folders(*(out / name / part for part in Folders._fields))
-    if not all(_finished(run, folders, _Wishes()) for run in tasks):
-        return []
-    audits = [_audited(folders, run) for run in tasks if _audit_file(folders, run).exists()]
-    return list(with_audits((records.read(folders.runs, run.key, run.marks.values()) for run in tasks), audits))
+    def run(self, progress: Callable[[SweepProgress], None]) -> None:
+        total = len(self._waiting)
+        running: dict[Future[list[Committed]], list[LabRun]] = {}
+        progress(SweepProgress(0, total))
+        if not on_this_machine(self._spark):
+            self._try_without_runs()
+        with ThreadPoolExecutor(MOST_JOBS) as pool:
+            try:
+                while self._waiting or self._suspects or running:
+                    at_once = min(self._maker.at_once(self._spark), MOST_JOBS)
+                    while (self._waiting or self._suspects) and len(running) < at_once:
+                        offered = self._suspects.pop() if self._suspects else self._share(at_once)
+                        running[pool.submit(self._job, offered)] = offered
+                    for job in wait(running, return_when=FIRST_COMPLETED).done:
+                        self._settle(job, running.pop(job))
+                    progress(SweepProgress(len(self.done) + len(self.failures), total))
+            finally:
+                while not all(job.done() for job in running):
+                    jobs.cancel_group(self._spark, self._group)
+                    wait(running, CANCEL_S)
 
+    def _share(self, at_once: int) -> list[LabRun]:
+        """Take every `at_once`th of the waiting runs, so that the next jobs find their share, and large runs too."""
+        count = min(math.ceil(len(self._waiting) / at_once), self._maker.most_runs)
+        part = slice(0, count * at_once, at_once)
+        offered = self._waiting[part]
+        del self._waiting[part]
+        return offered
 
-def _finished(run: LabRun, folders: Folders, wishes: _Wishes) -> bool:
-    files = [records.path_of(folders.traces, run.key)] if wishes.traces else []
-    files += [event_files.path_of(folders.events, run.key)] if wishes.events else []
-    has_files = run.spec is None or all(file.exists() for file in files)
-    return has_files and records.holds(folders.runs, run.key, run.marks.values())
+    def _job(self, runs: Sequence[LabRun]) -> list[Committed]:
+        with jobs.named_failures():
+            jobs.join_group(self._spark, self._group)
+            return self._folder.commit(self._maker.rows(self._spark, runs, self._wishes))
 
+    def _try_without_runs(self) -> None:
+        """Raise what keeps any job from working, such as a folder that cannot be written. No run is to blame for it."""
+        self._folder.commit(self._maker.rows(self._spark, (), self._wishes))
 
-def _jobs(missing: Sequence[LabRun], unaudited: Sequence[LabRun]) -> list[_RunAndAudit]:
-    jobs = {run.key: _RunAndAudit(run, True, None) for run in missing}
-    for run in unaudited:
-        assert run.spec is not None
-        is_missing = run.key in jobs and jobs[run.key].is_missing
-        jobs[run.key] = _RunAndAudit(run, is_missing, frozenset(stack(run.spec.stack).promises - UNTRACED))
-    return list(jobs.values())
-
-
-def _run(
-    session: SparkSession,
-    jobs: Sequence[_RunAndAudit],
-    folders: Folders,
-    wishes: _Wishes,
-    progress: Callable[[SweepProgress], None],
-) -> tuple[Failure, ...]:
-    """The largest first, so that none of them is still running when all others are done."""
-    from causalcast.audit.engine.spark import SparkEngine  # noqa: PLC0415 - slow to import
-
-    ordered = sorted(jobs, key=lambda job: job.run.spec.nodes if job.run.spec is not None else 0, reverse=True)
-    stage = partial(_failures, folders, wishes)
-    with tempfile.TemporaryDirectory(prefix=".run-", dir=folders.runs.parent) as scratch:
-        Path(scratch).chmod(folders.runs.stat().st_mode)  # executors may be another user
-        engine = SparkEngine(session, Path(scratch), tasks_per_core=None)
+    def _settle(self, job: Future[list[Committed]], offered: list[LabRun]) -> None:
         try:
-            with _told(lambda: progress(SweepProgress((engine.counted() or (0,))[0], len(ordered), "Running"))):
-                return tuple(engine.run("Running", stage, ordered).results)
-        except FolderNotShared as error:
-            raise EnvironmentUnusable(f"{error}: give an --out that all executors share under one path") from error
-
-
-def _failures(folders: Folders, wishes: _Wishes, job: _RunAndAudit) -> Iterator[Failure]:
-    """The stage that does a job. The trace is audited in the task that made it."""
-    traces = folders.traces if wishes.traces else None
-    events = folders.events if wishes.events else None
-    failure = execute(job.run, folders.runs, traces, wishes.cpu_limit, events) if job.is_missing else None
-    if failure is not None:
-        yield failure
-    elif job.promised is not None:
-        _audit(job.run, folders, job.promised)
-
-
-@contextlib.contextmanager
-def _told(tell: Callable[[], None]) -> Iterator[None]:
-    """Call `tell` now and then, in a thread of its own, for as long as Spark keeps this one."""
-    over = threading.Event()
-
-    def keep_telling() -> None:
-        while not over.wait(PROGRESS_S):
-            tell()
-
-    thread = threading.Thread(target=keep_telling, daemon=True)
-    thread.start()
-    try:
-        yield
-    finally:
-        over.set()
-        thread.join()
-
-
-def _audit_file(folders: Folders, run: LabRun) -> Path:
-    return folders.audits / f"{run.key}.json"
-
-
-def _audited(folders: Folders, run: LabRun) -> Audited:
-    return msgspec.json.decode(_audit_file(folders, run).read_bytes(), type=Audited)
-
-
-def _audit(run: LabRun, folders: Folders, promised: frozenset[str]) -> None:
-    """Each run is a group of its own, with the same names as the others: each is judged by itself."""
-    from causalcast.audit.pipeline import run_audit  # noqa: PLC0415 - most sweeps keep no traces
-
-    try:
-        result = run_audit([records.path_of(folders.traces, run.key)], engine="local", properties=promised)
-        said = Audited(run.key, result.verdict, sum(result.counts.values()), dict(result.counts))
-    except NothingJudged:  # one run of many, in which nothing was delivered: no pass, and no end of the sweep
-        said = Audited(run.key, "fail", 1, {"nothing-judged": 1})
-    hidden = folders.audits / f".{run.key}.json"
-    hidden.write_bytes(msgspec.json.encode(said))
-    put_in_place(hidden, _audit_file(folders, run))
+            receipts = {each.key: each for each in job.result()}
+        except JobFailed as error:
+            self._try_without_runs()
+            if len(offered) > 1:
+                self._suspects += [offered[::2], offered[1::2]]
+            else:
+                reason = f"it ends its process or its job, as when it is killed for want of memory ({error})"
+                self.failures[offered[0].key] = Failure(offered[0], reason)
+            return
+        self._waiting[:0] = [run for run in offered if run.key not in receipts]
+        for run in offered:
+            if (found := receipts.get(run.key)) and found.receipt.failure:
+                self.failures[run.key] = Failure(run, found.receipt.failure)
+            elif found:
+                self.done[run.key] = found

@@ -1,44 +1,84 @@
-"""One task of a sweep: a run, what it measured, and where asked its trace."""
+"""What an executor does for a sweep: it carries out runs, and yields their rows for Spark to write."""
 
 from __future__ import annotations
 
 import contextlib
+import pickle
 import signal
+import socket
+import tempfile
 import threading
 import time
-from typing import TYPE_CHECKING, Final, NamedTuple
+from collections import Counter
+from pathlib import Path
+from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
 
-import msgspec
-
-from causalcast.lab.metrics import CALCULATIONS, ENDED, arguments, probe
+from causalcast.lab.errors import MeasurementError
+from causalcast.lab.metrics import AUDIT, CALCULATIONS, ENDED, arguments, probe
 from causalcast.lab.metrics.base import checked
-from causalcast.lab.sweeps import event_files, records
+from causalcast.lab.sweeps import records
 from causalcast.lab.sweeps.code import importable
-from causalcast.lab.sweeps.observe import prepare
+from causalcast.lab.sweeps.observe import LinkProbe, prepare
 from causalcast.lab.sweeps.spare import Spare
 from causalcast.model.loading import describe
+from causalcast.model.properties import UNTRACED
+from causalcast.protocols import stack
 from causalcast.simulation.simulator.failure import failure_text
 from causalcast.trace import ParquetWriter
-from causalcast.whole_files import put_in_place
+from causalcast.version import __version__
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from pathlib import Path
+    from collections.abc import Callable, Iterable, Iterator, Sequence
+
+    import pyarrow as pa
 
     from causalcast.lab.metrics import Measured
     from causalcast.lab.sweeps.grid import LabRun
     from causalcast.trace import TraceEvent
     from causalcast.trace.writer import TraceSink
 
+    Measuring: TypeAlias = Callable[[LabRun, TraceSink | None, TraceSink | None], records.RunRecord]
+
 CPU_LIMIT: Final = 3600.0
 """Seconds of CPU time that one run of a sweep may take unless told otherwise."""
 
 
-class Failure(NamedTuple):
-    """A run that did not come to its end."""
+class Wishes(NamedTuple):
+    """What each run of a sweep is to leave beside what its probes measure, and how many CPU seconds it may take."""
 
-    run: LabRun
-    reason: str
+    traces: bool = False
+    events: bool = False
+    cpu_limit: float = CPU_LIMIT
+
+    def marks(self, run: LabRun) -> list[str]:
+        """Return the marks of the probes whose rows are the results of `run`. The audit counts as a probe."""
+        return ["", *run.marks.values(), *([records.AUDITED] if self.traces and run.spec else ())]
+
+    def are_met(self, run: LabRun, receipt: records.RunReceipt) -> bool:
+        """Return whether the rows under `receipt` have all that is wished of `run`."""
+        lacks_events = self.events and run.spec is not None and not receipt.has_links
+        return not lacks_events and set(receipt.probes) >= set(self.marks(run))
+
+
+class JobOrder(NamedTuple):
+    """The runs of one Spark job, as they travel: pickled, so that another version is noticed before they are opened."""
+
+    version: str
+    pickled: bytes
+
+    @classmethod
+    def of(cls, runs: Sequence[LabRun], wishes: Wishes) -> JobOrder:
+        """Return the order for these runs."""
+        return cls(__version__, pickle.dumps((list(runs), wishes)))
+
+    def opened(self) -> tuple[list[LabRun], Wishes]:
+        """Return the runs and the wishes. Raises `MeasurementError` on an executor with another version."""
+        if self.version != __version__:
+            raise MeasurementError(
+                f"{socket.gethostname()} has causalcast {__version__}: install the driver's there, {self.version}"
+            )
+        found: tuple[list[LabRun], Wishes] = pickle.loads(self.pickled)
+        return found
 
 
 class _BothSinks(NamedTuple):
@@ -58,6 +98,11 @@ class _BothSinks(NamedTuple):
         """Their owner closes the two."""
 
 
+def joined(one: TraceSink | None, other: TraceSink | None) -> TraceSink | None:
+    """Return a sink that writes to those of the two that there are."""
+    return _BothSinks(one, other) if one and other else one or other
+
+
 def measure(run: LabRun, trace: TraceSink | None = None, events: TraceSink | None = None) -> records.RunRecord:
     """Carry out a run in this process, and return what was measured. `events` gets the trace and the link rows."""
     started = time.process_time()
@@ -68,9 +113,8 @@ def measure(run: LabRun, trace: TraceSink | None = None, events: TraceSink | Non
     if run.spec is not None:
         asked = {run.marks[name]: probe(name, options) for name, options in run.probes.items()}
         standard = {mark: Spare(name) for name, mark in run.standard.items()}
-        probes = [*asked.values(), *standard.values(), *([event_files.LinkProbe(events)] if events else ())]
-        sink = _BothSinks(trace, events) if trace and events else trace or events
-        simulator = prepare(run.spec, run.seed, probes, sink)
+        probes = [*asked.values(), *standard.values(), *([LinkProbe(events)] if events else ())]
+        simulator = prepare(run.spec, run.seed, probes, joined(trace, events))
         simulator.run(until_ns=run.spec.until_ns)
         measured[ENDED.name] = simulator.ended
         by_probe |= {mark: checked(each) for mark, each in asked.items()}
@@ -82,34 +126,66 @@ def measure(run: LabRun, trace: TraceSink | None = None, events: TraceSink | Non
     return records.RunRecord(run.key, run.parameters, run.seed, measured, time.process_time() - started, by_probe)
 
 
-def execute(
-    run: LabRun, folder: Path, traces: Path | None, cpu_limit: float = CPU_LIMIT, events: Path | None = None
-) -> Failure | None:
-    """Run it, and leave its files in these folders: what is there is whole, and the record comes last."""
-    trace_file = records.path_of(traces, run.key) if traces and run.spec else None
-    event_file = event_files.path_of(events, run.key) if events and run.spec else None
+def carry_out(
+    order: JobOrder, seconds: float, inputs: Iterable[object], measuring: Measuring = measure
+) -> Iterator[pa.RecordBatch]:
+    """Yield the rows of the order's first runs: those that begin within `seconds`. It is a function for `mapInArrow`.
+
+    An order without runs yields a receipt for no run, by which the driver knows that jobs work at all.
+    """
+    for _ in inputs:  # Spark ends a worker that leaves input unread
+        pass
+    runs, wishes = order.opened()
+    deadline = time.monotonic() + seconds
+    if not runs:
+        yield records.probe_rows("", records.RunReceipt(), {})
+    for run in runs:
+        yield from execute(run, wishes, measuring)
+        if time.monotonic() >= deadline:
+            return
+
+
+def execute(run: LabRun, wishes: Wishes, measuring: Measuring = measure) -> Iterator[pa.RecordBatch]:
+    """Yield the rows of one run. A run that raises has no row but its receipt, which says why.
+
+    The events wait in a temporary file until the run has ended well, so they need not fit into memory.
+    """
+    with tempfile.TemporaryDirectory(prefix="causalcast-run-") as folder:
+        trace = Path(folder, "trace.parquet") if wishes.traces and run.spec else None
+        events = Path(folder, "events.parquet") if wishes.events and run.spec else None
+        try:
+            with importable(run.own):
+                with _limited(wishes.cpu_limit), _writer(trace) as trace_sink, _writer(events) as event_sink:
+                    record = measuring(run, trace_sink, event_sink)
+                audit = _audit(run, trace) if trace else None
+        except Exception as error:  # one run of many: the others go on, and the sweep ends with what went wrong
+            yield records.probe_rows(run.key, records.RunReceipt(failure=failure_text(error) or describe(error)), {})
+            return
+        kinds: Counter[str] = Counter()
+        for batch in records.event_rows(run.key, file) if (file := events or trace) else ():
+            kinds.update({each["values"]: each["counts"] for each in batch["event"].value_counts().to_pylist()})
+            yield batch
+    by_probe = record.by_probe | ({records.AUDITED: {AUDIT.name: audit.findings}} if audit else {})
+    was_stopped = record.measured.get(ENDED.name) in {"idle", "endless"}
+    receipt = records.RunReceipt(tuple(by_probe), record.seconds, was_stopped, events is not None, dict(kinds), audit)
+    yield records.probe_rows(run.key, receipt, by_probe)
+
+
+def _writer(path: Path | None) -> contextlib.AbstractContextManager[TraceSink | None]:
+    return ParquetWriter(path) if path else contextlib.nullcontext()
+
+
+def _audit(run: LabRun, trace: Path) -> records.Audited:
+    """Each run is a group of its own, with the same names as the others: each is judged by itself."""
+    from causalcast.audit.errors import NothingJudged  # noqa: PLC0415 - most sweeps keep no traces
+    from causalcast.audit.pipeline import run_audit  # noqa: PLC0415
+
+    assert run.spec is not None
     try:
-        with importable(run.own), _limited(cpu_limit), _written(trace_file) as trace, _written(event_file) as rows:
-            record = measure(run, trace, rows)
-        if records.path_of(folder, run.key).exists():
-            record = msgspec.structs.replace(record, by_probe=records.read(folder, run.key).by_probe | record.by_probe)
-        records.write(record, folder)
-    except Exception as error:  # one run of many: the others go on, and the sweep ends with what went wrong
-        return Failure(run, failure_text(error) or describe(error))
-    return None
-
-
-@contextlib.contextmanager
-def _written(path: Path | None) -> Iterator[TraceSink | None]:
-    """Yield a writer whose file appears at `path` once the block has ended well."""
-    if path is None:
-        yield None
-        return
-    path.parent.mkdir(parents=True, exist_ok=True)
-    hidden = path.with_name(f".{path.name}")
-    with ParquetWriter(hidden) as writer:
-        yield writer
-    put_in_place(hidden, path)
+        result = run_audit([trace], engine="local", properties=stack(run.spec.stack).promises - UNTRACED)
+    except NothingJudged:  # one run of many, in which nothing was delivered: no pass, and no end of the sweep
+        return records.Audited(run.key, "fail", 1, {"nothing-judged": 1})
+    return records.Audited(run.key, result.verdict, sum(result.counts.values()), dict(result.counts))
 
 
 @contextlib.contextmanager

@@ -1,0 +1,41 @@
+"""The figures of a sweep on sockets beside those of the simulator."""
+
+from __future__ import annotations
+
+from statistics import fmean
+
+import msgspec
+
+from causalcast.lab.experiment import QUANTILES, Scalar
+from causalcast.lab.histogram import reading_order
+from causalcast.lab.sweeps.summary import USUAL, Summary, SummaryCell, place_of
+
+
+class Beside(msgspec.Struct, frozen=True):
+    """One statistic of one cell, as the mean over the seeds, by the simulator and on sockets."""
+
+    parameters: dict[str, Scalar]
+    metric: str
+    statistic: str
+    simulator: float | None
+    sockets: float | None
+
+
+def beside(simulated: Summary, real: Summary) -> list[Beside]:
+    """The numbers of two summaries of the same runs, without the percentiles that distributions are drawn from."""
+
+    def mean(cell: SummaryCell, metric: str, statistic: str) -> float | None:
+        found = [each for each in cell.measured.get(metric, {}).get(statistic, ()) if isinstance(each, int | float)]
+        return fmean(found) if found else None
+
+    # A cell whose runs have all failed is missing from its summary.
+    on_sockets = {place_of(cell.parameters): cell for cell in real.cells}
+    rows = (
+        Beside(one.parameters, metric, statistic, mean(one, metric, statistic), mean(other, metric, statistic))
+        for one in simulated.cells
+        if (other := on_sockets.get(place_of(one.parameters)))
+        for metric in sorted(one.measured | other.measured)
+        for statistic in sorted((one.measured | other.measured)[metric], key=reading_order)
+        if statistic in USUAL or statistic not in QUANTILES
+    )
+    return [row for row in rows if row.simulator or row.sockets]
