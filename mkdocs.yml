@@ -25,8 +25,30 @@ nav:
       - Quickstart: start/quickstart.md
       - Concepts: start/concepts.md
       - Choosing: start/choosing.md
-      - Glossary: start/glossary.md
-  - Library:
+  - Operate:
+      - Run a group: operate/index.md
+      - When something fails: operate/troubleshooting.md
+      - Settings and monitoring: operate/operations.md
+      - Security: operate/security.md
+      - Sizing: operate/sizing.md
+      - The journal: operate/journal.md
+      - Upgrading: operate/upgrading.md
+  - Experiments:
+      - The five works: research/works.md
+      - Your own protocol: research/tutorial.md
+      - Layers of your own protocol: research/layers.md
+      - Simulation: research/simulation.md
+      - The explorer: research/explorer.md
+      - The laboratory: research/lab.md
+      - Measuring on Spark: research/measuring.md
+      - From a protocol to a paper's figure: research/paper.md
+      - Overlays: research/overlays.md
+      - Multicast over a tree: research/locamu.md
+      - Stacks side by side: research/comparisons.md
+      - Reproduction: research/reproduction.md
+      - Errata: research/errata.md
+      - References: research/references.md
+  - Replicated data:
       - Replicated data in Python: library/index.md
       - Data types: library/datatypes.md
       - Replicas in a web service: library/web.md
@@ -51,18 +73,10 @@ nav:
       - Deploying: store/deploy.md
       - Running: store/store-operation.md
       - Monitoring: store/monitoring.md
-      - The store's reference: store/reference.md
       - Backups: store/backup.md
-  - Operate:
-      - Run a group: operate/index.md
-      - Runbook: operate/runbook.md
-      - When something fails: operate/troubleshooting.md
-      - Settings and monitoring: operate/operations.md
-      - Security: operate/security.md
-      - Sizing: operate/sizing.md
       - Long and slow links: operate/long-links.md
-      - The journal: operate/journal.md
-      - Upgrading: operate/upgrading.md
+      - Runbook: operate/runbook.md
+      - The store's reference: store/reference.md
   - Audit:
       - Audit your logs: audit/index.md
       - Queues and consumer groups: audit/queues.md
@@ -75,21 +89,13 @@ nav:
       - Watching: audit/watch.md
       - Traces of other systems: audit/importers.md
       - Client histories: audit/histories.md
-  - Research:
-      - The five works: research/works.md
-      - Your own protocol: research/tutorial.md
-      - Layers of your own protocol: research/layers.md
-      - Simulation: research/simulation.md
-      - The explorer: research/explorer.md
-      - The laboratory: research/lab.md
-      - Measuring on Spark: research/measuring.md
-      - From a protocol to a paper's figure: research/paper.md
-      - Overlays: research/overlays.md
-      - Multicast over a tree: research/locamu.md
-      - Stacks side by side: research/comparisons.md
-      - Reproduction: research/reproduction.md
-      - Errata: research/errata.md
-      - References: research/references.md
+  - Internals:
+      - How it works: internals/index.md
+      - Design: design.md
+      - One broadcast through the code: internals/broadcast.md
+      - Links and backpressure: internals/runtime.md
+      - The tcb-dynamic protocol: internals/tcb-dynamic.md
+      - What is tested: internals/tested.md
   - Reference:
       - Look up: reference/index.md
       - Commands: reference/cli.md
@@ -101,13 +107,7 @@ nav:
       - Limits: reference/limits.md
       - Probes: reference/probes.md
       - Performance: reference/performance.md
-  - Internals:
-      - How it works: internals/index.md
-      - Design: design.md
-      - One broadcast through the code: internals/broadcast.md
-      - Links and backpressure: internals/runtime.md
-      - The tcb-dynamic protocol: internals/tcb-dynamic.md
-      - What is tested: internals/tested.md
+      - Glossary: start/glossary.md
 
 markdown_extensions:
   - admonition
