@@ -30,7 +30,6 @@ nav:
       - When something fails: operate/troubleshooting.md
       - Settings and monitoring: operate/operations.md
       - Security: operate/security.md
-      - Sizing: operate/sizing.md
       - The journal: operate/journal.md
       - Upgrading: operate/upgrading.md
   - Experiments:

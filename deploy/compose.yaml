@@ -1,4 +1,4 @@
-# Three sites on one machine. docs/store/deploy.md says how to make the two files in secrets/.
+# Three sites on one machine. deploy/README.md says how to make the two files in secrets/.
 name: causalcast
 
 x-site: &site

@@ -1,4 +1,4 @@
-# Three sites in one cluster. docs/store/deploy.md says how to make the Secret `store`.
+# Three sites in one cluster. deploy/README.md says how to make the Secret `store`.
 # Sites must find each other before they are ready, by names that outlive their addresses.
 apiVersion: v1
 kind: Service

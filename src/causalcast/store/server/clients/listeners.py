@@ -1,4 +1,8 @@
-"""This module opens the sockets at which clients reach a site: the TCP port, a Unix socket and Sentinel's port."""
+"""This module opens the sockets at which clients reach a site: the TCP port, a Unix socket and Sentinel's port.
+
+The Unix socket has the same users as the port, and no TLS. A site replaces a socket that a killed process has left
+behind, and refuses to start if another server listens there.
+"""
 
 from __future__ import annotations
 
