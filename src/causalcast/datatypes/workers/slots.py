@@ -11,6 +11,8 @@
 | `N/address` | where the slot was last reached; processes in different containers may share the folder |
 | `N/identities` | those whose lost writes this slot applies again: its own, and those of slots that it took over |
 | `N/leaving` | marks a slot whose data another slot has, and whose member is to leave |
+
+A folder has at most 256 slots. Containers on one host may share a folder if they can reach each other.
 """
 
 from __future__ import annotations
