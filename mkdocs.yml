@@ -80,14 +80,14 @@ nav:
       - Audit your logs: audit/index.md
       - Queues and consumer groups: audit/queues.md
       - Logs as they are: audit/mapping.md
-      - Verdicts and findings: audit/audit.md
-      - Audit rules: audit/audit-rules.md
+      - Broadcasts: audit/audit.md
       - The trace: audit/trace.md
       - Files and storage: audit/inputs.md
       - On your Spark: audit/spark.md
       - Watching: audit/watch.md
       - Traces of other systems: audit/importers.md
       - Client histories: audit/histories.md
+      - The audit's reference: audit/reference.md
   - Internals:
       - How it works: internals/index.md
       - Design: design.md

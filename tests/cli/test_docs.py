@@ -40,6 +40,7 @@ def page(name: str) -> str:
     [
         "reference_tables.py",
         "operation_tables.py",
+        "audit_tables.py",
         "alert_rules.py",
         "listings.py",
         "choosing_charts.py",

@@ -2,6 +2,10 @@
 
 `live.watcher` does the following. Its window can only prove a pass. In every other case `conclude` audits the whole
 trace, so the verdict always equals that of `run_audit`.
+
+The verdict differs in one case: a finding that was shown still counts if its rows have since been deleted. `--json`
+prints `verdict`, `not_judged`, `notes`, `version`, `events`, `counts`, `doubts` (the reasons why the batch audit ran)
+and `findings`. Findings that only the batch audit made appear only in `counts`.
 """
 
 from __future__ import annotations

@@ -1,6 +1,10 @@
 """The Spark session of an audit: the one that runs already, local mode, a cluster or Spark Connect.
 
 `javas` finds the Java of a new session, and `tuning` has its settings.
+
+Under `spark-submit` no setting is changed. Any other session on a cluster reads its configuration from
+`PYSPARK_SUBMIT_ARGS`, and from `SPARK_CONF_DIR` or `$SPARK_HOME/conf`. Local mode ignores `SPARK_CONF_DIR`,
+`SPARK_REMOTE`, `PYSPARK_PYTHON` and a `SPARK_HOME` of another release.
 """
 
 from __future__ import annotations

@@ -2,6 +2,9 @@
 
 A final read must have every message that was acknowledged or that any read returned. No read may have one twice, or
 one that was not broadcast. Costs the elements that were read, once, and all messages for each final read.
+
+*Final* reads are those marked `:final?`, or logged after "Waiting for recovery". Without either, each process's last
+read is final if it begins after the last broadcast.
 """
 
 from __future__ import annotations

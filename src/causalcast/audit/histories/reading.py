@@ -1,4 +1,14 @@
-"""Reading a client history: the choice of its format, and the limits."""
+"""Reading a client history: the choice of its format, and the limits.
+
+The file's ending selects the format, and `--format` overrides it. A file may be compressed or in UTF-16, and have up to
+1 GiB of text.
+
+* `jepsen-edn`, for `.edn`: Jepsen's operations, one after another or in one array.
+* `jepsen-json`, for `.json`, `.jsonl`, `.ndjson`: the same operations in JSON.
+* `jepsen-log`, for `.log`, and a `.txt` that has such lines: the operations as Jepsen prints them in `jepsen.log`, on
+  the console and in `history.txt`, such as `INFO jepsen.util - 3 :ok :write 4`. Other lines are skipped.
+* `awdit`, for `.txt`: either of AWDIT's two text forms.
+"""
 
 from __future__ import annotations
 

@@ -3,6 +3,19 @@
 A line is split into the worker's prefix and its message, and the preset's patterns must match from the message's
 start. So what a job prints, or has among its arguments, is never taken for an event. `WorkerLines.settle` then corrects
 the lines whose meaning depends on their neighbours.
+
+What the presets can and cannot tell:
+
+* The four workers do not log publications. If your application does, add a pattern for `published`.
+* Celery does not log an ETA or a countdown, so set a `grace` that covers the longest wait. Without one, an unfinished
+  task is undecided while its worker runs on, and lost once that worker stops, restarts or loses a process. If the log
+  lacks the worker's `ready.` line, the task is also lost where another of its name has run from start to end.
+* A retry of Celery or Dramatiq can be lost once the longest logged delay has passed.
+* A note names the jobs that end without a start. If most jobs do, the logs are inconclusive.
+* Nested spans, and the lines of one retry of RQ or Dramatiq, are related across a rotation if they are within 200 lines
+  of it. They are not related across the rotations in a DataFrame, or the steps of `watch`.
+* If consumers have only `receive` spans with links, add `received = "receive start"` and `acknowledged = "receive end"`
+  to `[events]`.
 """
 
 from __future__ import annotations

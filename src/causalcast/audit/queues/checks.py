@@ -93,7 +93,7 @@ CASES: Final = pa.schema(
         ("evidence", pa.list_(_EVIDENCE_LINE)),
     ]
 )
-"""The columns of a case. `docs/audit/queues.md` says what they mean."""
+"""The columns of a case. `outputs` says what they mean."""
 POSITION: Final = "(partition_id, log_offset)"
 """The further columns of a case, by which incidents are told."""
 REPORTED: Final = ("violated", "undecided")

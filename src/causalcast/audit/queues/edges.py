@@ -2,6 +2,11 @@
 
 The driver works this out from the sums of the buckets, which are the tables `lags`, `periods` and `lag_counts`. Times
 of messages are those of their publishing, so the offset between a publisher's and a consumer's clock cancels out.
+
+Without a grace, a missing message is lost if it awaits no retry, if even the least lag would put its handling within
+the logs, and if its group has handled a message that is later by twice the largest variation of a pod's lag. With a
+grace, it must have been published that long after the group's first line, and the logs must go on for that long after
+its last line.
 """
 
 from __future__ import annotations

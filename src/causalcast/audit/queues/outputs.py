@@ -1,4 +1,24 @@
-"""What the audit of a queue hands on: the tables of its results, their files, and the object that `--json` prints."""
+"""What the audit of a queue hands on: the tables of its results, their files, and the object that `--json` prints.
+
+The JSON object has the attributes of the `AuditResult` and of its `queue`: `verdict`, `guess`, `compared`, `doubts`,
+`incidents`, `clues` (a list for each incident), `logs` (up to 1,000), `promise`, `events`, `processes`, `messages`,
+`groups` (up to 200), `counts`, `findings` (50 of each kind), `lost` (up to 10,000), `undecided_counts`, `undecided`,
+`not_judged`, `edges`, `quarantined`, `quarantine`, `notes` and `version`.
+
+`--out` writes that object as `audit.json`, and these complete tables as Parquet files:
+
+* `findings` has a row for each case whose `status` is `violated` or `undecided`. Columns: `kind`, `status`, `reason`,
+  `group`, `topic`, `key`, `message`, `other`, `count`, `micros`, `evidence`.
+* `excused` has a row for each missing message that is `not-judged` or `allowed`. Columns: the same. `reason` is
+  `start`, `end`, `retry` or `waiting`.
+* `groups` has a row for each group and topic. Columns: `published`, `handled`, `redelivered`, `dead_lettered`, `lost`,
+  `not_judged`, `unpublished`.
+* `lag` has a row for each group and sixtieth of the logs' time. Columns: `micros`, `handled`, and `mean_ms` and
+  `max_ms` from a message's first line to its acknowledgement.
+
+`other` is the second message of a pair, or the last offset of a gap of `count` messages. `micros` counts microseconds
+since 1970. `evidence` lists lines with `micros`, `file`, `line`, `event`, `process` and `id`, where 0 means unknown.
+"""
 
 from __future__ import annotations
 
@@ -54,7 +74,7 @@ def write_outputs(database: SqlDatabase, cases: Iterable[pa.Table], result: Audi
 
 
 def to_json(result: AuditResult) -> dict[str, Any]:
-    """Return the object that `causalcast audit --json` prints; its fields are in `docs/audit/queues.md`."""
+    """Return the object that `causalcast audit --json` prints; the module's docstring has its fields."""
     queue = result.queue
     assert queue is not None
     return {

@@ -2,6 +2,11 @@
 
 The input comes in *pieces*: spans of files, or ranges of a table's rows. A piece is read without knowing the others, so
 its lines count from its own start, and its `Receipt` tells later how many it had.
+
+A line with an offset and no id is about the message whose other lines have that offset. Without such lines, the id is
+`PARTITION/OFFSET`. A line without a topic or group gets those of its process's last line about that id. Otherwise it
+gets the id's only topic, and the process's only group. If a publisher names no topic and no consumer logs the id, the
+message is owed to every group.
 """
 
 from __future__ import annotations

@@ -10,6 +10,18 @@ or was compacted away. All else that the broker says is its state now, which nee
 - Where the broker contradicts the logs, these get no pass.
 
 The driver takes a snapshot of the offsets, and the tasks read the records.
+
+A record that the logs do not show as handled is judged as follows:
+
+* If it lies below a later offset in the logs, it is `lost` with the reason `skipped`, whatever the group has committed.
+  At the end of the logs it may be under way, for twice the longest attempt.
+* If it lies beyond the logs' offsets and below the committed one, it is `lost` if there is a `grace` and the logs go on
+  for that long.
+* If the broker has deleted it, it is `lost` with the reason `expired`, or undecided under `offsets = "sparse"`.
+* If it is not committed yet, it is waiting, or `overdue` after the `grace`.
+
+The broker contradicts the logs if a partition ends before their offsets, a handled record is newer than they are, the
+group has no commit, or its commit lies behind what was handled 30 s before they end.
 """
 
 from __future__ import annotations

@@ -1,4 +1,14 @@
-"""From the sources that a user names to the files that are read, with an account of every file that is not."""
+"""From the sources that a user names to the files that are read, with an account of every file that is not.
+
+Folders are searched to any depth, and a folder such as `process=paris/` supplies a column. A file that the user names
+is read whatever its name is. If no file has the ending of a trace, all files with events are read. Otherwise the
+remaining files give these results:
+
+* a trace file without rows: `absent-log`, unless it is a `part-N` of a data set or was just rotated.
+* events under another name or in another syntax, such as `tokyo.log` or `tokyo.jsonl.zip`: `absent-log`.
+* unfinished: `.tokyo.jsonl`, `tokyo.jsonl.tmp`, `_temporary/`: `absent-log`.
+* other files, backups, another audit's output, folders that begin with `.` or `_`: a note.
+"""
 
 from __future__ import annotations
 

@@ -1,6 +1,12 @@
 """Paths and URIs behind one interface: listing, reading and uploading.
 
 A URI is served by the Spark session's Hadoop connector for its scheme, if there is one, and else by `pyarrow.fs`.
+
+A connector is configured by Spark's `fs.*` settings and `HADOOP_CONF_DIR`. pyarrow takes the usual `AWS_` variables,
+`GOOGLE_APPLICATION_CREDENTIALS`, or `HADOOP_HOME` and `CLASSPATH`, and a cluster's executors need the same
+(`spark.executorEnv.NAME`). With a connector, executors read only large Parquet files and UTF-8 lines, and the driver
+holds the rows of all other files in memory. Only a connector reads a file that is still open on HDFS to its visible
+end. A run through a connector or with a remote `--out` keeps no cache.
 """
 
 from __future__ import annotations

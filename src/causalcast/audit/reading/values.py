@@ -1,6 +1,15 @@
 """The rules for one row: the meaning of each value, in whatever type a writer gave it, and why a row is unusable.
 
 All formats share these rules and their messages. `tables` applies the same rules to whole columns.
+
+Spreadsheets and data frames change titles and types, so a trace may also have these:
+
+* column titles, `event`: any letter case, and titles with any separators: `Time ns`, `timeNs`.
+* names: also numbers, so that `1` and `1.0` are the name `1`.
+* numbers: `12.0`, `"12"`, `1.2e1`, `1,234,567`. `1.000` and `1,000` are ambiguous and not read.
+* absent values: null, NaN, an empty cell; for numbers also `NA`, `NULL`, `None`.
+* `time_ns`: timestamps and ISO 8601. Regional dates are ignored, and other units are not converted; both get a note.
+* `context`: pairs, structs with `origin` and `counter`, or either as text.
 """
 
 from __future__ import annotations

@@ -94,7 +94,7 @@ def history(
 
 
 def to_json(result: HistoryResult) -> dict[str, Any]:
-    """Return the object that `--json` prints; its fields are in `docs/audit/histories.md`."""
+    """Return the object that `--json` prints; its fields are in the docstring of `audit.histories`."""
     value: dict[str, Any] = msgspec.to_builtins(result)
     return value
 

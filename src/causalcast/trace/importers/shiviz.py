@@ -4,6 +4,18 @@ The format is ShiViz's own: an expression that is matched over and over through 
 syntax, with `^` and `$` at line ends; its match may span lines. What it does not match is no event. A second
 expression may split the text into executions. A log may carry both in its first two lines. Clocks are JSON objects;
 their zero entries are dropped.
+
+* `--regex` is ShiViz's JavaScript expression, with the groups `host`, `clock` and optionally `event`. A match may span
+  lines, and text outside the matches is ignored. The import does not stop an expression that backtracks endlessly.
+* `--delimiter '^=== (?<trace>.*) ===$'` splits executions, which are judged separately. Executions with the same name
+  are joined across files, but not within one file. A ShiViz header replaces both options.
+* The default format is GoVector's, with or without timestamps, and with multi-line texts below or above their clocks.
+  Leading text and truncated events are rejected. Runs that were appended to a log are matched by their position, so all
+  logs need the same number of runs.
+* `--broadcast`, `--deliver` and `--crash` are expressions that identify these events. Without these options, only the
+  clocks are judged. `--broadcast` and `--deliver` must capture the message: `--deliver 'delivered (?<message>[0-9]+)'`.
+* Clocks may have TLC's escaped quotes. Zero entries are dropped.
+* Lines may come in any order and in several files, up to 1 GiB a file and 1 MiB a line.
 """
 
 from __future__ import annotations

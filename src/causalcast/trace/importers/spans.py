@@ -2,6 +2,17 @@
 
 The only order between processes is what the spans say: a parent began before its child began, and a linked span began
 before the one with the link ended. Timestamps of different processes are never compared.
+
+* `opentelemetry` reads OTLP JSON, as one document or one on each line; also the `result` of Jaeger's API v3. Causes:
+  the parent and the links.
+* `jaeger` reads a download from the UI, an answer of `/api/traces`, bare traces, or spans that carry their `process`.
+  Causes: the first `CHILD_OF` in the same trace is the parent, else the first `FOLLOWS_FROM` there; other references
+  are links.
+* `zipkin` reads API v2: a list of spans, a list of traces, or one span a line. Causes: `parentId`. Each server's half
+  of a shared span is the child of the client's.
+
+A document has up to 256 MiB, and all spans are held in memory. A parent or link in another process becomes a `send` and
+a `receive`. Re-sent spans, metrics and logs are counted and skipped.
 """
 
 from __future__ import annotations

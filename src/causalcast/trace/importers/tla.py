@@ -4,6 +4,12 @@ Each line is an object with the process, its vector clock and what happened: `>`
 else an event of the process alone. Lines stand in any order. A line without a clock sets parameters (`{"N": 5}`)
 and is no event. This is the form of EWD998ChanTrace in tlaplus/Examples; `TlaFields` names other fields.
 Where it cannot be told which events are receptions, any event may be one.
+
+`--field clock=vc` says where a field is. This works for `event`, `process`, `clock`, `sender`, `receiver` and
+`message`. `--field send=Ask` gives the word for a send, and `--field receive=...` that for a reception.
+
+The k-th send of a content between two nodes is paired with its k-th reception. If there are more receptions than sends,
+the finding is `unlogged-send`, and the messages with that content stay unpaired.
 """
 
 from __future__ import annotations

@@ -1,4 +1,25 @@
-"""What an audit leaves in its output folder, and the object that `--json` prints."""
+"""What an audit leaves in its output folder, and the object that `--json` prints.
+
+The JSON object, which `--out` also writes to `audit.json`, has these keys:
+
+* `verdict`, `doubts`, `not_judged`, `notes`, `guess`, `version`: the result. `not_judged` maps each property to its
+  reason.
+* `events`, `processes`, `messages`, `deliveries`: the size of the input.
+* `quarantined`, `quarantine`: the rows that could not be used.
+* `counts`, `roots`: the totals of findings and of roots, by kind.
+* `suspects`: the ten processes with the most roots.
+* `findings`: up to 200 findings, each with `property`, `kind`, `process`, `message`, `cause`, `detail`, `root`,
+  `culprit` and `explains`. A mapping adds `file` and `line`.
+* `lost`: the lost messages, with a mapping.
+* `entitlements`, `entitlement_total`: what was owed and excused.
+* `latency`, `stability_delay`, `payload_bytes`, `overhead_bytes`, `transport`: the measurements of the report.
+
+A row of `entitlements` has `process`, `topic`, `owed`, `delivered`, `missing`, `excused` by excuse, and `undecided`.
+The JSON has up to 1,000 such rows, those with missing messages first.
+
+`--out` also writes complete Parquet tables: `findings`, `quarantine`, `processes`, `entitlements`, `metrics` and
+`timeline`. All files are written atomically, and the folder may lie among the traces.
+"""
 
 from __future__ import annotations
 
@@ -34,7 +55,7 @@ def write_whole(path: Path, data: bytes) -> None:
 
 
 def to_json(result: AuditResult) -> dict[str, Any]:
-    """Return the object that `causalcast audit --json` prints; its fields are in `docs/audit/audit.md`."""
+    """Return the object that `causalcast audit --json` prints; the module's docstring has its fields."""
     return {
         "verdict": result.verdict,
         "guess": guess_json(result),

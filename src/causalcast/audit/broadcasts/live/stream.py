@@ -3,6 +3,18 @@
 A stream forgets its rows, and the verdict may need all of them again; the files keep them, up to a retention. Spark
 repeats a batch that a failure or a kill interrupted. So a batch is first written whole beside the files, under names
 that have its number and its offset in each file, and is then copied there: a repetition writes the same bytes again.
+
+For the caller:
+
+* Each row has the columns of a trace, or a line of JSON in `value`, as text files and Kafka give it.
+* Spark's driver writes each row exactly once to files in `STATE/trace`, also across failures and restarts. Under a
+  mapping, each partition of Kafka is a file of its own, and the record's key is `$key` and `$file`.
+* The copy keeps about `retention=` bytes, by default 4 GiB, and 64 MiB more for each log. Once rows were deleted, the
+  batch audit cannot run. The verdict is then the window's pass, a fail with what was seen while watching, or else
+  `inconclusive`.
+* Spark's checkpoint is in `STATE/checkpoint`, or where `checkpoint=` says. If you delete the checkpoint or the copy,
+  delete both.
+* On Spark Connect, the server must have causalcast installed, and must see `state` under the same path.
 """
 
 from __future__ import annotations

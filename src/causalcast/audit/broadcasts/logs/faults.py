@@ -1,4 +1,19 @@
-"""What is wrong with the logs themselves, whatever the system did."""
+"""What is wrong with the logs themselves, whatever the system did.
+
+Each of these is an `absent-log` finding. The rest of the logs is still judged:
+
+* A sender's whole log. The sender's messages are ordered by their numbers. Agreement is still judged.
+* A range of broadcasts. These messages are ordered between the neighbouring numbers. Tags and stability that depend on
+  them are not judged.
+* A range of `seq`. The order of the remaining rows is judged, but the process is not blamed for a missing message.
+* *Quarantined* rows, which are malformed, incomplete or of a wrong type. They are listed with file, line and reason. If
+  such a row names no process, any log in its file may lack its last rows, unless these logs visibly lack as many rows
+  elsewhere.
+
+Identical rows count once. Two different rows with the same process and `seq` are a `reused-identifier`, and so is one
+broadcast with two different times. The `seq` of a `crash` row never conflicts, since an observer may have written that
+row.
+"""
 
 from __future__ import annotations
 

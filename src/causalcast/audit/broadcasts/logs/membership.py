@@ -19,6 +19,11 @@ for who happened to join late. A process that never appears to join or leave was
 
 The user's `AuditRules` add to this: with a grace time the clock shows either condition too, and with
 `members_throughout` each process has one interval, from start to end, in every topic that it ever has to do with.
+
+A process has crashed if its last `crash` row has no later `recover`, or if the user says so. A message of a crashed or
+evicted sender is owed only if some other process delivered it. After a crash without an eviction, `unstable` is not
+judged. A process that joins late may have received messages in a state transfer, which no log shows, so tags and
+stability reports that such a transfer would explain are excused.
 """
 
 from __future__ import annotations

@@ -1,4 +1,18 @@
-"""Which topics the subscriptions of a trace stand for: names, and patterns in the syntax of a broker."""
+"""Which topics the subscriptions of a trace stand for: names, and patterns in the syntax of a broker.
+
+The `topic` of a `subscribe` or `unsubscribe` may be a pattern:
+
+| `--wildcards` | Separator | One level | More levels | Example |
+|---|---|---|---|---|
+| `nats` | `.` | `*` | a last `>`: one or more | `order.*` |
+| `mqtt` | `/` | `+` | a last `#`: none or more | `house/+/door` |
+| `amqp` | `.` | `*` | `#`: none or more | `order.#` |
+| `glob` | | | `*`, `?` and `[...]` match characters, dots too | `order*` |
+| `none` | | | | every subscription is a name |
+
+With `auto`, each subscription is read in the first syntax of this table whose wildcard it contains, unless it is
+exactly the topic of some message.
+"""
 
 from __future__ import annotations
 

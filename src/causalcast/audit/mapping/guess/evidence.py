@@ -1,6 +1,16 @@
 """What a proposed mapping must show in the sample to earn a verdict. Each lack is a doubt, and says what to check.
 
 The best reading of a sample need not be a true one: any log has some values that repeat, such as addresses and ports.
+
+A guess earns a verdict by a preset alone, or by this evidence:
+
+* At least ten ids leave one process and reach another. So the logs of consumers alone need a saved mapping.
+* No id is published twice, and at least half of them arrive. They are no round or small random numbers, measures, words
+  or combined values.
+* Skipped lines carry fewer than a tenth of the ids.
+* Nothing else is in doubt, such as which side publishes, an unusual last line, a retry that never ends, an earlier run
+  in a consumer's log, a member's short log, or a publisher's second queue.
+* For a pass, a queue's only consumer keeps the publisher's order throughout, or breaks it throughout.
 """
 
 from __future__ import annotations

@@ -2,6 +2,29 @@
 
 Spark's file source never reads a file twice, so it cannot follow logs that grow. A folder is polled as that of a
 broadcast is, and since its lines are then in this process, one window judges them here.
+
+Beside the audit's findings, the monitor reports what keeps it from judging, as undecided:
+
+* `stalled`: Messages wait for a group of which no line has come for a grace. Each task reports its own `count`.
+* `silent`: A process has had no line for `silence`, as each old pod after a deploy.
+* `misfit`: Lines have come for a grace, and the mapping finds no event in them.
+* `dropped`: A collector dropped lines. Losses then are undecided, and a topic's status is 4.
+* `withdrawn`: A message that was reported as `lost` has been handled after all, or falls under `dropped`. Its `count`
+  is 0 if that loss was undecided.
+* `overflow`: The state is full, so `count` messages were not judged for loss.
+* `restarted`: The state in the checkpoint was of another version or promise.
+
+The names of the metrics begin with `causalcast_watch_`: `lines_read_total`, `lines_skipped_total`, `lines_waiting`,
+`findings_total` by `kind` and `status`, `log_lag_seconds` by `process`, and `last_step_timestamp_seconds`.
+
+From Kafka, each record's `value` is a line. A mapping may use `$key`, `$topic`, `$partition`, `$offset` and
+`$timestamp`. Spark's connector is fetched from the mirror in `DEFAULT_ARTIFACT_REPOSITORY` or `--repositories`, or else
+from Maven Central, unless `PYSPARK_SUBMIT_ARGS` has `--jars` or `--packages`. `--findings-topic` refuses any audited
+topic. After a failure a finding may be sent again, with the same key.
+
+Two tasks share the messages. With `order`, `one_at_a_time` or `offset` in the mapping, and for a folder, one task has
+them all. A task holds at most 1,000,000 waiting lines, 100,000 lines of messages that may yet be withdrawn, and 400,000
+entries for each check of neighbours.
 """
 
 from __future__ import annotations

@@ -1,4 +1,9 @@
-"""Sentinel's discovery commands. Those that take the name of a master accept any."""
+"""Sentinel's discovery commands. Those that take the name of a master accept any.
+
+`SENTINEL SENTINELS` lists the other connected sites, so a client may move to one that it was not given. There are no
+replicas, so redis-py's `slave_for` reads at the master. A fit site publishes `+sdown` when another is lost, and
+`+switch-master` when the site that it names changes. Both reach only its own subscribers.
+"""
 
 from __future__ import annotations
 
