@@ -67,12 +67,14 @@ class Dropped(msgspec.Struct, frozen=True, gc=False):
     topic: str
 
 
-class Gap(msgspec.Struct, frozen=True, gc=False):
+class Gap(msgspec.Struct, frozen=True, gc=False, omit_defaults=True):
     """The messages of `origin` with the counters `first` to `last`, both included."""
 
     origin: ProcessId
     first: int
     last: int
+    topic: str = ""
+    """The topic of the messages, on a stack that numbers each topic separately."""
 
 
 class MembershipChanged(msgspec.Struct, frozen=True, gc=False):
@@ -96,7 +98,10 @@ class MembershipChanged(msgspec.Struct, frozen=True, gc=False):
     alone: bool = False
     """In an overlay: this member has lost all its neighbours, and looks for others."""
     missed: tuple[Gap, ...] = ()
-    """In an overlay: messages that this member will never get. It is among the `left`, and joins in the next event."""
+    """Messages that this member will never get. The event comes before all their effects.
+
+    In an overlay the member is also among the `left`, and joins in the next event. Subscriptions to topics go on.
+    """
 
 
 class Subscribed(msgspec.Struct, frozen=True, gc=False):

@@ -18,9 +18,12 @@ Our writers say the version once: JSON lines in their first row, Parquet in the 
 
 from __future__ import annotations
 
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 import msgspec
+
+if TYPE_CHECKING:
+    from causalcast.model import Gap
 
 SCHEMA_VERSION: Final = 1
 SCHEMA_FIELD: Final = "schema"
@@ -36,6 +39,8 @@ MAX_VERSION: Final = 50
 VOID: Final = "(void)"
 """The `peer` of a `deliver` row whose payload was lost: the application got only the message's position in the order.
 """
+GAP: Final = "(gap)"
+"""The `peer` of the two rows that record a gap, see `gap_rows`."""
 
 MESSAGE_EVENTS: Final = frozenset({"broadcast", "deliver", "stable", "send", "receive"})
 MEMBERSHIP_EVENTS: Final = frozenset({"join", "leave", "evict", "crash", "recover", "subscribe", "unsubscribe"})
@@ -67,6 +72,19 @@ class TraceEvent(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
     """On `broadcast` and `send`: the size of all other bytes on the wire."""
     context: tuple[tuple[str, int], ...] | None = None
     """On `broadcast`: the origin and counter of each direct cause, if the system sends them with the message."""
+
+
+def gap_rows(process: str, seq: int, gap: Gap, time_ns: int | None = None) -> tuple[TraceEvent, TraceEvent]:
+    """Return the rows `seq` and `seq + 1`, which say that `process` was told of a gap in a topic.
+
+    The subscription ends with the first missed message, and begins again with the last. So every reader of schema 1
+    excuses these messages. For the topic without a name, the membership ends and begins.
+    """
+    ends, begins = ("unsubscribe", "subscribe") if gap.topic else ("leave", "join")
+    return (
+        TraceEvent(process, seq, ends, gap.origin, gap.first, gap.topic or None, GAP, time_ns),
+        TraceEvent(process, seq + 1, begins, gap.origin, gap.last, gap.topic or None, GAP, time_ns),
+    )
 
 
 def other_schema(version: object) -> str | None:

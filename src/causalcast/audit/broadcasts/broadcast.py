@@ -34,7 +34,7 @@ from causalcast.audit.errors import FolderNotShared, InputUnusable
 from causalcast.audit.mapping.extraction import Extractor
 from causalcast.audit.mapping.frames import log_rows
 from causalcast.audit.reading import reader, rotation
-from causalcast.audit.reading.quarantine import BadRows, name_notes, parser_notes, time_notes, void_notes
+from causalcast.audit.reading.quarantine import BadRows, gap_notes, name_notes, parser_notes, time_notes, void_notes
 from causalcast.audit.reading.sources import Inputs, refuse_changed
 from causalcast.audit.reading.storage import by_connector, is_remote, unseen_by_executors
 from causalcast.audit.result import NOT_ASKED, LostMessage
@@ -217,6 +217,7 @@ class BroadcastAudit:
             *translation.notes,
             *name_notes(logged | set(judged.known.absent)),
             *void_notes(intake.facts),
+            *gap_notes(intake.facts),
         ]
         if dropped:
             all_notes.append(f"Findings of properties that were not asked for, and do not count: {dropped}.")

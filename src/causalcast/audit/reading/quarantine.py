@@ -48,6 +48,8 @@ class Facts(msgspec.Struct):
     """Assumptions that the parser made."""
     void: int = 0
     """The number of deliveries whose payload was lost."""
+    gaps: int = 0
+    """The number of gaps that subscribers were told of."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -124,6 +126,12 @@ def void_notes(spans: Iterable[tuple[str, Facts]]) -> list[str]:
     """Return a note on the deliveries that count in the order, although their payloads were given up."""
     count = sum(facts.void for _, facts in spans)
     return [f"Void deliveries, whose payloads were lost with their senders: {count:,}."] if count else []
+
+
+def gap_notes(spans: Iterable[tuple[str, Facts]]) -> list[str]:
+    """Return a note on the gaps, whose messages are excused although they are lost."""
+    count = sum(facts.gaps for _, facts in spans)
+    return [f"Gaps, in which a subscriber was told of messages that it will never get: {count:,}."] if count else []
 
 
 def name_notes(names: Iterable[str]) -> list[str]:

@@ -17,7 +17,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from causalcast.audit.errors import InputUnusable
-from causalcast.audit.events import DELIVER, RECEIVE, SEND
+from causalcast.audit.events import DELIVER, JOIN, RECEIVE, SEND, SUBSCRIBE
 from causalcast.audit.reading import parquet_rows, tables, text, values
 from causalcast.audit.reading.csv_rows import csv_chunks
 from causalcast.audit.reading.formats import File
@@ -25,7 +25,7 @@ from causalcast.audit.reading.json_rows import document_chunks, line_chunks
 from causalcast.audit.reading.quarantine import MAX_QUARANTINED, MAX_TEXT, Facts
 from causalcast.audit.reading.storage import named_errors, open_file
 from causalcast.audit.reading.tables import Chunk, Reject
-from causalcast.trace.schema import VOID
+from causalcast.trace.schema import GAP, VOID
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
@@ -281,7 +281,7 @@ def _explained(chunk: Chunk, rows: list[int]) -> Iterator[Reject]:
 
 
 def _count_rows(usable: pa.Table, facts: Facts) -> None:
-    """Add usable rows to the facts of their span: their number, their times, their peers, and void deliveries."""
+    """Add usable rows to the facts of their span: their number, their times, their peers, void deliveries and gaps."""
     facts.rows += usable.num_rows
     times = usable.column("time_ns")
     peers = usable.column("peer")
@@ -292,6 +292,8 @@ def _count_rows(usable: pa.Table, facts: Facts) -> None:
         event = np.asarray(usable.column("event"))
         facts.peers.update(peers.filter(pa.array((event == SEND) | (event == RECEIVE))).unique().drop_null().tolist())
         facts.void += pc.sum(pc.equal(peers.filter(pa.array(event == DELIVER)), VOID)).as_py() or 0
+        ends_gap = pa.array((event == JOIN) | (event == SUBSCRIBE))
+        facts.gaps += pc.sum(pc.equal(peers.filter(ends_gap), GAP)).as_py() or 0
 
 
 def _chunks(span: FileSpan, facts: Facts) -> Iterable[Chunk]:

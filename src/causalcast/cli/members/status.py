@@ -144,6 +144,7 @@ def _show(state: Status, *, tables: bool) -> None:
         ("members", f"{len(state.members)}, {state.connected} of {len(state.links)} links up"),
         ("followers", f"{state.followers:,} at this member" if state.followers else ""),
         *((name, f"{getattr(state, name):,}") for name in _COUNTS if state.has_stability or "stable" not in name),
+        ("missed", f"{state.missed:,} messages" if state.missed else ""),
         ("waits for", state.obstacle),
         ("conflict", state.conflict),
         ("isolated", state.isolation and f"{state.isolation}; see `causalcast moved --help`"),

@@ -78,10 +78,14 @@ def _load(path: Path) -> Schedule:
 
 def _trace(played: Replay, sink: JsonLinesWriter) -> None:
     from causalcast.trace import EVENTS, TraceEvent  # noqa: PLC0415 - only a trace needs it
+    from causalcast.trace.schema import gap_rows  # noqa: PLC0415
 
     tags_promised = "P4" in played.world.stack.promises
     seqs = dict.fromkeys(played.world.roster, 0)
     for process, entry in played.entries:
+        for row in gap_rows(process, seqs[process] + 1, entry.gap) if entry.gap else ():
+            seqs[process] += 1
+            sink.write(row)
         if entry.kind not in EVENTS:
             continue
         tag = entry.tag

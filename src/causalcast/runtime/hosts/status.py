@@ -91,6 +91,8 @@ class Status(msgspec.Struct, frozen=True):
     """How each other member is doing. `silent`, `relayed` and `heard_s` are extracts of these records."""
     has_stability: bool = True
     """Whether the stack has `Stable` events. If it has none, `stable` and `unstable` say nothing."""
+    missed: int = 0
+    """Messages that the member will never get. Each is named by a `Gap` in `MembershipChanged.missed`."""
 
     def keys(self) -> tuple[str, ...]:
         """Return the names of the fields. So `dict(status)` is plain data for JSON, and FastAPI can return a status."""

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, NamedTuple, TypeAlias
 from causalcast.model import Dot
 
 if TYPE_CHECKING:
-    from causalcast.model import ProcessId, Tag
+    from causalcast.model import Gap, ProcessId, Tag
     from causalcast.protocols import Timer
 
 
@@ -48,7 +48,7 @@ class LogEntry(NamedTuple):
     complete with `join` and `subscribe`; `leave` and `unsubscribe` are calls too, for nothing is owed from then on;
     `unsubscribed` is the news that the latter is complete.
     `evict` is the news that `peer` was put out, `recover` a restart of the process itself. `backup` and
-    `rollback` are those steps, with the number of the `backup`.
+    `rollback` are those steps, with the number of the `backup`. `miss` is the news of a `gap` in a topic.
     """
 
     kind: str
@@ -57,6 +57,13 @@ class LogEntry(NamedTuple):
     topic: str = ""
     peer: ProcessId = ""
     backup: int = 0
+    gap: Gap | None = None
+
+    @property
+    def missed(self) -> list[MessageId]:
+        """The messages that the entry's gap names."""
+        gap = self.gap
+        return [_message_id(gap.origin, each, gap.topic) for each in range(gap.first, gap.last + 1)] if gap else []
 
     @property
     def message(self) -> MessageId:
