@@ -19,6 +19,7 @@ from causalcast import Delivered, JournalError, UnsupportedByStackError
 from causalcast.runtime.journal.inputs import BroadcastInput, Taken
 from causalcast.runtime.journal.journal import Journal, JournalOwner
 from causalcast.runtime.limits import TAIL_BYTES
+from causalcast.testing import Cluster
 from causalcast.trace.reader import read_jsonl
 from tests.runtime.cluster import DIALS_US, Application, run
 from tests.runtime.internals import host_of
@@ -250,6 +251,16 @@ def test_a_full_disk_stops_broadcasts_and_nothing_else(tmp_path: Path, caplog: p
 
     run(main())
     assert sum("cannot be written" in record.message for record in caplog.records) == 1
+
+
+def test_a_member_with_a_full_disk_does_not_blame_its_peers() -> None:
+    with Cluster(1) as cluster:
+        ann = cluster.group("ann", apply=lambda _: None)
+        cluster.group("bob", apply=lambda _: None)
+        with mock.patch("os.pwrite", side_effect=OSError(errno.ENOSPC, "No space left on device")):
+            cluster.run(ann.broadcast(bytes(4 * TAIL_BYTES)))
+            cluster.advance(5)
+            assert "ann sends it nothing while it waits for" in ann.status().peers["bob"].reason
 
 
 def test_what_cannot_have_a_journal(tmp_path: Path) -> None:

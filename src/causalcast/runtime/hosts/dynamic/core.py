@@ -30,6 +30,10 @@ class MemberCore(Protocol):
         """The protocol's process. A join or a recovery replaces it, so a part does not keep it."""
 
     @property
+    def unwritable(self) -> str:
+        """What the journal waits for while it cannot be written. Otherwise empty."""
+
+    @property
     def mesh(self) -> DynamicMesh:
         """The links and the address book."""
 
