@@ -20,6 +20,7 @@ Capability: TypeAlias = Literal[
     "evict",
     "auto-evict",
     "state",
+    "merge",
     "replicated",
     "calls",
     "multicast",
@@ -38,6 +39,7 @@ CAPABILITIES: Final[dict[Capability, str]] = {
     "evict": "eviction by `evict`",
     "auto-evict": "eviction by rule: `evict_after`, `grace_period`, `backlog_limit`",
     "state": "replicated state: `apply`, `give_state`, `resync`",
+    "merge": "state that merges: `apply` with `merge`",
     "replicated": "counts of who has a message: `replicated`, `stored`",
     "calls": "calls between members",
     "multicast": "multicast: `multicast`, `hold`",
@@ -47,6 +49,8 @@ CAPABILITIES: Final[dict[Capability, str]] = {
 INSTEAD: Final[dict[Capability, tuple[Capability, str]]] = {
     "peers": ("join", "give the address of a running member as `join`"),
     "join": ("peers", "list the members in `peers`, and `close` instead of leaving"),
+    "state": ("merge", "give `apply` together with `merge=`"),
+    "merge": ("state", "leave `merge` out, since `apply` gets every message"),
     "replicated": ("stability", "wait for `Stable`"),
     "multicast": ("unsubscribe", "publish to a topic"),
 }

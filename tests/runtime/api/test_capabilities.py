@@ -131,6 +131,14 @@ async def state(pair):
     assert len(applied) == 2
 
 
+async def merge(pair):
+    applied = []
+    a, _ = await pair.open(apply=applied.append, merge=lambda key, mine, theirs: max(mine, theirs))
+    await a.broadcast(b"x")
+    await asyncio.sleep(1)
+    assert len(applied) == 2
+
+
 async def replicated(pair):
     a, b = await pair.open()
     question, _ = await talk(a, b)

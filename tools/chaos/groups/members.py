@@ -12,15 +12,15 @@ import causalcast
 from causalcast.testing.disk import Disk
 from causalcast.testing.network import Wire
 from causalcast.testing.process import VirtualMachine, VirtualProcess
-from chaos.groups.oracle import Life
 from chaos.groups.plan import OVERLAYS, parent
+from chaos.groups.state import StateKeeper
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine
     from pathlib import Path
 
     from causalcast.testing.loop import VirtualLoop
-    from chaos.groups.oracle import Oracle
+    from chaos.groups.oracle import Life, Oracle
     from chaos.groups.plan import Plan
 
 PORT: Final = 7400
@@ -148,7 +148,10 @@ class Member:
         self._world.publish_names()
 
     def _end_life(self) -> None:
-        self._is_replaced |= self.life is not None
+        if self.life is not None:
+            self._is_replaced = True
+            # It may have been the only one to have what a leaver has handed over.
+            self._world.oracle.handed_over &= self.life.own
         self.life = None
 
     async def _leave(self, group: causalcast.Group, life: Life) -> None:
@@ -166,15 +169,19 @@ class Member:
         """Be the program of one process: enter the group, and take events until that ends."""
         world = self._world
         journal = None if self._disk is None else self._disk.folder / "journal"
-        group = causalcast.open(self.name, journal=journal, **world.options(self, is_replaced=self._is_replaced))
+        options = world.options(self, is_replaced=self._is_replaced)
+        if world.plan.has_state:
+            options |= StateKeeper(run, world.oracle, lambda: self._enter(run, group)).callbacks
+        group = causalcast.open(self.name, journal=journal, **options)
         run.group = group
         try:
             await group.__aenter__()
-            life = self._enter(run, group)
+            life = run.life or self._enter(run, group)
             async for event in group:
                 if not run.process.alive:
                     return
-                self._took(run, life, event)
+                if not world.plan.has_state:
+                    self._took(run, life, event)
                 await self.until(lambda: not self.stuck)
         except causalcast.JoinError as error:
             self.why_not_in = str(error)
@@ -193,7 +200,7 @@ class Member:
         if self.life is not None and self.life.identity != group.identity:
             self._evicted(f"it has come back as {group.identity}")
         if self.life is None:
-            self.life = Life(self.name, group.identity)
+            self.life = world.oracle.begin_life(self.name, group.identity)
             self.life.since = {} if world.topics != ("",) else {"": len(world.oracle.messages)}
             self.may_be_evicted = False
         run.life = self.life

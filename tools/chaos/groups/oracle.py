@@ -3,6 +3,8 @@
 A *life* is an application from one empty state to the next: it spans the restarts that a journal bridges. A message
 *survives* if a life that lasts to the end has sent or got it, or if its sender's `leave` has succeeded. A life is
 *owed* each surviving message that was sent while it was a member, and a subscriber of the message's topic.
+
+With a replicated state, a life *has* what its state contains. It is owed all surviving messages, whatever its gaps.
 """
 
 from __future__ import annotations
@@ -11,7 +13,7 @@ from collections import Counter, defaultdict
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, NamedTuple
 
-from causalcast import Delivered, MembershipChanged, Subscribed, Unsubscribed
+from causalcast import Delivered, MembershipChanged, Subscribed, Unsubscribed, member_name
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
@@ -62,8 +64,10 @@ class Oracle:
         self.counts = Counter[str]()
         self.messages: list[Sent] = []
         self.handed_over = 0
-        """The messages of the lives whose `leave` has succeeded."""
+        """The messages of the life whose `leave` has succeeded last, unless another life has ended since."""
         self._now = now
+        self._runs = Counter[str]()
+        """How many lives have had each identity."""
         self._of_topic: defaultdict[str, int] = defaultdict(int)
 
     def note(self, text: str) -> None:
@@ -75,6 +79,24 @@ class Oracle:
         if kind not in self.failures:
             self.failures[kind] = text
             self.note(f"FAILED, {kind}: {text}")
+
+    def begin_life(self, name: str, identity: str) -> Life:
+        """Return a new life."""
+        self._runs[identity] += 1
+        self.counts["names used twice"] += self._runs[identity] > 1
+        return Life(name, identity)
+
+    def found_state(self, life: Life, contained: int) -> None:
+        """Judge the state of `life` after a join or a merge: it only grows, and has the causes of all that it has."""
+        if gone := life.has & ~contained:
+            self.fail("state", f"the state of {life.identity} has lost {self.describe(gone)}")
+        for number, sent in enumerate(self.messages):
+            if contained >> number & 1 and (lacking := sent.causes & ~contained):
+                self.fail("state", f"{life.identity} has message {number} without its cause {self.describe(lacking)}")
+        life.has = contained
+        life.past[""] = contained
+        life.since = {"": 0}
+        self.counts["states judged"] += 1
 
     def next_payload(self, size: int) -> bytes:
         """Return the payload of the next message."""
@@ -110,7 +132,7 @@ class Oracle:
         return sum(
             1 << number
             for number, each in enumerate(self.messages)
-            if (each.origin, each.topic) == (gap.origin, topic) and gap.first <= each.counter <= gap.last
+            if _is_origin(gap.origin, each) and each.topic == topic and gap.first <= each.counter <= gap.last
         )
 
     def _delivered(self, life: Life, message: Message) -> None:
@@ -118,8 +140,12 @@ class Oracle:
         sent = self.messages[number]
         bit = 1 << number
         what = f"{life.identity} got {self.describe(bit)}"
-        if (message.topic, message.tag.origin, message.tag.counter) != (sent.topic, sent.origin, sent.counter):
+        if (message.topic, message.tag.counter) != (sent.topic, sent.counter) or not _is_origin(
+            message.tag.origin, sent
+        ):
             self.fail("changed", f"{what} as {message.tag} in {message.topic!r}")
+        if message.tag.origin != sent.origin and self._runs[sent.origin] < 2:
+            self.fail("changed", f"{what} as {message.tag}, although only one run has had that name")
         if life.has & bit:
             self.fail("twice", f"{what} a second time")
         elif life.past[sent.topic] & bit:
@@ -155,3 +181,8 @@ class Oracle:
         number = (bits & -bits).bit_length() - 1
         sent = self.messages[number]
         return f"message {number} ({sent.origin}:{sent.counter}{f' in {sent.topic}' if sent.topic else ''})"
+
+
+def _is_origin(shown: str, sent: Sent) -> bool:
+    """Return whether `shown` may be the origin of `sent`. Of two runs with one identity, one is shown with a suffix."""
+    return sent.origin in (shown, member_name(shown))

@@ -41,6 +41,9 @@ LIMITS: Final[dict[str, tuple[float, ...]]] = {
     "runtime.limits.COLLECTED_MEMBERS": (3,),
     "protocols.tcb_dynamic.state.backlog.MARKS": (4,),
     "protocols.tree.locamu.KEPT_BYTES": (4096,),
+    "runtime.limits.UNCONFIRMED_BYTES": (2048,),
+    "runtime.limits.STATE_CHUNK_BYTES": (16, 128),
+    "runtime.limits.FORWARDED_ROWS_BYTES": (32,),
 }
 """Small values that make rare paths common. A plan has some of them."""
 FIXED_LIMITS: Final[dict[str, float]] = {
@@ -80,6 +83,8 @@ class Plan(Struct, frozen=True):
     limits: dict[str, float] = {}
     kept_messages: int = 0
     """If not 0, an overlay keeps about twice so many messages in place of thousands."""
+    has_state: bool = False
+    """Whether the members of an overlay keep a state, with `apply` and `merge`."""
 
     @property
     def system(self) -> str:
@@ -135,6 +140,7 @@ def draw(seed: int, kinds: tuple[str, ...] = ()) -> Plan:
         behind_nat=tuple(behind_nat),
         limits={name: chance.choice(values) for name, values in LIMITS.items() if chance.random() < 0.4},
         kept_messages=chance.choice((0, 4, 16)) if system in OVERLAYS else 0,
+        has_state=system in OVERLAYS and chance.random() < 0.5,
     )
 
 

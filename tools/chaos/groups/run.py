@@ -242,7 +242,7 @@ def _without_a_member(plan: Plan) -> Iterator[Plan]:
 def _without_options(plan: Plan) -> Iterator[Plan]:
     for names in reduced(list(plan.limits)):
         yield replace(plan, limits={name: plan.limits[name] for name in names})
-    for field, plain in (("one_name", False), ("behind_nat", ()), ("kept_messages", 0)):
+    for field, plain in (("one_name", False), ("behind_nat", ()), ("kept_messages", 0), ("has_state", False)):
         if getattr(plan, field):
             yield replace(plan, **{field: plain})
 

@@ -22,7 +22,7 @@ arrives on a link is in order, however the payloads came. A payload that came tw
 | algorithm 13, checkWaiting | `_has`, `_release` |
 | algorithm 14, forward | `_pass_on`; its lines 3 to 7 are in `SafeLinks._remember` and `PRC._expect` |
 | algorithm 14, sendMsg | `_behind` |
-| algorithm 15, neighbourDown | `_forget`, `_forget_incoming` |
+| algorithm 15, neighbourDown | `_close_outgoing`, `_forget_incoming` |
 | lazyPushPeers; eagerPushPeers | `_lazy`; the rest of `_safe` |
 | missing; grafted; waiting | `_missing`; `_grafted`; `_waiting` |
 
@@ -308,8 +308,8 @@ class CPTCast(PRC):
 
     # ------------------------------------------------------------------ links and time
 
-    def _forget(self, peer: ProcessId) -> None:
-        super()._forget(peer)
+    def _close_outgoing(self, peer: ProcessId) -> None:
+        super()._close_outgoing(peer)
         self._waiting.pop(peer, None)
         self._unsaid.pop(peer, None)
         self._lazy.pop(peer, None)

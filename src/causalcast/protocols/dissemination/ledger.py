@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import deque
-from itertools import islice
+from itertools import accumulate, chain, islice
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
@@ -21,9 +21,14 @@ class Ledger:
     A count is enough where messages of an origin come in order (Nédelec 2018, section 3.4). Origins silent for long
     become dormant, later than their messages are dropped: what may be sent again is always known to whoever has had
     it. The messages kept of one origin are consecutive and end at its count.
+
+    Own messages that nobody else is known to have do not expire, if the host asks for that: see `hold_beyond`.
     """
 
-    __slots__ = ("_aged", "_bytes", "_dormant", "_kept", "_old", "_periods", "_retention", "recent", "skipped")
+    __slots__ = (
+        "_aged", "_bytes", "_confirmed", "_dormant", "_held", "_kept", "_old", "_owner", "_periods", "_retention",
+        "exposed", "recent", "skipped",
+    )  # fmt: skip
 
     def __init__(self, retention: Retention) -> None:
         self._retention = retention
@@ -38,6 +43,12 @@ class Ledger:
         self.skipped: dict[ProcessId, int] = {}
         """By origin, the end of its last gap, for reading only. A late copy from inside a gap is not new."""
         self._periods = 0
+        self._owner: ProcessId | None = None
+        self._confirmed = 0
+        self._held: deque[PathMessage] = deque()
+        """The unconfirmed messages of `_owner` that have left `_kept`."""
+        self.exposed = 0
+        """The latest own message that may have reached another process."""
 
     def count(self, origin: ProcessId) -> int:
         """The number of the latest message of `origin`; 0 if none is known."""
@@ -68,8 +79,18 @@ class Ledger:
                 self._kept.appendleft(message)
                 self._bytes = size
 
+    def hold_beyond(self, owner: ProcessId, confirmed: int) -> None:
+        """Keep the messages of `owner` beyond the count `confirmed`, however old they get."""
+        self._owner = owner
+        self._confirmed = confirmed
+        while self._held and self._held[0].counter <= confirmed:
+            self._held.popleft()
+
     def _drop(self) -> None:
-        self._bytes -= len(self._kept.popleft().payload)
+        message = self._kept.popleft()
+        self._bytes -= len(message.payload)
+        if message.origin == self._owner and message.counter > self._confirmed:
+            self._held.append(message)
         if self._aged:
             self._aged -= 1
 
@@ -112,11 +133,15 @@ class Ledger:
         to which more is missing than is kept here.
         """
         theirs = dict(counts)
-        messages = [message for message in self._kept if message.counter > theirs.get(message.origin, 0)]
-        before = {message.origin: message.counter - 1 for message in reversed(messages)}
         # A process that knows so many origins may have forgotten a dormant one.
         complete = len(theirs) < self._retention.dormant
-        dormant = (each for each in self._dormant.items() if complete or each[0] in theirs)
+        # It may then have had old messages of this process already. A gap is better than a second delivery.
+        doubtful = 0 if complete or self._owner in theirs else self.exposed
+        kept = chain((message for message in self._held if message.counter > doubtful), self._kept)
+        messages = [message for message in kept if message.counter > theirs.get(message.origin, 0)]
+        before = {message.origin: message.counter - 1 for message in reversed(messages)}
+        held = {message.origin for message in islice(self._held, 1)}
+        dormant = (each for each in self._dormant.items() if complete or each[0] in theirs or each[0] in held)
         ends = ((origin, before.get(origin, counter)) for origin, counter in (*self.counts(), *dormant))
         return messages, [(origin, end) for origin, end in ends if end > theirs.get(origin, 0)]
 
@@ -134,10 +159,15 @@ class Ledger:
             self.skipped = {origin: end for origin, end in self.skipped.items() if origin in self._old}
         return bool(self._kept or self._old or self.recent)
 
+    def latest(self) -> list[PathMessage]:
+        """The messages for a joiner to keep: the latest that have `Retention.past_bytes`, oldest first."""
+        sizes = accumulate(len(message.payload) for message in reversed(self._kept))
+        return list(islice(self._kept, sum(total > self._retention.past_bytes for total in sizes), None))
+
     def messages(self) -> Iterator[PathMessage]:
         """The messages kept, oldest first."""
         return iter(self._kept)
 
     def tables(self) -> dict[str, int]:
         """Sizes of its tables."""
-        return {"origins": self.origins, "kept": len(self._kept), "dormant": len(self._dormant)}
+        return {"origins": self.origins, "kept": len(self._kept) + len(self._held), "dormant": len(self._dormant)}

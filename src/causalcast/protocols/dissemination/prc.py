@@ -307,8 +307,11 @@ class PRC(SafeLinks):
 
     def _forget(self, peer: ProcessId) -> None:
         super()._forget(peer)
-        self._ahead.pop(peer, None)
         self._forget_incoming(peer)
+
+    def _close_outgoing(self, peer: ProcessId) -> None:
+        super()._close_outgoing(peer)
+        self._ahead.pop(peer, None)
 
     def _forget_incoming(self, peer: ProcessId) -> None:
         self._incoming.pop(peer, None)

@@ -34,6 +34,8 @@ class Retention:
     """
     payload_bytes: int = 32 * 2**20
     """Over safe links, payloads that are kept at most. A new link gets them at once, so they must fit its buffer."""
+    past_bytes: int = 2**20
+    """Over safe links, the latest payloads that a joiner gets to keep. New messages wait behind them."""
     dormant: int = 1024
     """Over safe links, silent origins whose counts are kept, the latest. They tell a gap from a forgotten origin."""
 

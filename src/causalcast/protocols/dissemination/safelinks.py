@@ -11,8 +11,8 @@ makes it safe in one of three ways:
   say, and how the link is made safe then, is the protocol's (ping and pong of PC, alpha to rho of PRC). The way is the
   one over which the membership has just learnt of the neighbour, if there is one, or one that was searched for.
 * A process that joins through a neighbour has delivered nothing: the link to its contact is safe at once. The contact's
-  counts become its own, so that all that was before is old to it, and the link back is safe too; so do the messages
-  that the contact keeps, or nobody could catch up from a group of newcomers.
+  counts become its own, so that all that was before is old to it, and the link back is safe too. It also gets the
+  latest messages that the contact keeps, or nobody could catch up from a group of newcomers.
 * Where no safe way is found, the other side says what it has, a count per origin heard of lately, and is sent what it
   lacks (anti-entropy). This is what finds again what a crashed process took with it, and joins halves that were apart.
   It costs bytes in proportion to the origins heard of lately, once a link; section 3.2 of Nédelec 2018 rejects it as
@@ -23,11 +23,17 @@ makes it safe in one of three ways:
 What is missing and nobody keeps any more (apart for longer than messages are kept) is skipped openly: the process tells
 its application that it has left the group, with the gaps, and is back, so nothing before that is owed to it. A link
 skips only when its other side has stopped closing the gaps: another neighbour may still keep what this one does not.
+
+A host may keep a replicated state, see `Rows`. It travels wherever counts travel without their messages: ahead of
+`State` and of the `Skip` that opens a link. A `Skip` that is passed on over a safe link has only the rows that it has
+changed, since the other side has all the rest.
 """
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, ClassVar, Final
+import sys
+from dataclasses import replace
+from typing import TYPE_CHECKING, ClassVar, Final, Protocol
 
 import msgspec
 
@@ -68,6 +74,25 @@ MAX_DOUBLINGS: Final = 7
 
 BUFFER: Final = 1024
 """Messages that may gather while one attempt lasts (maxSize); one more, and the next attempt begins."""
+
+
+class Rows(Protocol):
+    """The application's state, which the host keeps. It has the effects of exactly the messages that are counted."""
+
+    def prepare(self, peer: ProcessId) -> bool:
+        """Begin to send the rows to `peer`, unless that has begun. Return whether `finish` may be called."""
+
+    def finish(self, peer: ProcessId) -> None:
+        """Send the last changes, so that `peer` has the rows exactly as they are now."""
+
+    def cancel(self, peer: ProcessId) -> None:
+        """Stop sending the rows to `peer`, if that has begun."""
+
+    def merge(self, peer: ProcessId, rows: bytes) -> bytes | None:
+        """Merge `rows`, or if they are empty those that `peer` has sent ahead.
+
+        Returns the rows that have changed, or `None` if these are too many for a `Skip`.
+        """
 
 
 class State(WireMessage, frozen=True, array_like=True, gc=False, tag=120):
@@ -114,10 +139,12 @@ class Have(WireMessage, frozen=True, array_like=True, gc=False, tag=124):
     counts: tuple[tuple[str, int], ...]
 
 
-class Skip(WireMessage, frozen=True, array_like=True, gc=False, tag=125):
+class Skip(WireMessage, frozen=True, array_like=True, gc=False, omit_defaults=True, tag=125):
     """The messages up to these counts are lost, and the receiver is to count them as delivered."""
 
     counts: tuple[tuple[str, int], ...]
+    rows: bytes = b""
+    """With a state, and on a safe link: the rows that the lost messages have changed at the sender."""
 
 
 class Opening(msgspec.Struct, eq=False, gc=False):
@@ -156,6 +183,7 @@ class SafeLinks(Dissemination):
         "_past",
         "_port",
         "_retention",
+        "_rows",
         "_safe",
         "_searches",
     )
@@ -173,6 +201,7 @@ class SafeLinks(Dissemination):
         self._membership = membership
         self._retention = retention
         self._ledger = Ledger(retention)
+        self._rows: Rows | None = None
         self._searches = Search(port)
         self._max_size = BUFFER
         self._max_attempts = MAX_ATTEMPTS
@@ -184,6 +213,24 @@ class SafeLinks(Dissemination):
         """The neighbours to which the link is not safe yet."""
         self._past: tuple[ProcessId, int, list[PathMessage]] | None = None
         """The contact, how many `Past` it sends, and those so far. Only all of them together are free of gaps."""
+
+    # ------------------------------------------------------------------ what a host on sockets adds
+
+    def carry(self, rows: Rows) -> None:
+        """Keep a state. Call this before `start`. The counts say what the rows contain, so no origin is forgotten."""
+        self._rows = rows
+        self._ledger = Ledger(replace(self._retention, dormant=sys.maxsize))
+
+    def hold_beyond(self, confirmed: int) -> None:
+        """Keep the own messages beyond the count `confirmed` until a later call says that another member has them."""
+        self._ledger.hold_beyond(self._port.name, confirmed)
+
+    def was_away(self, nanoseconds: int) -> None:
+        """End the periods whose timers this process has missed, so that it serves no message that others forgot."""
+        period_ns = self._retention.period_ns
+        periods = 0 if period_ns is None else nanoseconds // period_ns
+        for _ in range(min(periods, 2 * self._retention.forget_after)):
+            self._ledger.age()
 
     # ------------------------------------------------------------------ what a protocol adds
 
@@ -232,6 +279,8 @@ class SafeLinks(Dissemination):
 
     def broadcast(self, message: BroadcastMessage) -> None:
         assert isinstance(message, PathMessage)
+        if self._safe or self._opening:
+            self._ledger.exposed = message.counter
         self._remember(message)
         self._pass_on(message, None)
 
@@ -312,8 +361,10 @@ class SafeLinks(Dissemination):
                 self._enter(sender, counts)
             case Past(past):
                 self._inherit(sender, past)
-            case Skip(counts):
-                self._skip(sender, counts)
+            case Skip(counts, rows):
+                # Changed rows make sense only behind all messages that the link has carried before.
+                if not rows or self._carries(sender):
+                    self._skip(sender, counts, rows)
             case _:
                 super().receive(sender, message)
 
@@ -361,7 +412,10 @@ class SafeLinks(Dissemination):
         self._forget(peer)
         if membership.joining == peer:
             if membership.member:
-                past = list(self._ledger.messages())
+                past = self._ledger.latest()
+                self._ledger.exposed = self._ledger.count(self._port.name)
+                if self._rows is not None:
+                    self._rows.finish(peer)
                 self._port.send((peer,), State(self._ledger.counts(), self._ledger.dormant(), len(past)))
                 for message in past:
                     self._port.send((peer,), Past(message))
@@ -376,11 +430,15 @@ class SafeLinks(Dissemination):
 
     def _forget(self, peer: ProcessId) -> None:
         """Drop all that was kept for the links to and from `peer`."""
-        self._safe.pop(peer, None)
+        self._close_outgoing(peer)
         if self._past is not None and self._past[0] == peer:
             self._past = None
         if self._opening.pop(peer, None) is not None:
             self._port.cancel_timer((LINK_TIMER, peer))
+
+    def _close_outgoing(self, peer: ProcessId) -> None:
+        """Count the link to `peer` as unsafe, and drop what waits on it."""
+        self._safe.pop(peer, None)
 
     def _attempt(self, peer: ProcessId) -> None:
         """Begin the next attempt to make the link to `peer` safe: by a known way, by a search, or by asking."""
@@ -388,7 +446,7 @@ class SafeLinks(Dissemination):
         opening.buffer = None
         opening.under_way = False
         if not self._membership.member:
-            # It has its contact's past, and is not sent all of it: first it has to be told.
+            # A joiner opens no link before it has its contact's counts; `_enter` then tries again.
             return
         opening.attempts += 1
         if opening.attempts > self._max_attempts:
@@ -453,12 +511,20 @@ class SafeLinks(Dissemination):
             stalled = opening.gaps and all(theirs.get(origin, 0) == then for origin, then in opening.gaps)
             opening.stalls = opening.stalls + 1 if stalled else 0
             opening.gaps = tuple((origin, theirs.get(origin, 0)) for origin, _ in gaps)
-            if opening.stalls < GAP_ASKS:
+            if opening.stalls < GAP_ASKS or (self._rows is not None and not self._rows.prepare(sender)):
                 # An attempt that was answered has not failed.
                 opening.attempts -= 1
                 self._port.set_timer(GAP_NS, (LINK_TIMER, sender))
                 return
+            if self._rows is not None:
+                # The rows have the effects of the kept messages too, so these must not be applied again.
+                gaps = list((dict(gaps) | {each.origin: each.counter for each in messages}).items())
+                messages = []
+                self._rows.finish(sender)
             self._port.send((sender,), Skip(tuple(gaps)))
+        if self._rows is not None:
+            self._rows.cancel(sender)
+        self._ledger.exposed = self._ledger.count(self._port.name)
         self._opened(sender)
         self._catch_up(sender, number, messages, counts)
 
@@ -480,15 +546,23 @@ class SafeLinks(Dissemination):
         self._port.announce(MembershipChanged(left=(self._port.name,), missed=gaps))
         self._port.announce(MembershipChanged(joined=(self._port.name,)))
 
-    def _skip(self, sender: ProcessId, counts: tuple[tuple[str, int], ...]) -> None:
+    def _skip(self, sender: ProcessId, counts: tuple[tuple[str, int], ...], rows: bytes) -> None:
         """Count lost messages as delivered, and tell the application and the neighbours of the gap."""
         lost = {origin: end for origin, end in sorted(counts) if end > self._ledger.count(origin)}
+        # Without `lost` a merge changes nothing, and only frees what was sent ahead.
+        changed = b"" if self._rows is None else self._rows.merge(sender, rows)
         if lost:
             self._lapse(lost)
             self._ledger.skip(lost)
             self._age_later()
-            for peer in self._safe:
-                self._behind(peer, Skip(tuple(lost.items())))
+            for peer in list(self._safe):
+                if changed is not None:
+                    self._behind(peer, Skip(tuple(lost.items()), changed))
+                else:
+                    # Later messages must not overtake so many rows, so the link is opened anew with the whole state.
+                    self._close_outgoing(peer)
+                    self._opening[peer] = Opening((), attempts=MAX_WAYS)
+                    self._attempt(peer)
         self._skipped(sender, dict(counts))
         # A buffer cannot tell of the gap inside it.
         for peer in [peer for peer, opening in self._opening.items() if lost and opening.buffer is not None]:
@@ -527,6 +601,10 @@ class SafeLinks(Dissemination):
     def counts(self) -> dict[ProcessId, int]:
         """By origin, how many messages are delivered here or count as delivered."""
         return dict(self._ledger.dormant() + self._ledger.counts())
+
+    def count(self, origin: ProcessId) -> int:
+        """How many messages of `origin` are delivered here or count as delivered."""
+        return self._ledger.count(origin)
 
     def knows(self, origin: ProcessId) -> bool:
         return self._ledger.count(origin) > 0

@@ -31,6 +31,8 @@ JOIN_TIMER: Final = "arcs.join"
 
 JOIN_AGAIN_NS: Final = 500_000_000
 LOST: Final = 16
+ENOUGH_ARCS: Final = 4
+"""With `hands_on`, a view of so many arcs grows only by joins, and not by repairs."""
 RESCUERS: Final = 3
 """Arcs that a process takes after it has lost all; with one each, such processes would form islands."""
 
@@ -256,7 +258,7 @@ class Arcs(Overlay):
     def meet(self, peer: ProcessId) -> None:
         if self.member and peer not in self._neighbours:
             self._stir()
-            self._take(peer, ())
+            self._take_for_repair(peer)
 
     # ------------------------------------------------------------------ messages
 
@@ -354,12 +356,22 @@ class Arcs(Overlay):
             self._rescuers = max(self._rescuers - 1, 0)
             self._lost.pop(sender, None)
             self._stir()
-            self._take(sender, ())
+            self._take_for_repair(sender)
         elif sender == self._mixed and sender not in self._neighbours:
-            oldest = next((name for name in self._arcs() if name not in self._on_offer), None)
-            self._take(sender, ())
-            if oldest is not None:
-                self._give(oldest)
+            self._take_instead_of_oldest(sender)
+
+    def _take_for_repair(self, peer: ProcessId) -> None:
+        """Add an arc to a peer that was found again. Its lost arc was replaced, so a full view gives another up."""
+        if self.hands_on and len(self._arcs()) >= ENOUGH_ARCS:
+            self._take_instead_of_oldest(peer)
+        else:
+            self._take(peer, ())
+
+    def _take_instead_of_oldest(self, peer: ProcessId) -> None:
+        oldest = next((name for name in self._arcs() if name not in self._on_offer), None)
+        self._take(peer, ())
+        if oldest is not None:
+            self._give(oldest)
 
     def _hear(self, name: ProcessId) -> None:
         if name != self.name:

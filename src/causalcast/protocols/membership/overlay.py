@@ -113,7 +113,7 @@ class Overlay(Membership):
         """Replace `peer` by another neighbour (Dias 2020, SWITCH_NEIGHBOUR); where there is no other, keep it."""
 
     def meet(self, peer: ProcessId) -> None:
-        """Make a neighbour of `peer`, a member that the host has found for a process with too few."""
+        """Make a neighbour of `peer`, a member that the host has found, and that may be in another partition."""
 
     def _introductions(self, joiner: ProcessId) -> tuple[ProcessId, ...]:
         """The reserve for a joiner, which becomes part of that of the next."""

@@ -19,13 +19,17 @@ Spray assumes that a joiner's contact is a random member. On sockets it is one o
 views: each join would enlarge the views that the next joins copy. So with `seeds=True`, which the host on sockets sets,
 a contact has a random neighbour introduce the joiner to its own view. That is one hop and no walk along arcs, because
 the arcs of joiners all lead back to the seeds.
+
+Spray also assumes that whoever leaves has lived long enough to own a whole view. A short job brings a view's worth of
+arcs and takes one away, so each such job would make the overlay denser. With `seeds=True`, a lost arc is therefore
+replaced only in a view of fewer than `ENOUGH_ARCS`.
 """
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from causalcast.protocols.membership.arcs import ArcParameters, Arcs
+from causalcast.protocols.membership.arcs import ENOUGH_ARCS, ArcParameters, Arcs
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -63,7 +67,7 @@ class Spray(Arcs):
         lost = self._view.count(peer)
         self._view = [name for name in self._view if name != peer]
         size = len(self._view) + lost
-        for _ in range(lost):
+        for _ in range(min(lost, ENOUGH_ARCS - len(self._view)) if self.hands_on else lost):
             if self._view and self._port.random.random() >= 1 / size:
                 self._view.append(self._one_of(self._view))
         if not self._view and self._theirs:

@@ -36,10 +36,13 @@ _NEEDS: Final[dict[str, Capability]] = {
     "evict_after": "auto-evict",
     "grace_period": "auto-evict",
     "backlog_limit": "auto-evict",
+    "merge": "merge",
 }
 """The capability that an option needs. The options that are neither here nor for all stacks need "state"."""
 _ABOUT_CONNECTIONS: Final = frozenset(("pin_address", "secret_file", "compression"))
-_BESIDE_APPLY: Final = frozenset(("observe", "load", "flush", "set_aside", "unseal"))
+_WITH_MERGE: Final = frozenset(("apply", "observe", "load", "flush"))
+"""The options that need the capability "merge" in place of "state", if `merge` is given."""
+_BESIDE_APPLY: Final = frozenset(("merge", "observe", "load", "flush", "set_aside", "unseal"))
 _CALLBACKS: Final = _BESIDE_APPLY | {"give_state", "take_state", "apply", "preparing"}
 
 
@@ -72,6 +75,7 @@ class Settings:
     grace_period: float | None = GRACE_S
     backlog_limit: int = BACKLOG_BYTES
     apply: Callable[[Message], object] | None = None
+    merge: Callable[[str, bytes, bytes], bytes] | None = None
     observe: Callable[[Event], object] | None = None
     load: Callable[[], object] | None = None
     flush: Callable[[], object] | None = None
@@ -137,7 +141,9 @@ class Settings:
 
     def _check_option(self, name: str, stack: Stack) -> None:
         value = getattr(self, name)
-        if name not in _FOR_ALL_STACKS:
+        if name in _WITH_MERGE and self.merge is not None:
+            require(stack, "merge", "merge")
+        elif name not in _FOR_ALL_STACKS:
             require(stack, _NEEDS.get(name, "state"), name)
         if name in _CALLBACKS and (not callable(value) or inspect.iscoroutinefunction(value)):
             raise TypeError(f"{name} is a plain function that does not wait, not {value!r}")

@@ -16,6 +16,7 @@ A frame is a header of `FRAME_HEADER_BYTES` (body length, kind, number) and a bo
 | ASK_TIME | `ASKS`, with `STEPPED` if the receiver should ask in turn | empty; only to a peer that `announces` |
 | TIME | the sender's time of day, in microseconds since 1970 | empty; the answer to an ASK_TIME, see `clocks` |
 | HEARS | 0 | the identity of a member that the sender could not relay, and hears again; see `relay` |
+| RUNS | 0 | which run some names stand for; only to a peer that `confirms`, see `overlay.origins` |
 | CHALLENGE, PROOF | 0 | a nonce and proofs of the shared secret, see `channel` |
 
 On a session, which is one connection, DATA and ACK have the number 0 (an ACK is the heartbeat), and there are more
@@ -55,6 +56,7 @@ RING = 11
 ASK_TIME = 12
 TIME = 13
 HEARS = 14
+RUNS = 15
 ASKS = 1
 STEPPED = 2
 UNABLE = 0
@@ -143,6 +145,8 @@ class Hello(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """Whether the sender reads and sends the frames `ASK_TIME`, `TIME` and `HEARS`."""
     client: bool = False
     """Whether the connection is that of a client, see `links.clients`. `stack` then names a service."""
+    confirms: bool = False
+    """On a session: whether the sender reads `RUNS` frames and answers `AskCount`, as releases from 0.5 on do."""
 
 
 _encode_hello: Final = msgspec.msgpack.Encoder().encode
@@ -181,6 +185,12 @@ def book_frame(entries: object) -> bytes:
     """Entries of an address book."""
     body = _encode_book(entries)
     return HEADER.pack(len(body), BOOK, 0) + body
+
+
+def runs_frame(runs: object) -> bytes:
+    """Return the frame that tells which run some names stand for."""
+    body = _encode_book(runs)
+    return HEADER.pack(len(body), RUNS, 0) + body
 
 
 def close_frame(code: int, reason: str) -> bytes:

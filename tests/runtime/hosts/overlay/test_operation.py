@@ -82,16 +82,16 @@ def test_members_outlive_both_contacts_and_take_them_in_again(stack, limits):
     run(main(), 60)
 
 
-def test_a_founder_that_restarts_without_a_join_list_is_a_conflict_at_both_sides():
+def test_a_founder_that_restarts_without_a_join_list_is_found_by_the_others():
     async def main():
         async with starter("pc") as start:
             a = await start("a", (), *addresses(1))
             b = await start("b", a.group.address)
             await a.group.close()
             again = await start("a", listen=a.group.address)
-            await until(lambda: all("two groups" in app.group.status().conflict for app in (again, b)))
-            assert b.group.status().alone
-            assert not b.group.status().silent
+            await again.group.broadcast(b"back")
+            await until(lambda: b.payloads() == [b"back"])
+            assert not b.group.status().conflict
 
     run(main())
 
@@ -129,7 +129,7 @@ def test_others_learn_the_advertised_address():
 
 
 @each_stack
-def test_a_member_that_was_cut_off_is_told_so_and_what_it_missed(stack, monkeypatch):
+def test_a_member_that_was_cut_off_is_told_so_and_gets_all_that_only_their_sender_had(stack, monkeypatch):
     async def unreachable(*_):
         return LinkError("no route")
 
@@ -149,10 +149,10 @@ def test_a_member_that_was_cut_off_is_told_so_and_what_it_missed(stack, monkeypa
                 for _ in range(8200):
                     await a.group.broadcast(b"")
                 await b.group.broadcast(b"said alone")
-            # Its own message is one of the 8,192 that are kept.
-            await b.until_delivered(1 + 8191)
+            # These are more than the 8,192 that are kept of confirmed messages.
+            await b.until_delivered(1 + 8200)
             await a.until_delivered(2)
-            assert [gap for news in b.news for gap in news.missed] == [Gap("a", 2, 10)]
+            assert not any(news.missed for news in b.news)
             await told(a, "back", "b")
             await told(b, "back", "b")
             assert (b.group.status().alone, a.group.status().silent) == (False, {})

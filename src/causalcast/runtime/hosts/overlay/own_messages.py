@@ -1,0 +1,133 @@
+"""A member of an overlay answers for its own messages until another member confirms that it has them.
+
+Until then they do not expire, they count against the member's backpressure, and `leave` waits. The protocols have no
+acknowledgement that would tell, so the host asks: `AskCount` goes to all neighbours, and each answers with its count of
+this member's messages. That happens every `CONFIRM_S` while a message is unconfirmed, and at once when room gets scarce
+or the member leaves. So it costs a busy member next to nothing, and an idle member nothing.
+
+In three cases there is no such answer. A neighbour of release 0.4 is taken to have what was sent, and so is any
+neighbour on a stack that counts no messages. And the last member of a group owes nobody anything.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from typing import TYPE_CHECKING
+
+from causalcast.protocols import WireMessage
+from causalcast.runtime.limits import CONFIRM_S, CONFIRM_SOON_S, UNCONFIRMED_BYTES, UNSTABLE_MESSAGES
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Sequence
+
+    from causalcast.model import ProcessId
+    from causalcast.protocols.dissemination.safelinks import SafeLinks
+    from causalcast.runtime.hosts.overlay.sessions import Sessions
+
+
+class AskCount(WireMessage, frozen=True, array_like=True, gc=False, tag=180):
+    """Asks how many messages of `origin`, the sender, the receiver has."""
+
+    origin: str
+
+
+class CountAnswer(WireMessage, frozen=True, array_like=True, gc=False, tag=181):
+    """The answer to `AskCount`."""
+
+    count: int
+
+
+class OwnMessages:
+    """The own messages that no other member is known to have. They are the latest ones, without gaps."""
+
+    def __init__(
+        self,
+        sessions: Sessions,
+        layer: SafeLinks | None,
+        say: Callable[[Sequence[ProcessId], WireMessage], None],
+        changed: Callable[[], None],
+    ) -> None:
+        """`say` sends a message of the host's own. `changed` wakes those who wait for room or for a confirmation."""
+        self.has_room = True
+        self.written = 0
+        """The counter of the latest own message that was handed to a session."""
+        self.leavers = 0
+        """How many callers wait for all messages to be confirmed."""
+        self._sessions = sessions
+        self._layer = layer
+        self._say = say
+        self._changed = changed
+        self._confirmed = 0
+        self._sizes: deque[int] = deque()
+        """The size of each unconfirmed payload."""
+        self._bytes = 0
+        self._asked: set[ProcessId] = set()
+        """The neighbours that owe an answer. They are not asked again, so that a stuck one gathers no questions."""
+        self._is_hurried = False
+        self._timer: asyncio.TimerHandle | None = None
+
+    def __len__(self) -> int:
+        return len(self._sizes)
+
+    def add(self, size: int) -> None:
+        """Answer for one more message, whose payload has `size` bytes."""
+        self._sizes.append(size)
+        self._bytes += size
+        if self._reaches(1 / 2):
+            self.has_room = not self._reaches(1)
+            if not self._is_hurried:
+                self.ask()
+        elif self._timer is None:
+            self._timer = asyncio.get_running_loop().call_later(CONFIRM_S, self.ask)
+
+    def ask(self) -> None:
+        """Ask the neighbours now, and again until all is confirmed."""
+        self.stop()
+        sessions = self._sessions
+        neighbours = sessions.neighbours()
+        answering = {peer for peer in neighbours if self._layer is not None and sessions.is_current(peer)}
+        if neighbours != answering:
+            self._confirm(self.written)
+        elif not neighbours and not any(sessions.book.living()):
+            self._confirm(self._confirmed + len(self._sizes))
+        self._is_hurried = bool(self._sizes and self.leavers) or self._reaches(1 / 2)
+        if self._sizes:
+            self._timer = asyncio.get_running_loop().call_later(
+                CONFIRM_SOON_S if self._is_hurried else CONFIRM_S, self.ask
+            )
+            self._say(sorted(answering - self._asked), AskCount(sessions.me.name))
+            self._asked |= answering
+        self._changed()
+
+    def receive(self, peer: ProcessId, message: AskCount | CountAnswer) -> None:
+        """Answer a question, or take an answer."""
+        if isinstance(message, AskCount):
+            self._say((peer,), CountAnswer(0 if self._layer is None else self._layer.count(message.origin)))
+            return
+        self._asked.discard(peer)
+        has_progressed = message.count > self._confirmed
+        self._confirm(message.count)
+        if has_progressed and (self._is_hurried or not self._sizes):
+            self.ask()
+
+    def link_down(self, peer: ProcessId) -> None:
+        """Expect no answer from `peer` any more."""
+        self._asked.discard(peer)
+
+    def stop(self) -> None:
+        """Ask no more."""
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
+
+    def _reaches(self, share: float) -> bool:
+        return self._bytes >= UNCONFIRMED_BYTES * share or len(self._sizes) >= UNSTABLE_MESSAGES * share
+
+    def _confirm(self, count: int) -> None:
+        for _ in range(min(count - self._confirmed, len(self._sizes))):
+            self._bytes -= self._sizes.popleft()
+            self._confirmed += 1
+        self.has_room = not self._reaches(1)
+        if self._layer is not None:
+            self._layer.hold_beyond(self._confirmed)

@@ -1,0 +1,47 @@
+"""A running overlay of the last release is upgraded one member at a time, and shows the same names throughout."""
+
+import asyncio
+import contextlib
+import sys
+from pathlib import Path
+
+import pytest
+
+from harness.ports import free_ports
+from harness.processes import Child
+from harness.releases import LAST_RELEASE, environment_of
+
+PROGRAM = str(Path(__file__).with_name("overlay_member.py"))
+
+
+@pytest.mark.sampled(1)
+@pytest.mark.parametrize("stack", ["cptcast", "pc"])
+def test_each_member_gets_each_message_under_its_senders_identity(stack, tmp_path):
+    addresses = dict(zip(("a", "b", "c", "new", "old"), (f"127.0.0.1:{port}" for port in free_ports(5)), strict=True))
+    members = {}
+    identities = {}
+
+    async def start(exits, name, *, is_old):
+        join = f"{addresses['a']},{addresses['b']}" if members else ""
+        child = Child(name, [sys.executable, PROGRAM, name, stack, addresses[name], join], tmp_path)
+        child.environment = environment_of(LAST_RELEASE) if is_old else None
+        members[name] = await exits.enter_async_context(child)
+        identities[name] = (await child.read_line()).split()[1].decode()
+        for each in members.values():
+            each.tell(f"after {identities[name]}")
+        for receiver, each in members.items():
+            got = sorted([(await each.read_line()).decode().strip() for _ in range(len(members) - 1)])
+            assert got == sorted(f"{identities[at]} after {identities[name]}" for at in members if at != receiver)
+
+    async def main():
+        async with contextlib.AsyncExitStack() as exits, asyncio.timeout(120):
+            for name in "abc":
+                await start(exits, name, is_old=True)
+            await start(exits, "new", is_old=False)
+            for name in "abc":
+                await members.pop(name).end_input()
+                await start(exits, name, is_old=False)
+            await start(exits, "old", is_old=True)
+            assert (identities["new"], identities["old"]) == ("new", "old")
+
+    asyncio.run(main())
