@@ -12,6 +12,7 @@ from collections import deque
 from causalcast.model import MembershipChanged, Roster, Subscribed
 from causalcast.protocols import stack
 from causalcast.protocols.tree import shape
+from tests.protocols.tree.schedules import is_near
 
 ROUTED = stack("locamu", routed=True)
 MOST_NODES = 14
@@ -52,6 +53,9 @@ class Port:
             self.run.history.append(("complete", self.name, "", None))
         elif isinstance(event, MembershipChanged) and self.name in event.left:
             self.run.remove(self.name, "left")
+        for gap in getattr(event, "missed", ()):
+            for number in self.run.published[gap.origin, gap.topic][gap.first - 1 : gap.last]:
+                self.run.history.append(("gap", self.name, gap.topic, number))
 
     def disconnect(self, peer):
         """The protocol ignores the frames of a node that has gone."""
@@ -65,6 +69,9 @@ class Port:
 
 class Run:
     """A tree, random unless `names` are given, with the steps that a schedule is made of."""
+
+    sheds = False
+    """Whether the test has lowered the limit of a backlog."""
 
     def __init__(self, entry, seed=0, names=None):
         self.random = source = random.Random(seed)
@@ -81,6 +88,7 @@ class Run:
         self.links = {}
         self.timers = {}
         self.history = []
+        self.published = {}
         self.down = set()
         self.gone = set()
         self.stalled = set()
@@ -100,7 +108,7 @@ class Run:
         return node
 
     def _pair(self):
-        self.pairs = [(a, b) for a in self.names for b in self.names if 0 < distance(a, b) <= self.f + 1]
+        self.pairs = [(a, b) for a in self.names for b in self.names if is_near(path(a), path(b), self.f)]
 
     def view(self, name):
         return self.nodes[name].membership.view
@@ -194,6 +202,7 @@ class Run:
     def publish(self, name, topic):
         number = len(self.history)
         self.history.append(("publish", name, topic, number))
+        self.published.setdefault((name, topic), []).append(number)
         self.nodes[name].broadcast(b"%d" % number, topic)
 
     # random play
@@ -298,7 +307,7 @@ class Run:
 
     def faults(self, *, across=False):
         """Let the tree rest, and return the faults of its history. With `across`, all topics have one order."""
-        return self.rest() | Checker(across).faults(self.history, self.down, self.wanted)
+        return self.rest() | Checker(across, self.sheds).faults(self.history, self.down, self.wanted)
 
     def has_entries(self, *standing):
         return any(size for name in self.names for at, size in self.nodes[name].tables().items() if at not in standing)
@@ -307,7 +316,9 @@ class Run:
 class Checker:
     """Reads a history, and no state of the protocol."""
 
-    def __init__(self, across):
+    def __init__(self, across, sheds):
+        self.sheds = sheds
+        self.missed = set()
         self.across = across
         self.found = set()
         self.past = {}
@@ -338,19 +349,29 @@ class Checker:
                 self.topic_of[message] = topic
                 past.add(message)
                 self.has.setdefault(node, set()).add(message)
+            elif kind == "gap":
+                self._miss(node, message)
             else:
                 self._deliver(node, topic, message, past)
         self._end(down, wanted)
         return self.found
 
+    def _miss(self, node, message):
+        if message in self.has.get(node, ()) or (node, message) in self.missed:
+            self.found.add("false gap")
+        self.missed.add((node, message))
+
     def _is_owed(self, node, message):
+        """Earlier messages than the subscription are owed behind their causes, unless a `Shed` may have passed."""
+        if (node, message) in self.missed:
+            return False
         at = (node, self.topic_of[message])
-        return at in self.since and (message > self.since[at] or self.causes[message] & self.got[at])
+        return at in self.since and (message > self.since[at] or (not self.sheds and self.causes[message] & self.got[at]))
 
     def _deliver(self, node, topic, message, past):
         mine = self.has.setdefault(node, set())
         delivered = self.delivered.setdefault(node, set())
-        if message in mine:
+        if message in mine or (node, message) in self.missed:
             self.found.add("twice")
         elif message in past and any(message in self.causes[each] for each in delivered):
             self.found.add("order")
@@ -374,8 +395,11 @@ class Checker:
 
 
 def trial(entry, seed, moving=""):
+    return faults_of(Run(entry, seed), moving)
+
+
+def faults_of(run, moving=""):
     """The faults of one random run. It ends twice: with up to f nodes in a row still down, then with all back."""
-    run = Run(entry, seed)
     run.play(run.random.choice((400, 1000, 2000)), moving=moving)
     while name := run.one_too_many():
         run.restart(name)

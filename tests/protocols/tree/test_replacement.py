@@ -11,13 +11,13 @@ from causalcast.model import Roster
 from causalcast.protocols.tree import messages
 from causalcast.protocols.tree.neighbourhood import Neighbourhood
 from causalcast.protocols.tree.process import LOCAMU
-from causalcast.protocols.tree.shape import distance, parent
+from causalcast.protocols.tree.shape import parent
 from causalcast.simulation.explorer import Case, explore
 from causalcast.simulation.explorer.local import Promptness
 from causalcast.simulation.world import world as w
 from causalcast.simulation.world.properties import judge_world, own_tables
 from tests.effort import examples
-from tests.protocols.tree.schedules import Play
+from tests.protocols.tree.schedules import Play, is_near
 
 SEEDS = range(examples(gate=3, full=50))
 
@@ -89,9 +89,7 @@ def test_a_new_node_takes_any_position_and_nothing_is_lost_repeated_or_out_of_or
         views = {name: play.view(name) for name in play.world.roster if name not in play.world.crashed}
         for name, view in views.items():
             assert (view.phase, view.path, view.unreleased) == ("member", name_of(name), []), seed
-            assert {*view.near} == {each for each in views if 0 < distance(view.path, name_of(each)) <= play.f + 1}, (
-                seed
-            )
+            assert {*view.near} == {each for each in views if is_near(view.path, name_of(each), play.f)}, seed
 
 
 def line(membership):

@@ -10,6 +10,14 @@ nodes with no live node in between at once, and the others if they still lack a 
 timer it reports its rows (`Heard`), drops the messages that no near node lacks, and forgets the rows that no near node
 keeps a message of, for then no duplicate can come.
 
+Three rules of ours keep a backlog from harming anybody. They apply in a lean tree, see `neighbourhood`.
+
+| Rule | What it says | Method |
+|---|---|---|
+| shed | Beyond `KEPT_BYTES` for absent nodes, a `Shed` replaces the oldest messages of the largest rows | `_shed` |
+| patience | A node that returns to a backlog gets it from the nearest node alone, while it makes progress | `returned` |
+| vouch | For a node on another branch that was never reached, as behind NAT, their fork's word counts | `_voucher` |
+
 | Algorithm 1 | Here |
 |---|---|
 | PUBLISH | `broadcast` |
@@ -25,18 +33,19 @@ Cost: origin, topic and number on each message; O(near nodes) for each message t
 
 from __future__ import annotations
 
-from bisect import bisect_right
+from bisect import bisect_left, bisect_right
+from heapq import heapify, heappop, heappush
 from typing import TYPE_CHECKING, ClassVar, Final
 
 import msgspec
 
 from causalcast.model import ProtocolViolationError
 from causalcast.protocols.layers import Dissemination
-from causalcast.protocols.tree.messages import Copy, Heard, PathCopy, Row
-from causalcast.protocols.tree.shape import hops_to_scope, on_way
+from causalcast.protocols.tree.messages import Copy, Heard, PathCopy, Row, Shed, Vouch, Vouched
+from causalcast.protocols.tree.shape import fork, hops_to_scope, on_way
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Callable, Iterable, Mapping
 
     from causalcast.model import ProcessId
     from causalcast.protocols.port import BroadcastMessage, Port, Timer, WireMessage
@@ -44,7 +53,11 @@ if TYPE_CHECKING:
 
 REPORT_NS: Final = 1_000_000_000
 KEPT_BYTES: Final = 256 * 2**20
-"""A node that keeps more of other nodes' messages than this evicts the suspects for which it keeps them."""
+"""A node that keeps more than this for absent nodes sheds messages, down to three quarters of it."""
+SLOW_LINE_BYTES: Final = 32 * 2**10
+"""What a slow line carries between two timers. A smaller backlog may cross it twice."""
+PATIENCE_TIMERS: Final = 8
+"""For so many timers without progress, a node that has returned is left to a nearer node, which may still be dialling."""
 BYTES_PER_COPY: Final = 256
 """The memory of a kept message beside its payload, about."""
 UNKNOWN: Final = (0, False)
@@ -59,6 +72,11 @@ class NearLink(msgspec.Struct, array_like=True):
     """This node's rows as it knows them; `None` before it was sent the first report."""
     served: int = 0
     """The near node has, or was sent, every message at a position before this one."""
+    patience: int = 0
+    """While the near node catches up after an absence: for how many more timers it is left to a nearer node."""
+    vouched: dict[Row, int] | None = None
+    """The numbers of its `Vouched`; `None` until it was asked for them."""
+    wants_vouched: bool = False
 
 
 class TreeLog(msgspec.Struct, array_like=True):
@@ -66,7 +84,7 @@ class TreeLog(msgspec.Struct, array_like=True):
 
     links: dict[str, NearLink] = {}
     seen: dict[Row, int] = {}
-    kept: dict[int, Copy | PathCopy] = {}
+    kept: dict[int, Copy | PathCopy | Shed] = {}
     """By position, which counts the messages taken."""
     positions: dict[Row, list[int]] = {}
     end: int = 0
@@ -84,7 +102,7 @@ class LoCaMu(Dissemination):
     lack.
     """
 
-    wire_types: ClassVar[tuple[type[WireMessage], ...]] = (Copy, Heard)
+    wire_types: ClassVar[tuple[type[WireMessage], ...]] = (Copy, Heard, Shed, Vouch, Vouched)
     timers: ClassVar[tuple[str, ...]] = ("report",)
 
     def __init__(self, port: Port, neighbourhood: Neighbourhood) -> None:
@@ -117,6 +135,10 @@ class LoCaMu(Dissemination):
                 self._copy(sender, link, message)
             elif isinstance(message, Heard):
                 self._heard(link, message)
+            elif isinstance(message, Vouch):
+                link.wants_vouched = True
+            elif isinstance(message, Vouched) and link.vouched is not None:
+                link.vouched |= {(origin, topic): counter for origin, topic, counter in message.rows}
             self._wake()
 
     def _copy(self, sender: ProcessId, link: NearLink, copy: Copy) -> None:
@@ -124,8 +146,7 @@ class LoCaMu(Dissemination):
             raise ProtocolViolationError(f"{sender!r} sent a message before its first report")
         link.told[copy.row] = (copy.counter, True)
         if self._is_new(copy):
-            self._take(copy)
-            self.upward(copy)
+            self.upward(self._take(copy))
 
     def _heard(self, link: NearLink, report: Heard) -> None:
         first = link.told is None
@@ -136,19 +157,34 @@ class LoCaMu(Dissemination):
                 told[origin, topic] = (counter, keeps)
             else:
                 told.pop((origin, topic), None)
+            if keeps:
+                self._note((origin, topic))
+            elif link.vouched:
+                link.vouched.pop((origin, topic), None)
         if first:
             self._around.changed()
 
     def _is_new(self, copy: Copy) -> bool:
         return copy.counter > self.log.seen.get(copy.row, 0)
 
-    def _take(self, copy: Copy) -> None:
-        """Keep a new message, and send it to the near nodes that are served at once."""
+    def _note(self, row: Row) -> None:
+        """Called when `row` may have entered a table."""
+
+    def _take(self, copy: Copy) -> Copy:
+        """Keep a new message, send it to the near nodes that are served at once, and return it.
+
+        A `Shed` is first cut down to the messages that this node lacks.
+        """
         log = self.log
         row = copy.row
+        if type(copy) is Shed:
+            copy = msgspec.structs.replace(copy, first=max(copy.first, log.seen.get(row, 0) + 1))
+        if row not in log.positions:
+            log.positions[row] = []
+            self._note(row)
         log.seen[row] = copy.counter
         log.kept[log.end] = copy
-        log.positions.setdefault(row, []).append(log.end)
+        log.positions[row].append(log.end)
         log.end += 1
         self._count(copy, 1)
         for peer in self._direct:
@@ -156,6 +192,7 @@ class LoCaMu(Dissemination):
         if lacking := [peer for peer in self._direct if self._lacks(peer, copy)]:
             self._send(lacking, copy)
         self._wake()
+        return copy
 
     def _count(self, copy: Copy, change: int) -> None:
         size = change * (BYTES_PER_COPY + len(copy.payload))
@@ -163,6 +200,15 @@ class LoCaMu(Dissemination):
             self.log.own_bytes += size
         else:
             self.log.foreign_bytes += size
+
+    def _bytes_at(self, positions: Iterable[int]) -> int:
+        kept = self.log.kept
+        return sum(BYTES_PER_COPY + len(kept[position].payload) for position in positions)
+
+    def _count_up_to(self, row: Row, counter: int) -> int:
+        """How many of the kept messages of `row` have a number up to `counter`."""
+        kept = self.log.kept
+        return bisect_right(self.log.positions.get(row, ()), counter, key=lambda position: kept[position].counter)
 
     def laggards(self) -> list[ProcessId]:
         """The near nodes that may lack a kept message of this node. O(rows x near nodes)."""
@@ -207,6 +253,17 @@ class LoCaMu(Dissemination):
         positions = min(kept, span, key=len)
         return [each for each in positions if each in span and each in kept and self._lacks(peer, kept[each])]
 
+    def _first_due(self, peer: ProcessId) -> int:
+        """The first position of `_due`, or the end of the log. O(rows), however long the backlog is."""
+        log = self.log
+        served = log.links[peer].served
+        first = log.end
+        for row, positions in log.positions.items() if served < first else ():
+            if positions[-1] >= served and self._lacks(peer, log.kept[positions[-1]]):
+                index = max(self._count_up_to(row, self._has(peer, row)), bisect_left(positions, served))
+                first = min(first, positions[index])
+        return first
+
     def serve(self, peer: ProcessId) -> None:
         """Send a near node that has reported all that it may lack."""
         for position in self._due(peer):
@@ -218,14 +275,16 @@ class LoCaMu(Dissemination):
         return [peer for peer, link in self.log.links.items() if link.told is not None and peer not in suspects]
 
     def _first_live(self) -> list[ProcessId]:
-        """The live near nodes with no other live node on the way to them."""
+        """The live near nodes with no other live node on the way to them, and no suspect while there is patience."""
         view = self._around.view
         first = []
         # Only an ancestor of this node or of the other can lie between the two.
         live = {view.near[peer].path: peer for peer in self._live()}
+        known = {position.path for position in view.near.values()}
         for path, peer in live.items():
+            nearer = known if self.log.links[peer].patience else live
             above = (end[:index] for end in (view.path, path) for index, sign in enumerate(end) if sign == ".")
-            if not any(each != path and each in live and on_way(view.path, each, path) for each in above):
+            if not any(each != path and each in nearer and on_way(view.path, each, path) for each in above):
                 first.append(peer)
         return first
 
@@ -235,6 +294,15 @@ class LoCaMu(Dissemination):
         for peer in self._direct:
             self.serve(peer)
         self._wake()
+
+    def returned(self, peer: ProcessId) -> None:
+        """Called when `peer` is trusted again. If it has a backlog, that is to cross its line only once."""
+        due = self._due(peer) if self._around.view.is_lean else []
+        if self._bytes_at(due) > SLOW_LINE_BYTES:
+            self.log.links[peer].patience = self._patience_for(due[0])
+
+    def _patience_for(self, position: int) -> int:
+        return PATIENCE_TIMERS + len(self.log.kept[position].payload) // SLOW_LINE_BYTES
 
     # reporting and forgetting
 
@@ -250,45 +318,109 @@ class LoCaMu(Dissemination):
         if self._around.view.contact:
             # A joiner learns only behind its parent's messages for whom it keeps them.
             return
-        for row in [*log.seen]:
-            self._drop(row)
-            if row not in log.positions and self._nobody_keeps(row):
-                del log.seen[row]
+        dropped = self._collect_garbage()
         for peer in self._live():
             self._serve_if_late(peer)
             self.report(peer)
+            if log.links[peer].wants_vouched and (rows := [each for each in dropped if self._carries(peer, each[:2])]):
+                self._port.send((peer,), Vouched(tuple(rows)))
         log.ages = (log.end, log.ages[0]) if log.timing else (log.end, log.end)
-        if log.foreign_bytes > KEPT_BYTES:
-            oldest = next(iter(log.kept.values()))
-            for peer in [each for each in self._around.view.suspects if self._lacks(each, oldest)]:
-                self._around.evict(peer)
+        if not self._around.view.is_lean:
+            self._evict_for_backlog()
+        elif self._is_over_limit:
+            self._shed()
+
+    @property
+    def _is_over_limit(self) -> bool:
+        return self.log.own_bytes + self.log.foreign_bytes > KEPT_BYTES
 
     def _serve_if_late(self, peer: ProcessId) -> None:
-        due = self._due(peer)
-        self.log.links[peer].served = due[0] if due else self.log.end
-        if due and due[0] < self.log.ages[1]:
+        log = self.log
+        link = log.links[peer]
+        first = self._first_due(peer)
+        is_late = first < log.ages[1]
+        has_progressed = first != link.served
+        link.served = first
+        if link.patience:
+            # What a live node lacks is not shed, so patience must end at the limit.
+            if not is_late or self._is_over_limit:
+                link.patience = 0
+            else:
+                link.patience = self._patience_for(first) if has_progressed else link.patience - 1
+            if not link.patience:
+                self.reroute()
+        if is_late and not link.patience:
             self.serve(peer)
-        elif due:
+        elif first < log.end:
             self._wake()
 
-    def _drop(self, row: Row) -> None:
-        """Drop the kept messages of `row` that every near node has reported."""
+    def _collect_garbage(self) -> list[tuple[str, str, int]]:
+        """Drop messages and forget rows. Return the rows that were dropped in part, each with the last number dropped."""
         log = self.log
-        counts = (self._has(peer, row) for peer in log.links if self._carries(peer, row))
-        self._drop_up_to(row, min(counts, default=log.seen[row]))
+        vouchers = {peer: voucher for peer in log.links if (voucher := self._voucher(peer))}
+        for peer, voucher in vouchers.items():
+            if peer in self._around.view.suspects and log.links[voucher].vouched is None:
+                log.links[voucher].vouched = {}
+                self._port.send((voucher,), Vouch())
+        dropped = []
+        for row in [*log.seen]:
+            counter = self._confirmed(row, vouchers)
+            if self._drop_up_to(row, counter) and row in log.positions:
+                dropped.append((*row, counter))
+            if row not in log.positions and self._nobody_keeps(row, vouchers):
+                del log.seen[row]
+        return dropped
 
-    def _drop_up_to(self, row: Row, counter: int) -> None:
+    def _voucher(self, peer: ProcessId) -> ProcessId:
+        """The fork between this node and `peer`, if the two lie on different branches and have never spoken.
+
+        The fork is near both. What it has dropped, `peer` has, and what it has forgotten, `peer` does not keep. No copy
+        can be on its way from `peer`, which sends none before this node's first report. Without this rule, two of the
+        root's children behind NAT would keep all messages for each other.
+        """
+        view = self._around.view
+        links = self.log.links
+        if links[peer].shown is not None or not view.is_lean:
+            return ""
+        top = fork(view.path, view.near[peer].path)
+        return next((each for each, at in view.near.items() if at.path == top and links[each].told is not None), "")
+
+    def _confirmed(self, row: Row, vouchers: Mapping[ProcessId, ProcessId]) -> int:
+        """The number up to which all near nodes that carry `row` have it."""
+        counts = (
+            self._vouched(vouchers[peer], row) if peer in vouchers else self._has(peer, row)
+            for peer in self.log.links
+            if self._carries(peer, row)
+        )
+        return min(counts, default=self.log.seen[row])
+
+    def _vouched(self, voucher: ProcessId, row: Row) -> int:
+        link = self.log.links[voucher]
+        count = self._has(voucher, row)
+        keeps = (link.told or {}).get(row, UNKNOWN)[1]
+        return min(count, (link.vouched or {}).get(row, 0)) if keeps else count
+
+    def _drop_up_to(self, row: Row, counter: int) -> int:
+        """Drop the kept messages of `row` up to `counter`, and return how many they were."""
         log = self.log
         positions = log.positions.get(row, [])
-        count = bisect_right(positions, counter, key=lambda position: log.kept[position].counter)
+        count = self._count_up_to(row, counter)
         for position in positions[:count]:
             self._count(log.kept.pop(position), -1)
         del positions[:count]
         if not positions:
             log.positions.pop(row, None)
+        return count
 
-    def _nobody_keeps(self, row: Row) -> bool:
-        return all(link.told is not None and not link.told.get(row, UNKNOWN)[1] for link in self.log.links.values())
+    def _nobody_keeps(self, row: Row, vouchers: Mapping[ProcessId, ProcessId]) -> bool:
+        links = self.log.links
+        for peer, link in links.items():
+            if peer in vouchers:
+                if row in (links[vouchers[peer]].told or ()):
+                    return False
+            elif link.told is None or link.told.get(row, UNKNOWN)[1]:
+                return False
+        return True
 
     def report(self, peer: ProcessId) -> None:
         """Tell a near node the rows that changed since it was last told."""
@@ -300,6 +432,70 @@ class LoCaMu(Dissemination):
         if news or link.shown is None:
             self._port.send((peer,), Heard(news))
         link.shown = rows
+
+    # the bound on a backlog
+
+    def _shed(self) -> None:
+        """Halve the largest backlog of a row, again and again. So a flood does not displace a quiet topic."""
+        live = self._live()
+        backlogs = {row: backlog for row in self.log.positions if (backlog := self._backlog(row, live))}
+        heap = [(-self._bytes_at(backlog), row) for row, backlog in backlogs.items()]
+        total = -sum(size for size, _ in heap)
+        if total <= KEPT_BYTES:
+            return
+        heapify(heap)
+        while total > KEPT_BYTES * 3 // 4:
+            size, row = heappop(heap)
+            backlog = backlogs[row]
+            half = (len(backlog) + 1) // 2
+            freed = self._bytes_at(backlog[:half])
+            self._replace_by_marker(row, backlog[half - 1])
+            del backlog[:half]
+            total -= freed
+            if backlog:
+                heappush(heap, (size + freed, row))
+
+    def _backlog(self, row: Row, live: list[ProcessId]) -> list[int]:
+        """The positions of the messages of `row` that only absent nodes lack, without a `Shed` at the head.
+
+        An own message that no other node has is never shed. The host makes its publisher wait instead.
+        """
+        log = self.log
+        positions = log.positions[row]
+        oldest = log.kept[positions[0]]
+        counts = (self._has(peer, row) for peer in live if self._carries(peer, row))
+        counter = min(counts, default=0 if oldest.origin == self._port.name else log.seen[row])
+        return positions[type(oldest) is Shed : self._count_up_to(row, counter)]
+
+    def _replace_by_marker(self, row: Row, last: int) -> None:
+        """Replace the messages of `row` up to the position `last` by one `Shed`.
+
+        It takes the position of the first of them, so it reaches every node ahead of all their effects.
+        """
+        log = self.log
+        positions = log.positions[row]
+        head = positions[0]
+        oldest = log.kept[head]
+        first = oldest.first if type(oldest) is Shed else oldest.counter
+        marker = Shed(oldest.origin, oldest.topic, log.kept[last].counter, b"", first, row[0])
+        end = bisect_right(positions, last)
+        for position in positions[1:end]:
+            self._count(log.kept.pop(position), -1)
+        del positions[1:end]
+        self._count(oldest, -1)
+        self._count(marker, 1)
+        log.kept[head] = marker
+        for link in log.links.values():
+            if head < link.served <= last:
+                link.served = head
+
+    def _evict_for_backlog(self) -> None:
+        """Bound the backlog as release 0.4.0 does, while the tree may have a node that cannot read a `Shed`."""
+        log = self.log
+        if log.foreign_bytes > KEPT_BYTES:
+            oldest = next(iter(log.kept.values()))
+            for peer in [each for each in self._around.view.suspects if self._lacks(each, oldest)]:
+                self._around.evict(peer)
 
     # a tree that changes
 
@@ -316,6 +512,10 @@ class LoCaMu(Dissemination):
         """Prepare to admit a node at `path`, and return whom that waits for."""
         return []
 
+    def needed_for(self, path: str) -> list[ProcessId]:
+        """The near nodes that must answer before a node is admitted at `path`. This changes nothing."""
+        return []
+
     def release(self, peer: ProcessId) -> tuple[tuple[str, str, int], ...]:
         """Send `peer` all that it may lack before it meets a far node, and return the rows that it is to inherit."""
         self.serve(peer)
@@ -323,9 +523,17 @@ class LoCaMu(Dissemination):
 
     def hand_down(self, child: ProcessId) -> tuple[tuple[str, str, int], ...]:
         """Send a new child the kept messages, and return the rows with which it is this node's twin."""
+        is_needed = self._need_of(child)
         for position in self._due(child):
-            self._port.send((child,), self.log.kept[position])
+            if is_needed(copy := self.log.kept[position]):
+                self._port.send((child,), copy)
         return self.rows_for(child)
+
+    def _need_of(self, twin: ProcessId) -> Callable[[Copy], bool]:
+        """Return a test of whether a near node of `twin` may lack a message. For all others the rows are enough."""
+        view = self._around.view
+        peers = [peer for peer, at in view.near.items() if self._around.is_near(view.near[twin].path, at.path)]
+        return lambda copy: not view.is_lean or any(self._lacks(peer, copy) for peer in peers)
 
     def rows_for(self, peer: ProcessId) -> tuple[tuple[str, str, int], ...]:
         """The highest number taken in each row that `peer` carries."""
@@ -336,6 +544,7 @@ class LoCaMu(Dissemination):
         seen = self.log.seen
         for origin, topic, counter in rows:
             seen[origin, topic] = max(counter, seen.get((origin, topic), 0))
+            self._note((origin, topic))
 
     def tables(self) -> dict[str, int]:
         told = sum(len(self.log.links[peer].told or ()) for peer in self._live())

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Annotated, Final, TypeAlias
+from typing import TYPE_CHECKING, Annotated, Final, Literal, TypeAlias
 
 import msgspec
 
@@ -13,6 +13,9 @@ if TYPE_CHECKING:
 
 Row: TypeAlias = tuple[str, str]
 """An origin and a topic. The messages of a row are numbered from 1."""
+
+Stage: TypeAlias = Literal["", "waiting", "ready", "lean"]
+"""How far a node is in the upgrade from release 0.4.0, whose nodes have the empty stage. See `neighbourhood`."""
 
 PATH_END: Final = "\0"
 
@@ -51,6 +54,21 @@ class PathCopy(Copy, frozen=True, array_like=True, gc=False, tag=159):
         return (f"{self.path}{PATH_END}{self.origin}", self.topic)
 
 
+class Shed(Copy, frozen=True, array_like=True, gc=False, tag=190):
+    """Stands for the messages `first` to `counter` of a row, which a node had no room to keep. It travels as they do."""
+
+    first: Annotated[int, msgspec.Meta(ge=1)]
+    row_origin: str
+
+    @property
+    def row(self) -> Row:
+        """The row of these messages."""
+        return (self.row_origin, self.topic)
+
+    def carries(self, roster: Roster) -> list[CarriedMessage]:
+        return []
+
+
 class Heard(WireMessage, frozen=True, array_like=True, gc=False, tag=91):
     """The rows that changed since the last report: origin, topic, highest number taken, and whether any is kept.
 
@@ -60,8 +78,20 @@ class Heard(WireMessage, frozen=True, array_like=True, gc=False, tag=91):
     rows: tuple[tuple[str, str, int, bool], ...]
 
 
+class Vouch(WireMessage, frozen=True, array_like=True, gc=False, tag=191):
+    """Asks an ancestor for `Vouched` from now on: the sender cannot reach a near node on another of its branches."""
+
+
+class Vouched(WireMessage, frozen=True, array_like=True, gc=False, tag=192):
+    """For rows of which the sender still keeps messages: origin, topic, and the number that all its near nodes have."""
+
+    rows: tuple[tuple[str, str, int], ...]
+
+
 class Join(WireMessage, frozen=True, array_like=True, gc=False, tag=92):
     """A request to become a child of the receiver."""
+
+    stage: Stage = ""
 
 
 class Welcome(WireMessage, frozen=True, array_like=True, gc=False, tag=93):
@@ -70,6 +100,7 @@ class Welcome(WireMessage, frozen=True, array_like=True, gc=False, tag=93):
     path: str
     near: tuple[tuple[str, TreePosition], ...]
     rows: tuple[tuple[str, str, int], ...]
+    stage: Stage = ""
 
 
 class Children(WireMessage, frozen=True, array_like=True, gc=False, tag=94):
@@ -84,6 +115,8 @@ class Children(WireMessage, frozen=True, array_like=True, gc=False, tag=94):
     released: str = ""
     """One of those, which may be spoken to now: the receiver has been sent all that `rows` count."""
     rows: tuple[tuple[str, str, int], ...] = ()
+    stage: Stage = ""
+    """The sender's stage, if this frame tells it. Release 0.4.0 ignores it."""
 
 
 class Gone(WireMessage, frozen=True, array_like=True, gc=False, tag=95):
@@ -106,7 +139,7 @@ class Want(WireMessage, frozen=True, array_like=True, gc=False, tag=150):
 class Handed(WireMessage, frozen=True, array_like=True, gc=False, tag=151):
     """A kept message that belongs to the next `Admit` or `Bridge`. A whole backlog would not fit one frame."""
 
-    copy: Copy | PathCopy
+    copy: Copy | PathCopy | Shed
 
 
 class Admit(WireMessage, frozen=True, array_like=True, gc=False, tag=152):

@@ -8,12 +8,12 @@ from typing import TYPE_CHECKING, ClassVar, Final, cast
 
 import msgspec
 
-from causalcast.model import Message, NotAMemberError, Roster, Subscribed, Tag, TopicError, Unsubscribed
+from causalcast.model import Gap, MembershipChanged, Message, NotAMemberError, Roster, Subscribed, Tag, TopicError, Unsubscribed
 from causalcast.protocols.ordering import Ordering
 from causalcast.protocols.stack import Stack, StackProcess
 from causalcast.protocols.topics import check_topic
 from causalcast.protocols.tree.locamu import LoCaMu, TreeLog
-from causalcast.protocols.tree.messages import Copy, PathCopy
+from causalcast.protocols.tree.messages import Copy, PathCopy, Shed
 from causalcast.protocols.tree.neighbourhood import Neighbourhood, TreeView
 from causalcast.protocols.tree.routing import RoutedLoCaMu, Routes, is_routed
 from causalcast.protocols.tree.shape import hops_to_scope
@@ -92,7 +92,12 @@ class TreeOrdering(Ordering):
 
     def receive(self, message: BroadcastMessage) -> None:
         assert isinstance(message, Copy)
-        if message.topic in self.topics and self._tree.view.phase != "joining":
+        if message.topic not in self.topics or self._tree.view.phase == "joining":
+            return
+        if type(message) is Shed:
+            gap = Gap(message.origin, message.first, message.counter, message.topic)
+            self._port.announce(MembershipChanged(missed=(gap,)))
+        else:
             self._port.deliver(Message(message.payload, _tag(message, self._tree.group), message.topic))
 
     def take(self, event: Event) -> None:

@@ -17,12 +17,13 @@ what it passes on, so the rules below let a node begin and cease to carry withou
 | regreet | If a carrier below goes without draining, greet again, and get its messages before quitting | `_regreet` |
 | orphan | What a node says that it carries does not count once the parent that it named is gone | `_is_orphan` |
 | borrow | Before it admits a new root, a child becomes the twin of its siblings in their topics | `awaited_for` |
+| vacancy | While the root's position is empty, keep all that climbs: a new root may have subscribed | `_confirmed` |
 | linger | A leaver waits until near nodes have reported its last messages, for a fence may ignore them | `may_leave` |
 
 A parent numbers its admissions with *terms*, which tell a near node whether the parent's word or the child's is newer.
 
 Promise. As `locamu` within each topic. A subscription is complete after one round trip to the nearest carrier above,
-and waits while a node on that way is down. A subscriber may get some earlier messages, then with all their successors.
+and waits while a node on that way is down. A subscriber may also get some earlier messages.
 The order *between* topics holds only while no node is routed around and no subscription changes.
 
 Cost: a copy for each node on the way to the root and each carrier; a `Route` for each topic that a near node carries.
@@ -50,12 +51,15 @@ from causalcast.protocols.tree.messages import (
     Open,
     PathCopy,
     Quit,
+    Shed,
+    Vouch,
+    Vouched,
     Want,
 )
 from causalcast.protocols.tree.shape import distance, hops_to_scope, is_within, layout, parent
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Sequence
+    from collections.abc import Callable, Iterable, Mapping, Sequence
 
     from causalcast.model import ProcessId
     from causalcast.protocols.port import Port, Timer, WireMessage
@@ -98,8 +102,10 @@ class Routes(msgspec.Struct, array_like=True):
     """By near node, its last term. It is absent until its `Announced`."""
     parents: dict[str, str] = {}
     """By near node, who may admit it, by its own word."""
-    handed: dict[str, list[Copy | PathCopy]] = {}
+    handed: dict[str, list[Copy | PathCopy | Shed]] = {}
     """By near node, the messages of its next `Admit` or `Bridge`."""
+    overdue: dict[str, int] = {}
+    """By near node that was named before its first frame, the last term named. It is unsure until it has told that."""
 
 
 _NO_ROUTE: Final = Route()
@@ -198,7 +204,9 @@ class RoutedLoCaMu(LoCaMu):
 
     def _has_announced(self, peer: ProcessId) -> bool:
         above = self.routes.parents.get(peer)
-        return above is not None and not self._is_orphan(peer, above)
+        if above is None or self._is_orphan(peer, above):
+            return False
+        return peer not in self.routes.overdue or self.routes.overdue[peer] <= self.routes.greeted[peer]
 
     def _is_orphan(self, peer: ProcessId, above: ProcessId) -> bool:
         """Whether `above`, the parent that `peer` has named, is gone. It may have admitted `peer`, and told nobody."""
@@ -228,8 +236,22 @@ class RoutedLoCaMu(LoCaMu):
     def _has(self, peer: ProcessId, row: Row) -> int:
         return 0 if self._is_unsure(peer, row[1]) else super()._has(peer, row)
 
-    def _nobody_keeps(self, row: Row) -> bool:
-        return not any(self._is_unsure(peer, row[1]) for peer in self.log.links) and super()._nobody_keeps(row)
+    def _confirmed(self, row: Row, vouchers: Mapping[ProcessId, ProcessId]) -> int:
+        # Any other new node is the twin of a node above this one, which has all that this one drops.
+        if self._is_root_vacant and is_routed(row[1]) and self._is_on_the_way(self._path, row):
+            return 0
+        return super()._confirmed(row, vouchers)
+
+    @property
+    def _is_root_vacant(self) -> bool:
+        view = self._around.view
+        is_root_near = view.is_lean and 0 < view.path.count(".") <= self._around.reach
+        return is_root_near and all(parent(position.path) for position in view.near.values())
+
+    def _nobody_keeps(self, row: Row, vouchers: Mapping[ProcessId, ProcessId]) -> bool:
+        if any(self._is_unsure(peer, row[1]) for peer in self.log.links if peer not in vouchers):
+            return False
+        return super()._nobody_keeps(row, vouchers)
 
     def _in_exchange(self) -> list[ProcessId]:
         """The near nodes that have had their first report. The others learn of all routes behind that."""
@@ -239,7 +261,7 @@ class RoutedLoCaMu(LoCaMu):
 
     def receive(self, sender: ProcessId, message: WireMessage) -> None:
         view = self._around.view
-        if isinstance(message, Copy | Heard):
+        if isinstance(message, Copy | Heard | Vouch | Vouched):
             super().receive(sender, message)
         elif sender == view.contact and isinstance(message, Admit):
             # This node replaces an inner one. The kept messages and the rows come with its `Welcome`.
@@ -282,11 +304,15 @@ class RoutedLoCaMu(LoCaMu):
                 route.phase = "carrier"
                 route.lender = ""
                 route.term = term
-                routes.admitted = term
+                routes.admitted = max(term, routes.admitted)
                 self._become_twin(routes.handed.pop(sender, []), rows)
                 self._greet(self._in_exchange(), topic, route)
             case Named(_, term, child) if child in self.log.links and term > routes.greeted.get(child, 0):
-                route.named[child] = term
+                if self._voucher(child):
+                    # It may never speak, and a route for each topic that it has ever carried would stay.
+                    routes.overdue[child] = max(term, routes.overdue.get(child, 0))
+                else:
+                    route.named[child] = term
             case Carry(topic, term):
                 self._greeted(sender, topic, term, route)
             case Open(topic):
@@ -388,7 +414,9 @@ class RoutedLoCaMu(LoCaMu):
         path = self._around.view.near[child].path
         self.routes.term += 1
         route.named[child] = self.routes.term
-        self._hand(child, (copy for copy in log.kept.values() if copy.topic == topic))
+        is_needed = self._need_of(child)
+        copies = (copy for copy in log.kept.values() if copy.topic == topic)
+        self._hand(child, (copy for copy in copies if is_needed(copy) or self._is_on_the_way(path, copy.row)))
         rows = (row for row in log.seen if row[1] == topic and not self._is_on_the_way(path, row))
         self._port.send((child,), Admit(topic, self.routes.term, tuple((*row, log.seen[row]) for row in rows)))
         self._name(child, topic)
@@ -417,7 +445,9 @@ class RoutedLoCaMu(LoCaMu):
         """Whether no near node keeps a message from below that this node lacks, and might lack the causes of."""
         seen = self.log.seen
         for peer, link in self.log.links.items():
-            if self._is_unsure(peer, topic):
+            # A node that is vouched for, and is too far for the children, has such messages only through its voucher.
+            is_far = distance(self._path, self._around.view.near[peer].path) == self._around.reach
+            if self._is_unsure(peer, topic) and not (is_far and self._voucher(peer)):
                 return False
             for row, (counter, keeps) in (link.told or {}).items():
                 if keeps and row[1] == topic and counter > seen.get(row, 0) and self._is_on_the_way(self._path, row):
@@ -459,6 +489,8 @@ class RoutedLoCaMu(LoCaMu):
         routes.greeted.pop(peer, None)
         routes.parents.pop(peer, None)
         routes.handed.pop(peer, None)
+        overdue = routes.overdue.items()
+        routes.overdue = {each: term for each, term in overdue if each != peer and parent(near[each].path) != path}
         if path == parent(self._path):
             self._announce(self._in_exchange())
         self._direct = self._first_live()
@@ -483,8 +515,7 @@ class RoutedLoCaMu(LoCaMu):
         """A new root is this node's twin, and must have every topic. So this node first borrows its siblings'."""
         if parent(path):
             return []
-        near = self._around.view.near
-        siblings = [peer for peer, position in near.items() if parent(position.path) == path]
+        siblings = self._children_of(path)
         if still_with_a_root := [peer for peer in siblings if self.routes.parents.get(peer) != ""]:
             return still_with_a_root
         for topic, route in self.routes.topics.items():
@@ -494,6 +525,16 @@ class RoutedLoCaMu(LoCaMu):
                 route.lender = lender
                 self._port.send((lender,), Want(topic, self.routes.admitted))
         return [route.lender for route in self.routes.topics.values() if route.lender]
+
+    def needed_for(self, path: str) -> list[ProcessId]:
+        if parent(path):
+            return []
+        routes = self.routes
+        lenders = {peer for route in routes.topics.values() if route.phase != "carrier" for peer in route.carriers}
+        return [peer for peer in self._children_of(path) if routes.parents.get(peer) != "" or peer in lenders]
+
+    def _children_of(self, path: str) -> list[ProcessId]:
+        return [peer for peer, position in self._around.view.near.items() if parent(position.path) == path]
 
     def hand_down(self, child: ProcessId) -> tuple[tuple[str, str, int], ...]:
         """A node that replaces an inner one carries, from its first step, all that this node carries."""
@@ -509,8 +550,9 @@ class RoutedLoCaMu(LoCaMu):
         rows = {
             row: count for row, count in self.log.seen.items() if row[1] in topics or self._is_on_the_way(path, row)
         }
+        is_needed = self._need_of(child)
         for copy in self.log.kept.values():
-            if copy.row in rows:
+            if copy.row in rows and is_needed(copy):
                 self._port.send((child,), copy)
         return tuple((*row, count) for row, count in rows.items())
 
@@ -523,8 +565,7 @@ class RoutedLoCaMu(LoCaMu):
     def _bridged(self, copies: list[Copy], rows: Iterable[tuple[str, str, int]]) -> None:
         for copy in copies:
             if self._is_mine(copy.row) and self._is_new(copy):
-                self._take(copy)
-                self.upward(copy)
+                self.upward(self._take(copy))
         self.inherit(row for row in rows if self._is_mine(row[:2]))
 
     def tables(self) -> dict[str, int]:

@@ -41,6 +41,23 @@ def distance(one: Path, other: Path) -> int:
     return hops
 
 
+@lru_cache(CACHED_PAIRS)
+def fork(one: Path, other: Path) -> Path:
+    """The highest node on the way between two nodes."""
+    while one and not is_within(other, one):
+        one = parent(one)
+    return one
+
+
+def is_sideways(one: Path, other: Path, f: int) -> bool:
+    """Whether two nodes lie on different branches, and a detour around f nodes can pass above their fork.
+
+    With f = 1, `hq.g.a` and `hq.g.b` are: `hq` stands in for their fork `hq.g`. `hq.g` and `hq.h` are not.
+    """
+    top = fork(one, other)
+    return top not in {one, other} and top.count(".") >= f
+
+
 def on_way(start: Path, node: Path, end: Path) -> bool:
     """Whether the way from `start` to `end`, both included, passes `node`."""
     return distance(start, node) + distance(node, end) == distance(start, end)

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from causalcast.runtime.limits import HEARTBEAT_S, RESTING_S, SILENCE_S
 from causalcast.runtime.links.dynamic_mesh import DynamicMesh, DynamicMeshHost
 from causalcast.runtime.links.member_link import MemberLink
-from causalcast.runtime.transport.frames import LinkError
+from causalcast.runtime.transport.frames import PARTED, LinkError
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -55,7 +55,7 @@ class RestingLink(MemberLink):
         return self.connected and self.hello is not None and self.hello.rests
 
     def _hello(self) -> Hello:
-        return replace(super()._hello(), rests=True)
+        return replace(super()._hello(), rests=True, lean=True)
 
 
 def _is_idle(link: MemberLink, connection: Connection[MemberLink], now: float) -> bool:
@@ -69,6 +69,7 @@ class TreeMesh(DynamicMesh):
 
     link_type = RestingLink
 
+    _usual = (PARTED,)
     _dynamic_host: TreeMeshHost
     _asleep = False
     _last_beat = 0.0

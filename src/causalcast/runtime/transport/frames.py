@@ -147,6 +147,8 @@ class Hello(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """Whether the connection is that of a client, see `links.clients`. `stack` then names a service."""
     confirms: bool = False
     """On a session: whether the sender reads `RUNS` frames and answers `AskCount`, as releases from 0.5 on do."""
+    lean: bool = False
+    """Whether the sender can be a node of a lean tree. Release 0.4.0 cannot."""
 
 
 _encode_hello: Final = msgspec.msgpack.Encoder().encode

@@ -1,0 +1,234 @@
+"""Lean trees: their links, gaps in place of evictions, nodes that cannot reach each other, and the upgrade."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from causalcast.protocols import stack
+from causalcast.protocols.tree import locamu
+from causalcast.protocols.tree.locamu import LoCaMu
+from causalcast.protocols.tree.messages import Join, Shed
+from causalcast.protocols.tree.neighbourhood import Neighbourhood
+from causalcast.protocols.tree.process import LOCAMU
+from causalcast.protocols.tree.routing import RoutedLoCaMu
+from causalcast.simulation.explorer import Case, explore
+from causalcast.simulation.explorer.local import Promptness
+from causalcast.simulation.world import world as w
+from causalcast.simulation.world.steps import Suspect, Trust
+from tests.effort import examples
+from tests.protocols.tree.routed_runs import ROUTED, Run, faults_of, path
+
+STACKS = {"flooded": LOCAMU, "routed": ROUTED}
+both = pytest.mark.parametrize("entry", STACKS.values(), ids=STACKS)
+MOVES = ("", "leaves", "inner", "root")
+
+
+@pytest.fixture
+def tiny(limits, monkeypatch):
+    """Three messages are a full backlog, and two a long one. A tree that is not lean yet would evict at once."""
+    limits(locamu, KEPT_BYTES=1000, SLOW_LINE_BYTES=300)
+    monkeypatch.setattr(LoCaMu, "_evict_for_backlog", lambda _: None)
+    monkeypatch.setattr(Run, "sheds", True)
+
+
+@pytest.mark.parametrize("f", [0, 1, 2])
+def test_a_sensor_among_forty_has_links_only_to_its_ancestors(f):
+    above = ["r", "r.s", "r.s.g"]
+    sensors = [f"r.s.g.{number}" for number in range(40)]
+    world = w.World(stack(LOCAMU, f=f), above + sensors[:-1], sensors[-1:])
+    world.do(w.JoinStep(sensors[-1], "r.s.g"))
+    world.settle()
+    for name in sensors:
+        assert sorted(world.processes[name].membership.view.near) == above[-f - 1 :]
+
+
+class Old(Neighbourhood):
+    first_stage = ""
+
+
+class Upgrading(Run):
+    """A tree of release 0.4.0, whose nodes are upgraded at random moments. Joiners are upgraded from the start."""
+
+    def __init__(self, entry, seed=0, names=None):
+        super().__init__(replace(entry, membership=Old), seed, names)
+        self.old = [*self.names]
+        self.pace = self.random.choice((1, 0.2, 0.05))
+
+    def upgrade(self, name):
+        self.old.remove(name)
+        if name not in self.gone:
+            self.nodes[name].membership.upgrade()
+            self.nodes[name].membership.changed()
+
+    def join(self, contact, name=""):
+        super().join(contact, name)
+        joiner = self.names[-1]
+        self.nodes[joiner].membership.upgrade()
+        self.links[joiner, contact][0] = Join("waiting")
+
+    def arrive(self):
+        if self.old and self.random.random() < self.pace:
+            self.upgrade(self.random.choice(self.old))
+        return super().arrive()
+
+    def rest(self):
+        while self.old:
+            self.upgrade(self.old[0])
+        # A sideways link stays while a node that is down delays the change.
+        for name in set(self.names) - self.down:
+            for peer in self.down:
+                self.nodes[name].suspect(peer)
+        faults = super().rest()
+        near = {(name, peer) for name in self.names for peer in self.view(name).near}
+        return faults if self.down or near == set(self.pairs) else {*faults, "not lean"}
+
+
+class BehindNat(Run):
+    """Two of the root's children cannot reach each other while they are `apart`."""
+
+    def __init__(self, entry, seed=0):
+        super().__init__(entry, seed, ["r"])
+        self.apart = {("r.a", "r.b"), ("r.b", "r.a")}
+        for name in ("r.a", "r.b", "r.c", "r.a.a", "r.b.b"):
+            self.join(name.rpartition(".")[0], name)
+            self.rest()
+
+    def arrive(self):
+        for one, other in self.apart:
+            if one in self.names and one not in self.down:
+                self.nodes[one].suspect(other)
+        self.stalled |= self.apart
+        return super().arrive()
+
+
+def lean_trial(entry, seed):
+    run = (Upgrading if seed % 3 == 0 else Run)(entry, seed)
+    return faults_of(run, MOVES[seed % 4]), run
+
+
+@both
+def test_a_subscriber_gets_each_message_or_a_gap_ahead_of_its_effects_also_during_an_upgrade(tiny, entry):
+    gaps = 0
+    for seed in range(examples(gate=8, full=600)):
+        faults, run = lean_trial(entry, seed)
+        assert faults == set(), seed
+        gaps += sum(kind == "gap" for kind, *_ in run.history)
+    assert gaps
+
+
+class Unmarked(LoCaMu):
+    def _send(self, peers, copy):
+        super()._send([] if type(copy) is Shed else peers, copy)
+
+
+class MarkedLate(LoCaMu):
+    def _due(self, peer):
+        return sorted(super()._due(peer), key=lambda position: type(self.log.kept[position]) is Shed)
+
+
+@pytest.mark.parametrize(("dissemination", "broken"), [(LoCaMu, None), (Unmarked, "P2"), (MarkedLate, "P3")])
+def test_every_schedule_of_a_backlog_on_a_line_of_three(limits, dissemination, broken):
+    limits(locamu, KEPT_BYTES=300)
+    scripts = {name: (Suspect(name, "c"), Trust(name, "c")) for name in "ab"}
+    line = replace(stack(LOCAMU, children=1), dissemination=dissemination)
+    properties = frozenset({broken} if broken else {"P1", "P2", "P3"})
+    case = Case(line, tuple("abc"), (2, 0, 0), fifo=True, prompt=Promptness.ALL, scripts=scripts, slow_timers=True)
+    outcome = explore(replace(case, properties=properties))
+    assert (outcome.found and outcome.found.violation.property) == broken
+
+
+@both
+def test_a_flood_does_not_displace_a_quiet_topic(limits, entry):
+    limits(locamu, KEPT_BYTES=5000)
+    run = Run(entry, names=["r", "r.a", "r.a.b"])
+    run.toggle("r.a.b", "alarm")
+    run.toggle("r.a.b", "video")
+    run.rest()
+    run.down.add("r.a.b")
+    run.rest()
+    for topic in ["alarm"] * 2 + ["video"] * 100:
+        run.publish("r", topic)
+    run.rest()
+    assert all(0 < run.nodes[name].tables()["kept"] < 20 for name in ("r", "r.a"))
+    run.restart("r.a.b")
+    assert run.faults() == set()
+    assert {topic for kind, _, topic, _ in run.history if kind == "gap"} == {"video"}
+
+
+def test_a_message_that_no_other_node_has_is_not_shed(tiny):
+    run = Run(LOCAMU, names=["r", "r.a"])
+    run.down.add("r")
+    run.rest()
+    for _ in range(10):
+        run.publish("r.a", "")
+    run.rest()
+    run.restart("r")
+    run.rest()
+    assert [kind for kind, name, *_ in run.history if name == "r"] == ["complete", *["deliver"] * 10]
+
+
+class NoVacancy(RoutedLoCaMu):
+    _is_root_vacant = False
+
+
+@pytest.mark.parametrize(("entry", "count"), [(ROUTED, 1), (replace(ROUTED, dissemination=NoVacancy), 0)])
+def test_a_site_that_has_not_heard_of_the_new_root_keeps_its_publications(entry, count):
+    run = Run(entry, names=["r", "r.a", "r.b"])
+    run.remove("r", "evicted")
+    run.nodes["r.a"].membership.evict("r")
+    run.rest()
+    run.stalled |= {("r.a", "r.b"), ("r+", "r.b")}
+    run.join("r.a", "r+")
+    run.flow()
+    run.nodes["r+"].suspect("r.b")
+    run.toggle("r+", "t")
+    run.publish("r.b", "t")
+    while run.arrive() or run.tick():
+        pass
+    run.rest()
+    assert sum(kind == "deliver" and path(name) == "r" for kind, name, *_ in run.history) == count
+
+
+@both
+def test_nodes_that_cannot_reach_each_other_keep_nothing_and_may_meet_at_any_time(entry):
+    for seed in range(examples(gate=4, full=200)):
+        run = BehindNat(entry, seed)
+        run.topics = ["t", "u", ""]
+        run.play(600)
+        if seed % 2:
+            for name in sorted(run.down):
+                run.restart(name)
+            assert run.faults() == set(), seed
+            assert not run.has_entries("near", "routes"), seed
+        run.apart.clear()
+        assert faults_of(run) == set(), seed
+
+
+@both
+def test_nodes_that_cannot_reach_each_other_keep_little_under_steady_traffic(entry):
+    run = BehindNat(entry)
+    run.toggle("r.b", "t")
+    run.rest()
+    for _ in range(40):
+        run.publish("r.a", "t")
+        run.flow()
+        for name in sorted(run.timers):
+            run.nodes[name].timer(run.timers.pop(name))
+    assert run.nodes["r.a"].tables()["kept"] < 10
+    run.toggle("r.b", "t")
+    run.rest()
+    assert not run.has_entries("near")
+
+
+def test_a_node_of_the_old_release_delays_the_change_and_cannot_join_afterwards():
+    run = Upgrading(LOCAMU, names=["r", "r.g", "r.g.a", "r.g.b"])
+    run.pace = 0
+    for name in ("r.g.a", "r", "r.g"):
+        run.upgrade(name)
+        run.flow()
+    assert [run.view(name).stage for name in run.names] == ["waiting", "waiting", "ready", ""]
+    assert run.faults() == set()
+    run.nodes["r.g"].receive("r.g.c", Join())
+    assert "r.g.c" not in run.view("r.g").near
