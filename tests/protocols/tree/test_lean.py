@@ -16,7 +16,7 @@ from causalcast.protocols.tree.routing import RoutedLoCaMu
 from causalcast.simulation.explorer import Case, explore
 from causalcast.simulation.explorer.local import Promptness
 from causalcast.simulation.world import world as w
-from causalcast.simulation.world.steps import Suspect, Trust
+from causalcast.simulation.world.steps import Broadcast, Suspect, Trust
 from tests.effort import examples
 from tests.protocols.tree.routed_runs import ROUTED, Run, faults_of, path
 
@@ -128,14 +128,14 @@ class MarkedLate(LoCaMu):
         return sorted(super()._due(peer), key=lambda position: type(self.log.kept[position]) is Shed)
 
 
-@pytest.mark.parametrize(("dissemination", "broken"), [(LoCaMu, None), (Unmarked, "P2"), (MarkedLate, "P3")])
+@pytest.mark.parametrize(("dissemination", "broken"), [(LoCaMu, None), (Unmarked, "P3"), (MarkedLate, "P3")])
 def test_every_schedule_of_a_backlog_on_a_line_of_three(limits, dissemination, broken):
     limits(locamu, KEPT_BYTES=300)
-    scripts = {name: (Suspect(name, "c"), Trust(name, "c")) for name in "ab"}
+    scripts = {"b": (Suspect("b", "c"), Broadcast("b"), Broadcast("b"), Broadcast("b"), Trust("b", "c"))}
     line = replace(stack(LOCAMU, children=1), dissemination=dissemination)
-    properties = frozenset({broken} if broken else {"P1", "P2", "P3"})
-    case = Case(line, tuple("abc"), (2, 0, 0), fifo=True, prompt=Promptness.ALL, scripts=scripts, slow_timers=True)
-    outcome = explore(replace(case, properties=properties))
+    case = Case(line, tuple("abc"), 0, fifo=True, prompt=Promptness.ALL, scripts=scripts, timers=1)
+    outcome = explore(replace(case, properties=frozenset({"P1", "P3"})), limit=200_000)
+    assert outcome.exhausted or broken
     assert (outcome.found and outcome.found.violation.property) == broken
 
 

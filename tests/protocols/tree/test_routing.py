@@ -54,6 +54,35 @@ def test_one_reader_among_127_nodes_costs_at_most_12_copies(preset):
         assert 0 < Counting.copies <= 12 * counters.broadcasts
 
 
+def test_a_subscription_looks_at_no_row_of_another_topic():
+    class Counting(RoutedLoCaMu):
+        looks = 0
+
+        def _is_on_the_way(self, path, row):
+            Counting.looks += 1
+            return super()._is_on_the_way(path, row)
+
+        def _has(self, peer, row):
+            Counting.looks += 1
+            return super()._has(peer, row)
+
+    def looks_beside(count):
+        names = ["r", "r.a", "r.b", "r.a.1", "r.b.1"]
+        run = started(replace(ROUTED, dissemination=Counting), names, *(("r.b.1", f"t{n}") for n in range(count)))
+        for number in range(count):
+            run.publish("r.a.1", f"t{number}")
+        run.flow()
+        Counting.looks = 0
+        run.toggle("r.a", "t0")
+        while run.links:
+            run.stalled = set(run.links) - {min(run.links)}
+            run.arrive()
+        assert run.nodes["r.a"].subscribing() == {}
+        return Counting.looks
+
+    assert looks_beside(200) == looks_beside(10) > 0
+
+
 SUBSCRIBES = {"a": (Broadcast("a", b"1", "t"), Broadcast("a", b"2", "t")), "c": (Subscribe("c", "t"),)}
 EXPLORED = {
     "a subscription": SUBSCRIBES,
@@ -190,13 +219,13 @@ def seeded(seed, moving=""):
 
 RULES = {
     "twin": (NoTwin, seeded(0)),
-    "name": (NoName, seeded(43)),
-    "fence": (NoFence, seeded(10)),
-    "unsure": (NeverUnsure, seeded(12)),
-    "drain": (NoDrain, seeded(21)),
+    "name": (NoName, seeded(136)),
+    "fence": (NoFence, seeded(18)),
+    "unsure": (NeverUnsure, seeded(10)),
+    "drain": (NoDrain, seeded(27)),
     "regreet": (NoRegreet, evicted_carrier),
-    "orphan": (NoOrphans, seeded(174, "inner")),
-    "borrow": (NoBorrow, seeded(74, "root")),
+    "orphan": (NoOrphans, seeded(17, "inner")),
+    "borrow": (NoBorrow, seeded(94, "root")),
     "linger": (NoLinger, fenced_leaver),
 }
 

@@ -424,14 +424,25 @@ class LoCaMu(Dissemination):
 
     def report(self, peer: ProcessId) -> None:
         """Tell a near node the rows that changed since it was last told."""
+        self._report_rows(peer, [*self.log.seen | (self.log.links[peer].shown or {})])
+
+    def _report_rows(self, peer: ProcessId, rows: Iterable[Row]) -> None:
         log = self.log
-        link = self.log.links[peer]
+        link = log.links[peer]
+        is_first = link.shown is None
         shown = link.shown or {}
-        rows = {row: (count, row in log.positions) for row, count in log.seen.items() if self._carries(peer, row)}
-        news = tuple((*row, *rows.get(row, UNKNOWN)) for row in rows | shown if rows.get(row) != shown.get(row))
-        if news or link.shown is None:
-            self._port.send((peer,), Heard(news))
-        link.shown = rows
+        link.shown = shown
+        news = []
+        for row in rows:
+            is_told = row in log.seen and self._carries(peer, row)
+            state = (log.seen[row], row in log.positions) if is_told else UNKNOWN
+            if state != shown.get(row, UNKNOWN):
+                news.append((*row, *state))
+                shown[row] = state
+            if not is_told:
+                shown.pop(row, None)
+        if news or is_first:
+            self._port.send((peer,), Heard(tuple(news)))
 
     # the bound on a backlog
 

@@ -27,6 +27,7 @@ and waits while a node on that way is down. A subscriber may also get some earli
 The order *between* topics holds only while no node is routed around and no subscription changes.
 
 Cost: a copy for each node on the way to the root and each carrier; a `Route` for each topic that a near node carries.
+A subscription walks the rows and messages of its own topic only.
 """
 
 from __future__ import annotations
@@ -37,7 +38,7 @@ from typing import TYPE_CHECKING, ClassVar, Final, Literal
 import msgspec
 
 from causalcast.model import ProtocolViolationError
-from causalcast.protocols.tree.locamu import LoCaMu
+from causalcast.protocols.tree.locamu import UNKNOWN, LoCaMu
 from causalcast.protocols.tree.messages import (
     PATH_END,
     Admit,
@@ -56,6 +57,7 @@ from causalcast.protocols.tree.messages import (
     Vouched,
     Want,
 )
+from causalcast.protocols.tree.row_index import RowIndex
 from causalcast.protocols.tree.shape import distance, hops_to_scope, is_within, layout, parent
 
 if TYPE_CHECKING:
@@ -63,7 +65,7 @@ if TYPE_CHECKING:
 
     from causalcast.model import ProcessId
     from causalcast.protocols.port import Port, Timer, WireMessage
-    from causalcast.protocols.tree.locamu import NearLink
+    from causalcast.protocols.tree.locamu import NearLink, TreeLog
     from causalcast.protocols.tree.messages import Row
     from causalcast.protocols.tree.neighbourhood import Neighbourhood
 
@@ -137,6 +139,14 @@ class RoutedLoCaMu(LoCaMu):
         near = neighbourhood.view.near
         parents = {peer: self._parent_of(position.path) for peer, position in near.items()}
         self.routes = Routes(greeted=dict.fromkeys(near, 0), parents=parents)
+        self._index = RowIndex()
+
+    def restore(self, log: TreeLog) -> None:
+        super().restore(log)
+        self._index.rebuild(log)
+
+    def _note(self, row: Row) -> None:
+        self._index.add(row)
 
     # ------------------------------------------------------------------ the application
 
@@ -277,6 +287,7 @@ class RoutedLoCaMu(LoCaMu):
         is_ignored = self._is_fenced(sender, self._route(copy.topic)) or not self._is_mine(copy.row)
         if is_ignored and link.told is not None:
             link.told[copy.row] = (copy.counter, True)
+            self._note(copy.row)
         else:
             super()._copy(sender, link, copy)
 
@@ -335,9 +346,9 @@ class RoutedLoCaMu(LoCaMu):
             self.routes.greeted[sender] = max(term, self.routes.greeted[sender])
         route.carriers[sender] = term
         _supersede(route, sender, term)
-        self.report(sender)
+        self._report_topic(sender, topic)
         self._port.send((sender,), Open(topic))
-        self._serve_anew(sender)
+        self._serve_topic_anew(sender, topic)
 
     def _opened(self, sender: ProcessId, topic: str, route: Route) -> None:
         if sender not in route.unopened:
@@ -345,12 +356,35 @@ class RoutedLoCaMu(LoCaMu):
         route.unopened[sender] -= 1
         if not route.unopened[sender]:
             del route.unopened[sender]
-            self._serve_anew(sender)
+            self._serve_topic_anew(sender, topic)
 
     def _serve_anew(self, peer: ProcessId) -> None:
         self.log.links[peer].served = 0
         if peer in self._direct:
             self.serve(peer)
+
+    def _serve_topic_anew(self, peer: ProcessId, topic: str) -> None:
+        """Serve `peer` also those messages of `topic` that were passed over, or that its fence has ignored."""
+        if not self._around.view.stage:
+            self._serve_anew(peer)  # a journal of release 0.4.0 must replay to the same frames
+            return
+        log = self.log
+        link = log.links[peer]
+        due = [position for position in self._positions_of(topic) if self._lacks(peer, log.kept[position])]
+        if peer in self._direct:
+            for position in due:
+                self._send([peer], log.kept[position])
+        elif due:
+            link.served = min(link.served, due[0])
+
+    def _positions_of(self, topic: str) -> list[int]:
+        return sorted(position for row in self._index.of(topic) for position in self.log.positions.get(row, ()))
+
+    def _report_topic(self, peer: ProcessId, topic: str) -> None:
+        if self._around.view.stage:
+            self._report_rows(peer, self._index.of(topic))
+        else:
+            self.report(peer)  # as in `_serve_topic_anew`
 
     def report(self, peer: ProcessId) -> None:
         is_first = self.log.links[peer].shown is None
@@ -415,9 +449,9 @@ class RoutedLoCaMu(LoCaMu):
         self.routes.term += 1
         route.named[child] = self.routes.term
         is_needed = self._need_of(child)
-        copies = (copy for copy in log.kept.values() if copy.topic == topic)
+        copies = (log.kept[position] for position in self._positions_of(topic))
         self._hand(child, (copy for copy in copies if is_needed(copy) or self._is_on_the_way(path, copy.row)))
-        rows = (row for row in log.seen if row[1] == topic and not self._is_on_the_way(path, row))
+        rows = (row for row in self._index.of(topic) if row in log.seen and not self._is_on_the_way(path, row))
         self._port.send((child,), Admit(topic, self.routes.term, tuple((*row, log.seen[row]) for row in rows)))
         self._name(child, topic)
 
@@ -438,7 +472,7 @@ class RoutedLoCaMu(LoCaMu):
     def _greet(self, peers: list[ProcessId], topic: str, route: Route) -> None:
         for peer in peers:
             route.unopened[peer] = route.unopened.get(peer, 0) + 1
-            self.report(peer)
+            self._report_topic(peer, topic)
         self._port.send(peers, Carry(topic, route.term))
 
     def _has_all_from_below(self, topic: str) -> bool:
@@ -449,27 +483,31 @@ class RoutedLoCaMu(LoCaMu):
             is_far = distance(self._path, self._around.view.near[peer].path) == self._around.reach
             if self._is_unsure(peer, topic) and not (is_far and self._voucher(peer)):
                 return False
-            for row, (counter, keeps) in (link.told or {}).items():
-                if keeps and row[1] == topic and counter > seen.get(row, 0) and self._is_on_the_way(self._path, row):
+            for row in self._index.of(topic):
+                counter, keeps = (link.told or {}).get(row, UNKNOWN)
+                if keeps and counter > seen.get(row, 0) and self._is_on_the_way(self._path, row):
                     return False
         return True
 
     def _is_drained(self, topic: str, end: int) -> bool:
         """Whether no message of `topic` before the position `end` is kept any more."""
-        return all(positions[0] >= end for row, positions in self.log.positions.items() if row[1] == topic)
+        positions = self.log.positions
+        return all(positions[row][0] >= end for row in self._index.of(topic) if row in positions)
 
     def _quit(self, topic: str, route: Route) -> None:
         seen = self.log.seen
         route.phase = ""
         route.term = 0
         route.drain = None
-        for row in [row for row in seen if row[1] == topic and not self._is_on_the_way(self._path, row)]:
-            self._drop_up_to(row, seen.pop(row))
+        for row in self._index.of(topic):
+            if row in seen and not self._is_on_the_way(self._path, row):
+                self._drop_up_to(row, seen.pop(row))
         self._port.send(self._in_exchange(), Quit(topic))
         self._wake()
 
     def timer(self, timer: Timer) -> None:
         super().timer(timer)
+        self._index.prune(self.log)
         if not self._around.view.contact:
             for topic in [topic for topic, route in self.routes.topics.items() if route.phase and not route.subscribed]:
                 self._settle(topic)
