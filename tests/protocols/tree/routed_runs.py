@@ -366,7 +366,9 @@ class Checker:
         if (node, message) in self.missed:
             return False
         at = (node, self.topic_of[message])
-        return at in self.since and (message > self.since[at] or (not self.sheds and self.causes[message] & self.got[at]))
+        return at in self.since and (
+            message > self.since[at] or (not self.sheds and self.causes[message] & self.got[at])
+        )
 
     def _deliver(self, node, topic, message, past):
         mine = self.has.setdefault(node, set())

@@ -14,8 +14,8 @@ Three rules of ours keep a backlog from harming anybody. They apply in a lean tr
 
 | Rule | What it says | Method |
 |---|---|---|
-| shed | Beyond `KEPT_BYTES` for absent nodes, a `Shed` replaces the oldest messages of the largest rows | `_shed` |
-| patience | A node that returns to a backlog gets it from the nearest node alone, while it makes progress | `returned` |
+| shed | Beyond `KEPT_BYTES` for absent nodes, a `Shed` replaces half of the largest rows | `_shed` |
+| patience | A node that returns gets its backlog from the nearest node alone, while it makes progress | `returned` |
 | vouch | For a node on another branch that was never reached, as behind NAT, their fork's word counts | `_voucher` |
 
 | Algorithm 1 | Here |
@@ -57,7 +57,7 @@ KEPT_BYTES: Final = 256 * 2**20
 SLOW_LINE_BYTES: Final = 32 * 2**10
 """What a slow line carries between two timers. A smaller backlog may cross it twice."""
 PATIENCE_TIMERS: Final = 8
-"""For so many timers without progress, a node that has returned is left to a nearer node, which may still be dialling."""
+"""For so many timers without progress, a node that has returned is left to a nearer node, which may be dialling."""
 BYTES_PER_COPY: Final = 256
 """The memory of a kept message beside its payload, about."""
 UNKNOWN: Final = (0, False)
@@ -355,7 +355,7 @@ class LoCaMu(Dissemination):
             self._wake()
 
     def _collect_garbage(self) -> list[tuple[str, str, int]]:
-        """Drop messages and forget rows. Return the rows that were dropped in part, each with the last number dropped."""
+        """Drop messages and forget rows. Return the rows that were dropped in part, each with its last number gone."""
         log = self.log
         vouchers = {peer: voucher for peer in log.links if (voucher := self._voucher(peer))}
         for peer, voucher in vouchers.items():

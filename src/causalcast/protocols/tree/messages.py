@@ -55,7 +55,7 @@ class PathCopy(Copy, frozen=True, array_like=True, gc=False, tag=159):
 
 
 class Shed(Copy, frozen=True, array_like=True, gc=False, tag=190):
-    """Stands for the messages `first` to `counter` of a row, which a node had no room to keep. It travels as they do."""
+    """Stands for the messages `first` to `counter` of a row, which were not kept. It travels as they do."""
 
     first: Annotated[int, msgspec.Meta(ge=1)]
     row_origin: str

@@ -8,7 +8,17 @@ from typing import TYPE_CHECKING, ClassVar, Final, cast
 
 import msgspec
 
-from causalcast.model import Gap, MembershipChanged, Message, NotAMemberError, Roster, Subscribed, Tag, TopicError, Unsubscribed
+from causalcast.model import (
+    Gap,
+    MembershipChanged,
+    Message,
+    NotAMemberError,
+    Roster,
+    Subscribed,
+    Tag,
+    TopicError,
+    Unsubscribed,
+)
 from causalcast.protocols.ordering import Ordering
 from causalcast.protocols.stack import Stack, StackProcess
 from causalcast.protocols.topics import check_topic
