@@ -27,9 +27,8 @@ MOVES = ("", "leaves", "inner", "root")
 
 @pytest.fixture
 def tiny(limits, monkeypatch):
-    """Three messages are a full backlog, and two a long one. A tree that is not lean yet would evict at once."""
+    """Three messages are a full backlog, and two a long one."""
     limits(locamu, KEPT_BYTES=1000, SLOW_LINE_BYTES=300)
-    monkeypatch.setattr(LoCaMu, "_evict_for_backlog", lambda _: None)
     monkeypatch.setattr(Run, "sheds", True)
 
 
@@ -46,6 +45,11 @@ def test_a_sensor_among_forty_has_links_only_to_its_ancestors(f):
 
 class Old(Neighbourhood):
     first_stage = ""
+
+    def evict(self, peer):
+        """Only the operator evicts. The rule of 0.4.0 would take every suspect at a tiny limit."""
+        if peer in self._port.run.gone:
+            super().evict(peer)
 
 
 class Upgrading(Run):
