@@ -42,6 +42,7 @@ nav:
       - Measuring on Spark: research/measuring.md
       - From a protocol to a paper's figure: research/paper.md
       - Overlays: research/overlays.md
+      - Topics on a hypercube: research/vcube-ps.md
       - Multicast over a tree: research/locamu.md
       - Stacks side by side: research/comparisons.md
       - Reproduction: research/reproduction.md

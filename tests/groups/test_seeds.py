@@ -19,7 +19,6 @@ PLANS = sorted(Path(__file__).with_name("plans").glob("*.json"))
 KNOWN_FAULTS = {
     9: {"status"},
     "the_parent_of_a_node_behind_nat_moves": {"status"},
-    "a_subscription_on_a_cube_is_made_in_a_long_partition": {"order", "lost"},
 }
 """By seed or plan, the kinds of failure that it shows until the product is fixed. Each must show."""
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from causalcast.model.events import Lost
+    from causalcast.model.events import Gap, Lost
 
 
 class CausalcastError(Exception):
@@ -104,6 +104,18 @@ class TopicError(CausalcastError, ValueError):
 
 class SubscriptionTimeoutError(CausalcastError, TimeoutError):
     """A subscription was not complete in time. It stays asked for, and the message names whom it awaits."""
+
+
+class GapError(CausalcastError):
+    """The iteration of a topic has come to messages that this member will never get. Iterate again to go on."""
+
+    def __init__(self, gaps: tuple[Gap, ...]) -> None:
+        count = sum(gap.last - gap.first + 1 for gap in gaps)
+        super().__init__(
+            f"{count:,} messages of the topic {gaps[0].topic!r} were not kept for this member; "
+            "catch GapError, and iterate the topic again for the messages that follow"
+        )
+        self.gaps = gaps
 
 
 class LastHolderError(CausalcastError, RuntimeError):

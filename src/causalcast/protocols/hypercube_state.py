@@ -146,6 +146,7 @@ class TopicState(StoredAttributes, array_like=True):
     retained_in: list[int] = []
     unretained: dict[int, Pair] = {}
     left_for: int = 0
+    unsendable: dict[int, int] = {}
 
 
 class PubSubState(StoredAttributes, Generic[M], array_like=True):

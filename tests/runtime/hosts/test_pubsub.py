@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 
 import pytest
 
@@ -298,26 +297,5 @@ def test_a_topic_that_was_left_is_freed_and_goes_on_counting_also_after_a_restar
             await writer.group.close()
             [writer] = await members.start("a", journal=True)
         assert [event.message.tag.counter for event in reader.delivered] == [1, 1, 1, 1, 2]
-
-    play(scene, "vcube-ps", "ab")
-
-
-def test_a_stuck_subscriber_makes_its_publisher_wait_and_is_named(play, limits):
-    limits(RETAINED_BYTES=100_000, QUEUED_EVENTS=4)
-
-    async def scene(members):
-        writer, reader = await members.start("a", "b")
-        await subscribe("t", writer, reader)
-        reader.pause()
-        sent = 0
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(60):
-                while sent < 100:
-                    await writer.group.topic("t").publish(bytes(10_000))
-                    sent += 1
-        assert sent < 50
-        assert writer.group.status().obstacle.startswith("b,")
-        reader.resume()
-        await reader.until_delivered(sent)
 
     play(scene, "vcube-ps", "ab")

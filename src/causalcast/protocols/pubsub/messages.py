@@ -180,7 +180,7 @@ class Aware(WireMessage, frozen=True, array_like=True, gc=False, tag=56):
     change: int
     """The one that it answers."""
     lost: tuple[int, ...]
-    """Slot, counter, ...: of that publisher everything up to it is no longer there to be sent again."""
+    """Slot, counter, ...: the subscriber must skip that publisher's publications up to it, see `lost_to`."""
     words: tuple[int, ...]
     """All that the sender knows of subscriptions, its own among them."""
 

@@ -82,6 +82,7 @@ class PubSubTopic:
         "stage",
         "unaware",
         "unretained",
+        "unsendable",
         "view",
         "viewing",
         "waiting",
@@ -123,6 +124,8 @@ class PubSubTopic:
         """How many periods have ended since the topic was left."""
         self.forgotten: list[int] = []
         """By publisher: the last one that was retained and is not any more; empty if there is none."""
+        self.unsendable: dict[int, int] = {}
+        """By publisher: the last one that was skipped here, or is a direct cause of one that is `forgotten`."""
         self.unaware: dict[int, int] = {}
         """By slot of a subscriber: the set of those who may not know of it, for they were not waited for. They are sent
         what is published, and not relied on to send it on."""
@@ -285,6 +288,7 @@ class PubSubTopic:
             forgotten[slot] = max(forgotten[slot], oldest.counter)
             self.retained_earlier -= len(oldest.earlier)
             self.retained_bytes -= oldest.memory
+            _add_barriers(self.unsendable, (*oldest.earlier, oldest))
         del self.retained[:count]
         del self.retained_in[:count]
 
@@ -292,12 +296,35 @@ class PubSubTopic:
         """Slot, counter, ...: up to where publications are delivered, or were before the subscription."""
         return tuple(each for entry in enumerate(self.last) if entry[1] for each in entry)
 
-    def lost(self, slot: int, counter: int, slots: dict[ProcessId, int]) -> Iterator[Publication]:
-        """What can be delivered now that nothing of `slot` up to `counter` will come any more."""
-        if counter > self.last[slot]:
-            self.reach(slot, counter)
-            missing = [each for each in (*self.waiting, *self.aside) if each[0] == slot and each[1] <= counter]
-            yield from self._deliverable([freed for key in missing for freed in self._freed(key)], slots)
+    def lost_to(self, delivered: dict[int, int], slots: dict[ProcessId, int]) -> dict[int, int]:
+        """Return, by publisher, up to where a subscriber must skip that has `delivered` so much and gets `retained`.
+
+        The result is empty if nothing that the subscriber lacks is forgotten. Otherwise it is closed under causality.
+        For example, b:1 answers a:1 but came first, and only b:1 is forgotten. The barrier of b:2 names b:1 alone. A
+        subscriber that skipped only b:1 could deliver b:2 before its cause a:1, so it must skip a:1 too.
+        """
+        if all(counter <= delivered.get(slot, 0) for slot, counter in enumerate(self.forgotten)):
+            return {}
+        lost = {slot: max(counter, self.unsendable.get(slot, 0)) for slot, counter in enumerate(self.forgotten)}
+        unsettled = [each for wave in self.retained for each in (*wave.earlier, wave)]
+        while skipped := [each for each in unsettled if each.counter <= lost[slots[each.origin]]]:
+            unsettled = [each for each in unsettled if each.counter > lost[slots[each.origin]]]
+            _add_barriers(lost, skipped)
+        # Of a publication that is not delivered here, this process does not know all causes.
+        return {slot: min(counter, self.last[slot]) for slot, counter in lost.items() if counter and self.last[slot]}
+
+    def skip(self, lost: dict[int, int], slots: dict[ProcessId, int]) -> Iterator[Publication]:
+        """Wait no longer for the publications up to `lost`, by publisher. Yields what can be delivered now."""
+        self._pass_over(lost.items())
+        missing = [each for each in (*self.waiting, *self.aside) if each[1] <= lost.get(each[0], 0)]
+        return self._deliverable([freed for key in missing for freed in self._freed(key)], slots)
+
+    def _pass_over(self, cut: Iterable[tuple[int, int]]) -> None:
+        """Count all up to `cut`, which is closed under causality, as delivered."""
+        for slot, counter in cut:
+            self.unsendable[slot] = max(counter, self.unsendable.get(slot, 0))
+            if counter > self.last[slot]:
+                self.reach(slot, counter)
 
     def set_aside(self, slot: int, counter: int, slots: dict[ProcessId, int]) -> list[tuple[int, int]]:
         """Expect no longer that what waits for this publication can be delivered; returns its slots and counters."""
@@ -361,9 +388,7 @@ class PubSubTopic:
 
     def started(self, before: Iterable[tuple[int, int]]) -> list[Publication]:
         """The subscription is complete: `before` is what was published until then. What came since, to be looked at."""
-        for slot, counter in before:
-            if counter > self.last[slot]:
-                self.reach(slot, counter)
+        self._pass_over(before)
         early = self.early
         self.early = {}
         return [publication for (slot, counter), publication in early.items() if counter > self.last[slot]]
@@ -415,3 +440,13 @@ class PubSubTopic:
             "joining": len(self.joining),
             "queue": len(self.queue),
         }
+
+
+def _add_barriers(counters: dict[int, int], publications: Iterable[Publication]) -> None:
+    """Raise `counters`, by publisher, so that they cover the direct causes of `publications`."""
+    for publication in publications:
+        numbers = iter(publication.past)
+        for slot in numbers:
+            counter = next(numbers)
+            if slot not in counters or counter > counters[slot]:
+                counters[slot] = counter

@@ -38,7 +38,7 @@ sent again only as a whole, so all that follows holds with "wave" for "publicati
 
 **Crashes** are not in the thesis. `suspect` says who is taken for crashed, and `trust` that it was a mistake; nothing
 here finds that out, and until it is said what is sent to a crashed member is waited for. Waves take the next of a
-cluster (see `waves`); a suspicion that is wrong costs copies, and no message unless more than `RETAINED` are published
+cluster (see `waves`); a suspicion that is wrong costs copies, and a gap only if more than `RETAINED` are published
 past a new subscriber, or they expire (see `expiry`), before those who do not know of it do. De Araujo 2019, section
 6.2.2.1, leaves open what becomes of publications and subscriptions; this is ours. Two things can go wrong, and each has
 its remedy.
@@ -56,7 +56,8 @@ not know of the subscriber yet, what it publishes does not go there, and it send
 * counts them as subscribers until they decline.
 * tells each of them, once it is complete, since when it subscribes (`Since`). Who is alive answers with all that it
   knows of subscriptions (`Aware`), preceded by what it has published and received since (`Missed`, at most the last
-  `RETAINED`). Then S asks everybody again, with fewer names.
+  `RETAINED`). What is no longer retained S skips, together with its causes, and it names all that in a `Gap` before it
+  delivers any effect. Then S asks everybody again, with fewer names.
 * asks everybody again, too, if publications of those of them that it suspects wait for others of theirs. If nobody has
   these, they are gone with their publishers, or were everywhere before the subscription: what waits for them is set
   aside, and not delivered unless they come after all.
@@ -70,6 +71,8 @@ from msgspec.structs import replace
 
 from causalcast.model import (
     Delivered,
+    Gap,
+    MembershipChanged,
     NotAMemberError,
     ProtocolViolationError,
     Subscribed,
@@ -155,6 +158,7 @@ class VCubePS(Dissemination):
         "_topics",
         "_waves",
         "budget",
+        "names_gaps",
         "queued_bytes",
         "tally",
         "wave_bytes",
@@ -163,6 +167,8 @@ class VCubePS(Dissemination):
     def __init__(self, port: Port, membership: VCube, *, wave_bytes: int = 0) -> None:
         self.wave_bytes = wave_bytes
         """How large a wave of several publications may be. With 0, each publication is a wave."""
+        self.names_gaps = True
+        """False only in the replay of a journal of release 0.4 or earlier, which skipped publications silently."""
         self._port = port
         self._membership = membership
         self._waves = Waves(port, membership, self)
@@ -248,6 +254,15 @@ class VCubePS(Dissemination):
                 children = (membership.roster.names[wave.children[cluster - 1]] for cluster in members_of(wave.awaited))
                 found[name] = (*found.get(name, ()), *children)
         return found
+
+    def has_short_queue(self, name: str, size: int) -> bool:
+        """Whether the own publications that wait for their turn in the topic `name` take less than `size` bytes."""
+        topic = self._topics.get(name)
+        for operation in () if topic is None else topic.queue:
+            size -= operation.memory if isinstance(operation, Publication) else 0
+            if size <= 0:
+                return False
+        return True
 
     def is_subscribing(self, name: str) -> bool:
         """Whether the subscription to `name` is asked for, and not complete."""
@@ -784,7 +799,7 @@ class VCubePS(Dissemination):
             slots = self._membership.roster.slots
             after = dict(zip(since.last[::2], since.last[1::2], strict=True))
             topic.forget(slots)
-            lost = tuple(each for entry in enumerate(topic.forgotten) if entry[1] for each in entry)
+            lost = tuple(each for entry in topic.lost_to(after, slots).items() for each in entry)
             for publication in topic.retained:
                 if publication.counter > after.get(slots[publication.origin], 0) and slots[publication.origin] != peer:
                     self._send(peer, Missed(publication))
@@ -803,13 +818,28 @@ class VCubePS(Dissemination):
         if topic is None or topic.stage is not Stage.IN or topic.change != aware.change:
             return
         self._learn(topic, aware.words)
-        for slot, counter in zip(aware.lost[::2], aware.lost[1::2], strict=True):
-            for each in topic.lost(slot, counter, self._membership.roster.slots):
-                self._deliver(each)
+        lost = dict(zip(aware.lost[::2], aware.lost[1::2], strict=True))
+        for cut in [lost] if self.names_gaps else [{slot: counter} for slot, counter in lost.items()]:
+            self._skip(topic, cut)
         unaware = topic.unaware.get(own, 0)
         if unaware >> peer & 1:
             topic.not_reached(own, unaware & ~(1 << peer))
             self._ask(topic)
+
+    def _skip(self, topic: PubSubTopic, cut: dict[int, int]) -> None:
+        """Name the publications up to `cut` that were not delivered in a gap, and then deliver what waited for them."""
+        roster = self._membership.roster
+        gaps = tuple(
+            Gap(roster.names[slot], topic.last[slot] + 1, counter, topic.name)
+            for slot, counter in cut.items()
+            if counter > topic.last[slot]
+        )
+        if not gaps:
+            return
+        if self.names_gaps:
+            self._port.announce(MembershipChanged(missed=gaps))
+        for each in topic.skip(cut, roster.slots):
+            self._port.deliver(each.message(roster))
 
     def _learn(self, topic: PubSubTopic, words: tuple[int, ...]) -> None:
         if topic.viewing:
@@ -851,9 +881,6 @@ class VCubePS(Dissemination):
                 gone.extend(each for each in topic.set_aside(slot, counter, slots) if each in topic.waiting)
 
     # ------------------------------------------------------------------ inside
-
-    def _deliver(self, publication: Publication) -> None:
-        self._port.deliver(publication.message(self._membership.roster))
 
     def _send(self, slot: int, message: Handover | Since | Aware | Missed) -> None:
         self._port.send((self._membership.roster.names[slot],), message)

@@ -65,7 +65,11 @@ class TreeOrdering(Ordering):
         if topic:
             check_topic(topic)
         if hops_to_scope(view.path, topic):
-            raise TopicError(f"{view.path!r} lies outside of {topic!r}: write this node or one above it after the @")
+            raise TopicError(
+                f"{view.path!r} lies outside of {topic!r}: write this node or one above it after the @. The last @ "
+                f"always begins a scope, so if it is part of the name, write it as %40, or append "
+                f"@{view.path.partition('.')[0]} for the whole tree"
+            )
 
     def broadcast(self, payload: bytes, topic: str = "") -> Tag:
         """Publish, subscribed or not. Raises `NotAMemberError`, and `TopicError` outside of the topic's scope."""

@@ -31,8 +31,10 @@ from causalcast.protocols.parameters import configured
 from causalcast.protocols.pubsub.messages import Publication
 from causalcast.protocols.pubsub.vcube_ps import VCubePS
 from causalcast.runtime.hosts.fixed import FixedHost
+from causalcast.runtime.hosts.stuck_reader import StuckReader, shed
 from causalcast.runtime.hosts.suspicion import Detector
-from causalcast.runtime.journal.inputs import Aged, WavesWidened
+from causalcast.runtime.journal.inputs import Aged, Shed, WavesWidened
+from causalcast.runtime.journal.replay import GAPLESS_RELEASES
 from causalcast.runtime.limits import ASK_S, DETECTIONS, LINGER_S, RETAINED_BYTES, SUSPECT_S, UNUSED_S, WAVE_BYTES
 from causalcast.runtime.links.sparse_mesh import SparseMesh
 
@@ -40,14 +42,14 @@ if TYPE_CHECKING:
     import asyncio
     from collections.abc import Collection, Sequence
 
-    from causalcast.model import ProcessId, Tag
+    from causalcast.model import Event, ProcessId, Tag
     from causalcast.protocols import Stack
     from causalcast.protocols.membership.vcube import VCube
     from causalcast.protocols.stack import StackProcess
     from causalcast.runtime.hosts.settings import Settings
     from causalcast.runtime.journal.inputs import AnyInput
     from causalcast.runtime.journal.journal import Journal
-    from causalcast.runtime.journal.snapshot import SentMessage
+    from causalcast.runtime.journal.snapshot import RecoveredSteps, SentMessage
     from causalcast.runtime.links.link import DurableLink
     from causalcast.runtime.transport.identity import Identity
 
@@ -75,7 +77,9 @@ class CubeHost(FixedHost):
         self._is_running = False
         self._aging: asyncio.TimerHandle | None = None
         """The timer that ends the present period of `vcube-ps`."""
+        self._reader = StuckReader(self)
         super().__init__(me, stack, settings, journal)
+        self.paces_topics = self._pubsub is not None
 
     @property
     def _cube(self) -> VCube:
@@ -108,8 +112,29 @@ class CubeHost(FixedHost):
             pubsub.wave_bytes = entry.size
         elif isinstance(entry, Aged) and (pubsub := self._pubsub) is not None:
             pubsub.age(entry.budget)
+        elif isinstance(entry, Shed):
+            gaps = shed(self.queue, entry.size)
+            self.queue_rewrites += 1
+            if gaps and not self._is_replaying:
+                self._report_gaps(gaps)
         else:
             super()._act(entry)
+
+    def recover(self) -> RecoveredSteps | None:
+        past = super().recover()
+        if (pubsub := self._pubsub) is not None:
+            pubsub.names_gaps = True
+        return past
+
+    def _repeat(self, entry: AnyInput) -> tuple[int, SentMessage | Event | None] | None:
+        if (pubsub := self._pubsub) is not None:
+            pubsub.names_gaps = not self._replay.writer.startswith(GAPLESS_RELEASES)
+        return super()._repeat(entry)
+
+    def _after_input(self, link: DurableLink | None) -> None:
+        super()._after_input(link)
+        if self._reader.is_stuck and link is not None:
+            self._reader.limit_queue()
 
     def _age(self) -> None:
         """End a period of `vcube-ps`. An idle member records nothing."""
@@ -118,6 +143,7 @@ class CubeHost(FixedHost):
             self._aging = self._loop.call_later(SUSPECT_S, self._age)
             if pubsub.budget != RETAINED_BYTES or pubsub.can_expire:
                 self.perform(Aged(RETAINED_BYTES))
+            self._reader.look()
 
     def sent(self, tag: Tag, topic: str, payload: bytes) -> SentMessage:
         if self._pubsub is not None:
@@ -129,6 +155,13 @@ class CubeHost(FixedHost):
     def has_room(self) -> bool:
         pubsub = self._pubsub
         return super().has_room() and (pubsub is None or pubsub.queued_bytes < RETAINED_BYTES)
+
+    def has_room_in(self, topic: str) -> bool:
+        # A topic whose subscriber is slow may have used up the budget. Each other topic can still fill its next wave.
+        pubsub = self._pubsub
+        return self.has_room() or (
+            pubsub is not None and super().has_room() and pubsub.has_short_queue(topic, WAVE_BYTES)
+        )
 
     @property
     def obstacle(self) -> str:

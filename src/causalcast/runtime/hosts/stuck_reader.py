@@ -1,0 +1,162 @@
+"""On `vcube-ps`, a reader that is stuck loses messages, so that it holds up nobody for long.
+
+A member whose queue is full stops reading. That paces the publishers of its topics, which is right for a slow reader.
+But it also stops the waves that pass through the member, every subscription among them. So a member whose application
+has taken nothing for `STUCK_S` reads on, and beyond a larger bound it replaces the oldest messages by gaps.
+
+The member decides this itself, because only it can tell a slow reader from a stuck one: to its peers, both acknowledge
+nothing for minutes. If they suspected it instead, their links to it would fill, and they would give it up for good.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections import Counter
+from typing import TYPE_CHECKING
+
+from causalcast.model import Delivered, Gap, MembershipChanged
+from causalcast.protocols.pubsub.messages import BYTES_PER_PUBLICATION
+from causalcast.runtime.journal.inputs import Shed
+from causalcast.runtime.limits import QUEUED_BYTES, STUCK_S
+
+if TYPE_CHECKING:
+    from collections import deque
+    from collections.abc import Iterable
+
+    from causalcast.model import Event, Message
+    from causalcast.runtime.hosts.durable import DurableHost
+
+
+class StuckReader:
+    """Watches whether the application of a host takes its messages, and bounds the queue while it does not.
+
+    The application may iterate topics separately. It counts as stuck while it takes neither the oldest message of all,
+    nor the oldest of the topic that has most of the queue.
+    """
+
+    def __init__(self, host: DurableHost) -> None:
+        self.is_stuck = False
+        self._host = host
+        self._oldest: dict[str, Message] = {}
+        """The oldest message of each topic at the last look, in the order of the queue. Empty while there is room."""
+        self._moved_at = 0.0
+        """The loop time of the last look that found room or progress."""
+        self._measure_at = (0, 0)
+        """The length of the queue, and the bytes read in all, at either of which the queue is next measured."""
+
+    def look(self) -> None:
+        """Find out whether the reader is stuck. That costs O(queue), so call it every few seconds."""
+        host = self._host
+        now = asyncio.get_running_loop().time()
+        before = self._oldest
+        self._oldest = _oldest(host.queue) if self.is_stuck or not host.has_spare_room else {}
+        if self._has_moved(before):
+            self._moved_at = now
+        is_stuck = now - self._moved_at >= STUCK_S
+        if is_stuck == self.is_stuck:
+            return
+        self.is_stuck = is_stuck
+        host.add_waiting(1 if is_stuck else -1)
+        if is_stuck:
+            topic = _sizes(host.queue).most_common(1)[0][0]
+            host.log(
+                logging.WARNING,
+                f"its application has taken no message of {topic!r} for {STUCK_S:g} s; the group waits for it no "
+                "longer, and it will miss messages if it stays stuck",
+            )
+
+    def _has_moved(self, before: dict[str, Message]) -> bool:
+        if not (before and self._oldest):
+            return True
+        largest = _sizes(self._host.queue).most_common(1)[0][0]
+        watched = {next(iter(before)), largest} & before.keys()
+        return any(before[topic] is not self._oldest.get(topic) for topic in watched)
+
+    def limit_queue(self) -> None:
+        """Shed messages if the queue of the stuck reader has reached its bound. Call this after each read."""
+        host = self._host
+        read = host.mesh.traffic.unpacked
+        if len(host.queue) < self._measure_at[0] and read < self._measure_at[1]:
+            return
+        self.look()
+        if self.is_stuck and _sizes(host.queue).total() >= QUEUED_BYTES * 3 // 2:
+            host.perform(Shed(QUEUED_BYTES))
+            self._oldest = _oldest(host.queue)
+        step = QUEUED_BYTES // 8
+        self._measure_at = (len(host.queue) + step // BYTES_PER_PUBLICATION, read + step)
+
+
+def shed(queue: deque[Event], size: int) -> list[Gap]:
+    """Replace the oldest messages of the largest topics by gaps, until the others take at most `size` bytes.
+
+    A topic's gaps, those of earlier calls included, become one event in the place of the first. Returns the new gaps.
+    A replay of the journal calls this too, so a change of the result needs a new kind of input.
+    """
+    sizes = _sizes(queue)
+    excess = sizes.total() - size
+    due: dict[str, int] = {}
+    for topic, held in sizes.most_common():
+        if excess > 0:
+            due[topic] = min(held, excess)
+            excess -= held
+    kept: list[Event | str] = []  # a topic's name marks the place of its gaps
+    gaps: dict[str, list[Gap]] = {}
+    dropped: list[Gap] = []
+    for event in queue:
+        named = _as_gaps(event)
+        if not named or due.get(topic := named[0].topic, 0) <= 0:
+            kept.append(event)
+            continue
+        if topic not in gaps:
+            kept.append(topic)
+        gaps.setdefault(topic, []).extend(named)
+        if type(event) is Delivered:
+            due[topic] -= _memory(event.message)
+            dropped += named
+    queue.clear()
+    for each in kept:
+        queue.append(MembershipChanged(missed=tuple(_joined(gaps[each]))) if isinstance(each, str) else each)
+    return _joined(dropped)
+
+
+def _as_gaps(event: Event) -> tuple[Gap, ...]:
+    """Return the gaps that would stand for `event` if it were dropped. There are none for news of other kinds."""
+    if type(event) is Delivered:
+        tag = event.message.tag
+        return (Gap(tag.origin, tag.counter, tag.counter, event.message.topic),)
+    return event.missed if type(event) is MembershipChanged else ()
+
+
+def _joined(gaps: Iterable[Gap]) -> list[Gap]:
+    """Return `gaps` in order, with those that touch each other made one."""
+    joined: list[Gap] = []
+    for gap in sorted(gaps, key=lambda gap: (gap.topic, gap.origin, gap.first)):
+        last = joined[-1] if joined else None
+        if last is not None and (last.topic, last.origin, last.last + 1) == (gap.topic, gap.origin, gap.first):
+            joined[-1] = Gap(gap.origin, last.first, gap.last, gap.topic)
+        else:
+            joined.append(gap)
+    return joined
+
+
+def _memory(message: Message) -> int:
+    return BYTES_PER_PUBLICATION + len(message.payload)
+
+
+def _sizes(queue: Iterable[Event]) -> Counter[str]:
+    """Return the memory of each topic's messages."""
+    sizes = Counter[str]()
+    for event in queue:
+        if type(event) is Delivered:
+            sizes[event.message.topic] += _memory(event.message)
+    return sizes
+
+
+def _oldest(queue: Iterable[Event]) -> dict[str, Message]:
+    """Return the first message of each topic, in the order of the queue."""
+    oldest: dict[str, Message] = {}
+    for event in queue:
+        if type(event) is Delivered:
+            oldest.setdefault(event.message.topic, event.message)
+    return oldest
