@@ -33,7 +33,7 @@ from causalcast.protocols.pubsub.vcube_ps import VCubePS
 from causalcast.runtime.hosts.fixed import FixedHost
 from causalcast.runtime.hosts.stuck_reader import StuckReader, shed
 from causalcast.runtime.hosts.suspicion import Detector
-from causalcast.runtime.journal.inputs import Aged, Shed, WavesWidened
+from causalcast.runtime.journal.inputs import Aged, QueueShed, WavesWidened
 from causalcast.runtime.journal.replay import GAPLESS_RELEASES
 from causalcast.runtime.limits import ASK_S, DETECTIONS, LINGER_S, RETAINED_BYTES, SUSPECT_S, UNUSED_S, WAVE_BYTES
 from causalcast.runtime.links.sparse_mesh import SparseMesh
@@ -112,7 +112,7 @@ class CubeHost(FixedHost):
             pubsub.wave_bytes = entry.size
         elif isinstance(entry, Aged) and (pubsub := self._pubsub) is not None:
             pubsub.age(entry.budget)
-        elif isinstance(entry, Shed):
+        elif isinstance(entry, QueueShed):
             gaps = shed(self.queue, entry.size)
             self.queue_rewrites += 1
             if gaps and not self._is_replaying:

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING
 
 from causalcast.model import Delivered, Gap, MembershipChanged
 from causalcast.protocols.pubsub.messages import BYTES_PER_PUBLICATION
-from causalcast.runtime.journal.inputs import Shed
+from causalcast.runtime.journal.inputs import QueueShed
 from causalcast.runtime.limits import QUEUED_BYTES, STUCK_S
 
 if TYPE_CHECKING:
@@ -81,7 +81,7 @@ class StuckReader:
             return
         self.look()
         if self.is_stuck and _sizes(host.queue).total() >= QUEUED_BYTES * 3 // 2:
-            host.perform(Shed(QUEUED_BYTES))
+            host.perform(QueueShed(QUEUED_BYTES))
             self._oldest = _oldest(host.queue)
         step = QUEUED_BYTES // 8
         self._measure_at = (len(host.queue) + step // BYTES_PER_PUBLICATION, read + step)
