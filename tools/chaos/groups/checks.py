@@ -94,6 +94,9 @@ def memory_in_use(world: World) -> str:
         sizes = {name: size for name, size in status.tables.items() if name not in STANDING[world.plan.system]}
         for name in ("untaken", "pending", "unstable", "backlog_bytes", "resend_bytes"):
             sizes[name] = getattr(status, name)
+        if status.identity in _behind_nat(world):
+            # Two such members never meet, so the greeting of each stays in its link.
+            sizes["resend_bytes"] -= sum(link.resend_bytes for link in status.links if link.peer in _behind_nat(world))
         sizes["links beyond the members"] = max(len(status.links) - len(world.members) + 1, 0)
         if kept := {name: size for name, size in sizes.items() if size}:
             return f"{status.identity} keeps {kept}"

@@ -1,8 +1,9 @@
-"""This module lets a node of a tree join through the first of its contacts that lets it in, or found the tree."""
+"""This module finds the first contact that lets a node of a tree in, or tells the node to found the tree."""
 
 from __future__ import annotations
 
 import asyncio
+from itertools import chain
 from typing import TYPE_CHECKING, Final
 
 from causalcast.model import CausalcastError
@@ -33,44 +34,28 @@ class NameUsedError(JoinError):
     """The contact knew an earlier member of this name: a new identity gets in."""
 
 
-async def join_through(
+async def find_contact(
     name: ProcessId,
     contacts: JoinList,
     introduce: Callable[[Address], Awaitable[ProcessId]],
-    begin: Callable[[ProcessId], asyncio.Future[None]],
     *,
     is_root: bool,
-) -> None:
-    """Have the process `name` let in through the first of `contacts` that answers; raises `JoinError`.
+) -> ProcessId | None:
+    """Return the first of `contacts` that accepts the process `name`. Raises `JoinError`, after `JOIN_S` at most.
 
-    It returns without calling `begin` if the process is to found the tree: it is the root, it is among its own
-    contacts, and all of them have answered that they are in no tree.
-
-    `introduce` finds out who listens at an address, `begin` asks that one, and its future is done once it is granted.
-    It is waited for `JOIN_S` seconds. Both raise `LinkError`.
+    It returns `None` if the process is to found the tree: it is the root, it is among its own contacts, and all of them
+    have answered that they are in no tree. `introduce` finds out who listens at an address, or raises `LinkError`.
     """
     through = str(contacts)
     reasons: dict[Address, LinkError] = {}
     try:
         async with asyncio.timeout(JOIN_S):
-            contact = await _first_to_answer(contacts, introduce, reasons, name if is_root else "")
+            return await _first_to_answer(contacts, introduce, reasons, name if is_root else "")
     except TimeoutError:
-        # Nobody refuses, and nobody is there.
-        why = next(iter(reasons.values())).reason if reasons else f"nobody answered within {JOIN_S:g} s"
+        # A member that says what it waits for tells more than an address at which nobody is.
+        waits = (error for error in reasons.values() if error.code == EARLY and NOT_IN_YET not in error.reason)
+        why = next(chain(waits, reasons.values())).reason if reasons else f"nobody answered within {JOIN_S:g} s"
         raise JoinError(f"{name} cannot join the group through {through}: {why}") from None
-    except LinkError as error:
-        raise JoinError(f"{name} cannot join the group through {through}: {error.reason}") from None
-    if contact is None:
-        return
-    joined = begin(contact)
-    await asyncio.wait((joined,), timeout=JOIN_S)
-    if not joined.done():
-        raise JoinError(
-            f"{name} cannot join the group through {through}: it was not let in within {JOIN_S:g} s; "
-            "is the contact a member itself?"
-        )
-    try:
-        joined.result()
     except LinkError as error:
         raise JoinError(f"{name} cannot join the group through {through}: {error.reason}") from None
 
