@@ -16,10 +16,7 @@ from tests.sites.simulator import simulating
 SEEDS = range(examples(gate=10, full=200))
 PLANS = sorted(Path(__file__).with_name("plans").glob("*.json"))
 
-KNOWN_FAULTS = {
-    9: {"status"},
-    "the_parent_of_a_node_behind_nat_moves": {"status"},
-}
+KNOWN_FAULTS = {}
 """By seed or plan, the kinds of failure that it shows until the product is fixed. Each must show."""
 
 

@@ -73,7 +73,7 @@ class Run:
     sheds = False
     """Whether the test has lowered the limit of a backlog."""
 
-    def __init__(self, entry, seed=0, names=None):
+    def __init__(self, entry, seed=0, names=None, f=None):
         self.random = source = random.Random(seed)
         self.f = source.choice((1, 1, 2))
         self.names = ["r"]
@@ -84,6 +84,7 @@ class Run:
         if names:
             self.names = list(names)
             self.f = 1
+        self.f = self.f if f is None else f
         self.stack = stack(entry, f=self.f)
         self.links = {}
         self.timers = {}
@@ -179,6 +180,17 @@ class Run:
             name = self.random.choice(ready)
             self.nodes[name].timer(self.timers.pop(name))
         return bool(ready)
+
+    def fire_timers(self):
+        for name in sorted(self.timers):
+            self.nodes[name].timer(self.timers.pop(name))
+
+    def calm(self, *, stalls=True):
+        """All that can happen happens. Unlike `rest`, this trusts and evicts nobody."""
+        if not stalls:
+            self.stalled.clear()
+        while self.arrive() or self.tick():
+            pass
 
     def lull(self):
         """All that can happen happens, so that the frames on stalled links grow stale."""

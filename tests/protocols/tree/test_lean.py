@@ -9,7 +9,7 @@ import pytest
 from causalcast.protocols import stack
 from causalcast.protocols.tree import locamu
 from causalcast.protocols.tree.locamu import LoCaMu
-from causalcast.protocols.tree.messages import Join, Shed
+from causalcast.protocols.tree.messages import Copy, Join, Shed
 from causalcast.protocols.tree.neighbourhood import Neighbourhood
 from causalcast.protocols.tree.process import LOCAMU
 from causalcast.protocols.tree.routing import RoutedLoCaMu
@@ -81,8 +81,8 @@ class Upgrading(Run):
         while self.old:
             self.upgrade(self.old[0])
         # A sideways link stays while a node that is down delays the change.
-        for name in set(self.names) - self.down:
-            for peer in self.down:
+        for name in sorted(set(self.names) - self.down):
+            for peer in sorted(self.down):
                 self.nodes[name].suspect(peer)
         faults = super().rest()
         near = {(name, peer) for name in self.names for peer in self.view(name).near}
@@ -120,6 +120,12 @@ def test_a_subscriber_gets_each_message_or_a_gap_ahead_of_its_effects_also_durin
         assert faults == set(), seed
         gaps += sum(kind == "gap" for kind, *_ in run.history)
     assert gaps
+
+
+@both
+def test_a_tree_without_detours_keeps_the_promise(tiny, entry):
+    for seed in range(examples(gate=2, full=100)):
+        assert faults_of(Run(entry, seed, f=0), MOVES[seed % 2]) == set(), seed
 
 
 class Unmarked(LoCaMu):
@@ -189,8 +195,7 @@ def test_a_site_that_has_not_heard_of_the_new_root_keeps_its_publications(entry,
     run.nodes["r+"].suspect("r.b")
     run.toggle("r+", "t")
     run.publish("r.b", "t")
-    while run.arrive() or run.tick():
-        pass
+    run.calm()
     run.rest()
     assert sum(kind == "deliver" and path(name) == "r" for kind, name, *_ in run.history) == count
 
@@ -218,8 +223,7 @@ def test_nodes_that_cannot_reach_each_other_keep_little_under_steady_traffic(ent
     for _ in range(40):
         run.publish("r.a", "t")
         run.flow()
-        for name in sorted(run.timers):
-            run.nodes[name].timer(run.timers.pop(name))
+        run.fire_timers()
     assert run.nodes["r.a"].tables()["kept"] < 10
     run.toggle("r.b", "t")
     run.rest()
@@ -236,3 +240,58 @@ def test_a_node_of_the_old_release_delays_the_change_and_cannot_join_afterwards(
     assert run.faults() == set()
     run.nodes["r.g"].receive("r.g.c", Join())
     assert "r.g.c" not in run.view("r.g").near
+
+
+@both
+def test_a_node_follows_a_new_parent_whose_introduction_was_lost_with_the_grandparent(tiny, entry):
+    for seed in range(examples(gate=4, full=200)):
+        run = Run(entry, seed, ["r", "r.g", "r.h", "r.g.s", "r.g.t", "r.g.s.c"])
+        run.topics = ["t", "u", ""]
+        run.play(300, faults=False)
+        run.down.add("r.g.s")
+        for lost, contact in (("r.g", "r"), ("r", run.random.choice(["r.g+", "r.h"]))):
+            run.remove(lost, "evicted")
+            run.links = {key: frames for key, frames in run.links.items() if key[0] != lost}
+            run.nodes[contact].membership.evict(lost)
+            run.join(contact, f"{lost}+")
+            for name in sorted(set(run.names) - run.down):
+                run.calm(stalls=False)
+                run.nodes[name].suspect("r.g.s")
+            run.play(200, faults=False)
+            run.calm(stalls=False)
+        run.restart("r.g.s")
+        run.play(200, faults=False)
+        run.nodes["r.g.s"].membership.follow("r.g+", "", ["r"])
+        assert faults_of(run) == set(), seed
+
+
+class Impatient(LoCaMu):
+    def returned(self, peer):
+        pass
+
+
+@pytest.mark.parametrize("dissemination", [LoCaMu, Impatient])
+@pytest.mark.parametrize("publisher", ["r", "r.g.s"])
+def test_a_backlog_crosses_a_slow_line_once(limits, dissemination, publisher):
+    """The sensor's line carries a frame of each link between two timers, and its root is connected first."""
+    limits(locamu, SLOW_LINE_BYTES=1000)
+    run = Run(replace(LOCAMU, dissemination=dissemination), names=["r", "r.g", "r.g.s"])
+    line = {("r", "r.g.s"), ("r.g.s", "r"), ("r.g", "r.g.s"), ("r.g.s", "r.g")}
+    for one, other in line:
+        run.nodes[one].suspect(other)
+    for _ in range(30):
+        run.publish(publisher, "")
+    crossed = 0
+    for second in range(100):
+        for one, other in line:
+            if second == (4 if "r" in {one, other} else 6):
+                run.nodes[one].trust(other)
+            if frames := run.links.get((one, other)):
+                crossed += type(frames[0]) is Copy
+                run.stalled = set(run.links) - {(one, other)}
+                run.arrive()
+        run.stalled = line
+        run.flow()
+        run.fire_timers()
+    assert run.faults() == set()
+    assert crossed == 30 if dissemination is LoCaMu else crossed >= 60

@@ -238,3 +238,87 @@ def test_a_publisher_that_is_cut_off_keeps_a_bounded_amount_and_says_what_it_aba
         assert "no near node has confirmed" in caplog.text
 
     play(scene)
+
+
+@pytest.mark.parametrize("stack", ["locamu", "locamu(routed=true)"])
+def test_a_whole_tree_moves_to_new_addresses(play, stack):
+    async def scene(tree):
+        names = ("r", "r.a", "r.b", "r.a.1", "r.b.1")
+        for node in await tree.start(*names, stack=stack):
+            await node.topic("t").subscribe()
+        for node in tree.nodes.values():
+            await node.close()
+        nodes = await tree.start(*names, stack=stack)
+        await until(lambda: all(node.status().connected == len(node.members) - 1 for node in nodes))
+        await nodes[3].broadcast(b"moved", "t")
+        assert await heard(nodes[4], 1) == [b"moved"]
+        await until(lambda: not any(node.status().waiting or node.status().silent for node in nodes))
+
+    play(scene)
+
+
+def test_a_node_that_reaches_no_ancestor_says_so_and_goes_on(play, caplog):
+    async def scene(tree):
+        top, middle, leaf = await tree.start("r", "r.a", "r.a.b")
+        await middle.close()
+        await until(lambda: leaf.status().silent)
+        assert not leaf.status().waiting
+        await top.close()
+        await until(lambda: leaf.status().waiting == "r.a or r: it reaches no node above it")
+        assert "r.a.b: waits for r.a or r" in caplog.text
+        await leaf.broadcast(b"meanwhile")
+        [top] = await tree.start("r")
+        assert await heard(top, 1) == [b"meanwhile"]
+        assert not leaf.status().waiting
+
+    play(scene)
+
+
+async def replace_gateway_and_root(tree, folder):
+    await tree.nodes["r.g"].close()
+    [gateway] = await tree.start("r.g", journal=folder / "new gateway")
+    await gateway.broadcast(b"down")
+    await tree.nodes["r"].close()
+    return await tree.start("r", journal=folder / "new root", join=gateway.address)
+
+
+def test_a_sensor_that_slept_through_two_replacements_follows_its_new_parent(play, tmp_path):
+    async def scene(tree):
+        *_, sensor = await tree.start("r", "r.g", "r.g.s")
+        await sensor.close()
+        [top] = await replace_gateway_and_root(tree, tmp_path)
+        [sensor] = await tree.start("r.g.s")
+        await sensor.broadcast(b"up")
+        assert await heard(top, 1) == [b"up"]
+        assert await heard(sensor, 1) == [b"down"]
+        await until(lambda: sensor.members == top.members)
+
+    play(scene)
+
+
+def test_a_sensor_that_no_node_knows_any_more_is_told_that_it_is_out(play, tmp_path):
+    async def scene(tree):
+        top, _, sensor = await tree.start("r", "r.g", "r.g.s")
+        await sensor.close()
+        top.evict("r.g.s")
+        await replace_gateway_and_root(tree, tmp_path)
+        [sensor] = await tree.start("r.g.s")
+        with pytest.raises(causalcast.EvictedError, match=r"parent was replaced by r\.g\+.*remove its journal"):
+            await heard(sensor, 1)
+
+    play(scene)
+
+
+def test_a_new_routed_root_names_the_site_that_it_waits_for(play, tmp_path):
+    async def scene(tree):
+        options = {"stack": "locamu(routed=true)"}
+        top, site, offline = await tree.start("r", "r.a", "r.b", **options)
+        await offline.close()
+        await top.close()
+        options |= {"journal": tmp_path / "new", "join": [offline.address, site.address]}
+        with pytest.raises(causalcast.JoinError, match=r"a new root needs r\.b to answer"):
+            await tree.start("r", **options)
+        site.evict("r.b")
+        await tree.start("r", **options)
+
+    play(scene)

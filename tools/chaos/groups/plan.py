@@ -49,8 +49,9 @@ LIMITS: Final[dict[str, tuple[float, ...]]] = {
 FIXED_LIMITS: Final[dict[str, float]] = {
     "runtime.limits.TAIL_BYTES": 16 * 1024,
     "runtime.journal.writer.KEPT_BYTES": 64 * 1024,
+    "protocols.tree.locamu.SLOW_LINE_BYTES": 1024,
 }
-"""Every run has these, because a simulated sync reads the whole file."""
+"""Every run has these, because a simulated sync reads the whole file, and all backlogs of a run are small."""
 
 
 class Fault(Struct, frozen=True):

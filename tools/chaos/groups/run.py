@@ -88,6 +88,8 @@ def simulate(plan: Plan) -> Result:
             cluster.run(_play(World(plan, loop, oracle, Path(folder))), timeout=10 * (plan.seconds + FORGETTING_S))
         except Exception as error:
             oracle.fail("exception", "".join(traceback.format_exception(error, limit=-6)))
+        if plan.system == "locamu" and oracle.counts["gaps"] and "protocols.tree.locamu.KEPT_BYTES" not in plan.limits:
+            oracle.fail("gap", "a subscriber was told of a gap, although no node has reached its limit")
         counts = {**oracle.counts, "seconds": round(loop.time())}
         return Result(plan, dict(oracle.failures), oracle.timeline, log.lines, counts, time.process_time() - began)
 

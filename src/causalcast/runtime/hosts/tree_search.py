@@ -90,7 +90,9 @@ class TreeSearch:
         """Warn if no ancestor is reached any more, and begin to search if a node is missing."""
         waiting = self.waiting
         if waiting and not self._has_warned:
-            self._host.log(logging.WARNING, f"waits for {waiting}; if they have moved, give the parent's address to join")
+            self._host.log(
+                logging.WARNING, f"waits for {waiting}; if they have moved, give the parent's address to join"
+            )
         self._has_warned = bool(waiting)
         if (self._searching is None or self._searching.done()) and self._has_work():
             self._searching = self._mesh.spawn(self._search())
