@@ -1,13 +1,17 @@
-"""A tree and a folder of workers of 0.3.0 are upgraded one member at a time, while the others write."""
+"""Trees and a folder of workers of earlier releases are upgraded one member at a time, while the others write."""
 
+import itertools
 import json
 import subprocess
 import sys
 from contextlib import ExitStack
 
+import pytest
+
 from causalcast import datatypes
 from harness.ports import free_address, free_range
 from harness.processes import SyncChild
+from tests.conftest import environment_or_skip
 from tests.waiting import PATIENCE_S, wait_until
 
 NODE = "from causalcast.cli import main; main()"
@@ -27,54 +31,111 @@ with datatypes.SyncReplica(datatypes.worker(sys.argv[1], listen=sys.argv[2])) as
 """
 
 
-def test_a_tree_of_locamu_loses_no_message(tmp_path, clientless_release):
-    addresses = {name: free_address() for name in PARENTS}
-    nodes = {}
-    said = []
+class Tree(ExitStack):
+    """Nodes with journals, each a process that subscribes to one topic."""
 
-    def start(name, environment):
-        line = [sys.executable, "-c", NODE, "node", name, "--stack", "locamu", "--listen", addresses[name]]
-        line += [
-            "--journal",
-            tmp_path / f"{name}.journal",
-            *(["--join", addresses[PARENTS[name]]] if PARENTS[name] else []),
-        ]
-        with (tmp_path / name).open("ab") as output:
-            nodes[name] = exits.enter_context(SyncChild(line, env=environment, stdin=subprocess.PIPE, stdout=output))
-        nodes[name].stdin.write(b"sub chat\n")
+    def __init__(self, folder, parents, stack):
+        super().__init__()
+        self.folder = folder
+        self.parents = parents
+        self.stack = stack
+        self.addresses = {name: free_address() for name in parents}
+        self.nodes = {}
+        self.said = []
+        self.numbers = itertools.count()
 
-    def payloads(name):
-        events = map(json.loads, (tmp_path / name).read_text().rpartition("\n")[0].splitlines())
-        return [each["payload"] for each in events if each["event"] in ("delivered", "broadcast")]
+    def line(self, name, address, parent):
+        line = [sys.executable, "-c", NODE, "node", name, "--stack", self.stack, "--listen", address]
+        line += ["--journal", self.folder / f"{name}.journal"]
+        return line + (["--join", self.addresses[parent]] if parent else [])
 
-    def say(names, count):
+    def start(self, name, environment):
+        line = self.line(name, self.addresses[name], self.parents[name])
+        with (self.folder / name).open("ab") as output:
+            node = self.enter_context(SyncChild(line, env=environment, stdin=subprocess.PIPE, stdout=output))
+        self.nodes[name] = node
+        node.stdin.write(b"sub chat\n")
+
+    def events(self, name, *kinds):
+        events = map(json.loads, (self.folder / name).read_text().rpartition("\n")[0].splitlines())
+        return [each for each in events if each["event"] in kinds]
+
+    def payloads(self, name):
+        return [each["payload"] for each in self.events(name, "delivered", "broadcast")]
+
+    def status(self, name):
+        line = [sys.executable, "-c", NODE, "status", self.addresses[name], "--json"]
+        with SyncChild(line, stdout=subprocess.PIPE) as child:
+            return json.loads(child.communicate(timeout=PATIENCE_S)[0])
+
+    def say(self, names, count):
         for name in names:
-            lines = [f"{name} {len(said) + number:04}" for number in range(count)]
-            said.extend(lines)
-            nodes[name].stdin.write("".join(f"pub chat {line}\n" for line in lines).encode())
-            nodes[name].stdin.flush()
-        wait_until(lambda: all({each for each in said if each.startswith(name)} <= {*payloads(name)} for name in names))
+            lines = [f"{name} {next(self.numbers):04}" for _ in range(count)]
+            self.said.extend(lines)
+            self.nodes[name].stdin.write("".join(f"pub chat {line}\n" for line in lines).encode())
+            self.nodes[name].stdin.flush()
+        wait_until(lambda: all({*said_by(name, self.said)} <= {*self.payloads(name)} for name in names))
 
-    with ExitStack() as exits:
+    def found(self, environment):
+        for name in self.parents:
+            self.start(name, environment)
+            self.say([name], 1)
+        wait_until(lambda: all(self.events(name, "subscribed") for name in self.parents))
+        self.said.clear()
+
+    def upgrade(self, name, end):
+        self.say(self.parents, 20)
+        if end == "kill":
+            # A node that is killed while it prints loses that line.
+            self.wait_for_all_messages()
+        getattr(self.nodes[name], end)()
+        assert self.nodes[name].wait(PATIENCE_S) == 0 or end == "kill"
+        self.say(self.parents.keys() - {name}, 20)
+        self.start(name, None)
+
+    def wait_for_all_messages(self):
+        self.say(self.parents, 20)
+        wait_until(lambda: all({*self.said} <= {*self.payloads(name)} for name in self.parents))
+
+    def assert_each_came_once_and_in_order(self):
+        self.wait_for_all_messages()
+        owed = set(self.said)
+        for name in self.parents:
+            self.nodes[name].kill()
+            got = [each for each in self.payloads(name) if each in owed]
+            for origin in self.parents:
+                assert said_by(origin, got) == said_by(origin, self.said)
+
+
+def said_by(name, lines):
+    return [each for each in lines if each.startswith(f"{name} ")]
+
+
+def test_a_tree_of_locamu_loses_no_message(tmp_path, clientless_release):
+    with Tree(tmp_path, PARENTS, "locamu") as tree:
+        tree.found(clientless_release)
         for name in PARENTS:
-            start(name, clientless_release)
-            say([name], 1)
-        before_all_had_joined = set(said)
-        for name in PARENTS:
-            say(PARENTS, 20)
-            nodes[name].terminate()
-            assert nodes[name].wait(PATIENCE_S) == 0
-            say(PARENTS.keys() - {name}, 20)
-            start(name, None)
-        say(PARENTS, 20)
-        owed = set(said) - before_all_had_joined
-        wait_until(lambda: all(owed <= {*payloads(name)} for name in PARENTS))
-        for node in nodes.values():
-            node.kill()
-    for name in PARENTS:
-        for origin in PARENTS:
-            got = [each for each in payloads(name) if each in owed and each.startswith(origin)]
-            assert got == sorted(each for each in owed if each.startswith(origin))
+            tree.upgrade(name, "terminate")
+        tree.assert_each_came_once_and_in_order()
+
+
+@pytest.mark.sampled(1)
+@pytest.mark.parametrize("stack", ["locamu(routed=true)", "locamu"])
+def test_a_tree_of_0_4_0_turns_lean_with_its_last_node_although_each_is_killed(tmp_path, stack):
+    release = environment_or_skip("0.4.0")
+    with Tree(tmp_path, {"r": None, "r.g": "r", "r.g.a": "r.g", "r.g.b": "r.g"}, stack) as tree:
+        tree.found(release)
+        for name in ("r.g.a", "r", "r.g"):
+            tree.upgrade(name, "kill")
+        tree.wait_for_all_messages()
+        assert tree.status("r")["waiting"] == "r.g.b to be upgraded to 0.5.0, or evicted"
+        assert "r.g.b" in tree.status("r.g.a")["members"]
+        tree.upgrade("r.g.b", "kill")
+        wait_until(lambda: any(each["left"] == ["r.g.b"] for each in tree.events("r.g.a", "membership")))
+        assert not tree.status("r")["waiting"]
+        with SyncChild(tree.line("r.g.c", free_address(), "r.g"), env=release, stderr=subprocess.PIPE) as joiner:
+            assert b"needs causalcast 0.5.0 or later" in joiner.communicate(timeout=PATIENCE_S)[1]
+        tree.assert_each_came_once_and_in_order()
 
 
 def test_workers_count_every_increment(tmp_path, clientless_release):
