@@ -35,8 +35,11 @@ from causalcast.runtime.transport.join_list import JoinList
 from causalcast.waiting import Backoff
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from causalcast.model import ProcessId
-    from causalcast.runtime.hosts.tree import TreeHost
+    from causalcast.protocols.tree.neighbourhood import Neighbourhood
+    from causalcast.runtime.hosts.durable import DurableHost
     from causalcast.runtime.links.rpc import Rpc
     from causalcast.runtime.links.tree_mesh import TreeMesh
 
@@ -70,7 +73,9 @@ _WHEREABOUTS: Final = msgspec.msgpack.Decoder(Whereabouts)
 class TreeSearch:
     """Both ends of the search of one node; see the module."""
 
-    def __init__(self, host: TreeHost, mesh: TreeMesh) -> None:
+    def __init__(self, host: DurableHost, mesh: TreeMesh, tree: Callable[[], Neighbourhood]) -> None:
+        """`tree` returns the membership layer, which a recovery replaces."""
+        self._tree = tree
         self._host = host
         self._mesh = mesh
         self._contacts = JoinList(host.settings.contacts, mesh.spawn)
@@ -80,9 +85,10 @@ class TreeSearch:
     @property
     def waiting(self) -> str:
         """What a node that reaches no ancestor waits for, in words that follow "it waits for". Otherwise empty."""
-        tree = self._host.tree
+        tree = self._tree()
         position = parent(tree.view.path)
-        if not (self._host.is_member and position) or any(each not in self._host.suspects for each in tree.ancestors):
+        is_reached = any(each not in self._host.suspects for each in tree.ancestors)
+        if is_reached or not position or tree.view.phase != "member":
             return ""
         return f"{' or '.join(tree.ancestors) or f'a new {position}'}: it reaches no node above it"
 
@@ -101,12 +107,12 @@ class TreeSearch:
         return self._mesh.is_connected(peer) and peer not in self._host.suspects
 
     def _above(self) -> list[ProcessId]:
-        tree = self._host.tree
+        tree = self._tree()
         return [tree.view.contact] if tree.view.contact else tree.ancestors
 
     def _missing(self) -> list[ProcessId]:
         """Return the nodes to look for."""
-        tree = self._host.tree
+        tree = self._tree()
         others = {*tree.view.near, *self._above()}.difference(tree.descendants)
         return sorted(peer for peer in others if not self._is_reached(peer))
 
@@ -153,7 +159,7 @@ class TreeSearch:
 
     def _is_heir(self, name: ProcessId, answer: Whereabouts) -> bool:
         """Return whether `name` has taken the position of the node that this one has joined, unknown to this one."""
-        view = self._host.tree.view
+        view = self._tree().view
         if not answer.path or name in view.near or name == view.contact or name in self._mesh.gone:
             return False
         return member_name(name) == member_name(view.contact) if view.contact else answer.path == parent(view.path)
@@ -161,7 +167,7 @@ class TreeSearch:
     def _meet_heir(self, heir: BookEntry, answer: Whereabouts) -> None:
         """Follow a new parent, wait for its introduction, or give up. The module has the table."""
         host = self._host
-        tree = host.tree
+        tree = self._tree()
         paths = {peer: at.path for peer, at in tree.view.near.items() if peer not in tree.descendants}
         introducers = [peer for peer, path in paths.items() if path != answer.path and peer not in answer.gone]
         if answer.knows_caller and parent(answer.path) in paths.values():
@@ -175,9 +181,9 @@ class TreeSearch:
         async with asyncio.timeout(2 * HANDSHAKE_S):
             names = (await rpc.read(_LOCATE)).names
             mesh = self._mesh
-            view = self._host.tree.view
+            view = self._tree().view
             witnesses = self._above() if parent(view.path) else view.near
-            is_in_touch = self._host.is_member and any(map(self._is_reached, witnesses))
+            is_in_touch = view.phase == "member" and any(map(self._is_reached, witnesses))
             answer = Whereabouts(
                 tuple(mesh.book.entries(filter(self._is_reached, names))),
                 tuple(name for name in names if mesh.gone.get(name, PARTED) != PARTED),
