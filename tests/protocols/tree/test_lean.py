@@ -215,6 +215,29 @@ def test_nodes_that_cannot_reach_each_other_keep_nothing_and_may_meet_at_any_tim
         assert faults_of(run) == set(), seed
 
 
+class NeverStale(LoCaMu):
+    def _nobody_keeps(self, row, vouchers):
+        for link in self.log.links.values():
+            link.is_stale = False
+        return super()._nobody_keeps(row, vouchers)
+
+
+@pytest.mark.parametrize(("dissemination", "faults"), [(LoCaMu, set()), (NeverStale, {"twice"})])
+def test_an_old_first_report_does_not_make_a_node_forget_what_the_other_keeps(dissemination, faults):
+    run = BehindNat(replace(LOCAMU, dissemination=dissemination))
+    run.apart.clear()
+    run.stalled = {("r.a", "r.b")}
+    run.flow()
+    run.publish("r", "")
+    run.calm()
+    run.nodes["r.b"].trust("r.a")
+    run.stalled.clear()
+    run.flow()
+    run.nodes["r.b"].timer(run.timers.pop("r.b"))
+    run.flow()
+    assert run.faults() == faults
+
+
 @both
 def test_nodes_that_cannot_reach_each_other_keep_little_under_steady_traffic(entry):
     run = BehindNat(entry)
@@ -249,6 +272,7 @@ def test_a_node_follows_a_new_parent_whose_introduction_was_lost_with_the_grandp
         run.topics = ["t", "u", ""]
         run.play(300, faults=False)
         run.down.add("r.g.s")
+        run.has_replaced = True
         for lost, contact in (("r.g", "r"), ("r", run.random.choice(["r.g+", "r.h"]))):
             run.remove(lost, "evicted")
             run.links = {key: frames for key, frames in run.links.items() if key[0] != lost}

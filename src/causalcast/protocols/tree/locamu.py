@@ -41,7 +41,7 @@ import msgspec
 
 from causalcast.model import ProtocolViolationError
 from causalcast.protocols.layers import Dissemination
-from causalcast.protocols.tree.messages import Copy, Heard, PathCopy, Row, Shed, Vouch, Vouched
+from causalcast.protocols.tree.messages import Copy, Heard, PathCopy, Refresh, Row, Shed, Vouch, Vouched
 from causalcast.protocols.tree.shape import fork, hops_to_scope, on_way
 
 if TYPE_CHECKING:
@@ -77,6 +77,8 @@ class NearLink(msgspec.Struct, array_like=True):
     vouched: dict[Row, int] | None = None
     """The numbers of its `Vouched`; `None` until it was asked for them."""
     wants_vouched: bool = False
+    is_stale: bool = False
+    """Whether messages were dropped on a voucher's word, which the near node may keep without having reported them."""
 
 
 class TreeLog(msgspec.Struct, array_like=True):
@@ -102,7 +104,7 @@ class LoCaMu(Dissemination):
     lack.
     """
 
-    wire_types: ClassVar[tuple[type[WireMessage], ...]] = (Copy, Heard, Shed, Vouch, Vouched)
+    wire_types: ClassVar[tuple[type[WireMessage], ...]] = (Copy, Heard, Shed, Vouch, Vouched, Refresh)
     timers: ClassVar[tuple[str, ...]] = ("report",)
 
     def __init__(self, port: Port, neighbourhood: Neighbourhood) -> None:
@@ -139,6 +141,8 @@ class LoCaMu(Dissemination):
                 link.wants_vouched = True
             elif isinstance(message, Vouched) and link.vouched is not None:
                 link.vouched |= {(origin, topic): counter for origin, topic, counter in message.rows}
+            elif isinstance(message, Refresh):
+                self._refresh(sender, link, message)
             self._wake()
 
     def _copy(self, sender: ProcessId, link: NearLink, copy: Copy) -> None:
@@ -163,6 +167,13 @@ class LoCaMu(Dissemination):
                 link.vouched.pop((origin, topic), None)
         if first:
             self._around.changed()
+
+    def _refresh(self, sender: ProcessId, link: NearLink, refresh: Refresh) -> None:
+        if refresh.is_answer:
+            link.is_stale = False
+        else:
+            self.report(sender)
+            self._port.send((sender,), Refresh(is_answer=True))
 
     def _is_new(self, copy: Copy) -> bool:
         return copy.counter > self.log.seen.get(copy.row, 0)
@@ -359,6 +370,7 @@ class LoCaMu(Dissemination):
         log = self.log
         vouchers = {peer: voucher for peer in log.links if (voucher := self._voucher(peer))}
         for peer, voucher in vouchers.items():
+            log.links[peer].is_stale = True
             if peer in self._around.view.suspects and log.links[voucher].vouched is None:
                 log.links[voucher].vouched = {}
                 self._port.send((voucher,), Vouch())
@@ -418,7 +430,7 @@ class LoCaMu(Dissemination):
             if peer in vouchers:
                 if row in (links[vouchers[peer]].told or ()):
                     return False
-            elif link.told is None or link.told.get(row, UNKNOWN)[1]:
+            elif link.told is None or link.is_stale or link.told.get(row, UNKNOWN)[1]:
                 return False
         return True
 
@@ -443,6 +455,8 @@ class LoCaMu(Dissemination):
                 shown.pop(row, None)
         if news or is_first:
             self._port.send((peer,), Heard(tuple(news)))
+        if is_first and link.is_stale:
+            self._port.send((peer,), Refresh())
 
     # the bound on a backlog
 

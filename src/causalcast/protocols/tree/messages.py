@@ -88,6 +88,12 @@ class Vouched(WireMessage, frozen=True, array_like=True, gc=False, tag=192):
     rows: tuple[tuple[str, str, int], ...]
 
 
+class Refresh(WireMessage, frozen=True, array_like=True, gc=False, tag=193):
+    """Asks for a report now, because the receiver's first one may be old. The answer follows that report."""
+
+    is_answer: bool = False
+
+
 class Join(WireMessage, frozen=True, array_like=True, gc=False, tag=92):
     """A request to become a child of the receiver."""
 

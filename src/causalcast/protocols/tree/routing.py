@@ -47,14 +47,11 @@ from causalcast.protocols.tree.messages import (
     Carry,
     Copy,
     Handed,
-    Heard,
     Named,
     Open,
     PathCopy,
     Quit,
     Shed,
-    Vouch,
-    Vouched,
     Want,
 )
 from causalcast.protocols.tree.row_index import RowIndex
@@ -271,7 +268,7 @@ class RoutedLoCaMu(LoCaMu):
 
     def receive(self, sender: ProcessId, message: WireMessage) -> None:
         view = self._around.view
-        if isinstance(message, Copy | Heard | Vouch | Vouched):
+        if isinstance(message, LoCaMu.wire_types):
             super().receive(sender, message)
         elif sender == view.contact and isinstance(message, Admit):
             # This node replaces an inner one. The kept messages and the rows come with its `Welcome`.
