@@ -37,8 +37,8 @@ def run(
 
     Raises:
         ExperimentInvalidError: the experiment cannot be used.
-        ResultsUnusableError: a run has failed. The others are finished and kept, and `results` has them.
-        AuditError: Spark cannot run a job, or cannot write to `out`.
+        ResultsUnusableError: `out` cannot be used, or a run has failed. The others are then finished and kept.
+        AuditError: Spark cannot run a job.
     """
     from causalcast.lab.experiment import load  # noqa: PLC0415 - see `results`
     from causalcast.lab.steps import SweepPlan  # noqa: PLC0415

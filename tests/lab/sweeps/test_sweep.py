@@ -97,10 +97,14 @@ def test_a_run_that_is_killed_or_raises_is_named_stops_no_other_and_is_tried_aga
     sys.modules.pop("misbehaving", None)
 
 
-def test_what_fails_every_job_is_blamed_on_no_run(spark, tmp_path):
+def test_what_fails_every_job_is_blamed_on_no_run(spark, tmp_path, monkeypatch):
     plan = plan_of(tmp_path)
+    monkeypatch.setattr(task, "__version__", "0.0.1")  # only in the driver
+    with pytest.raises(AuditError, match=r"install the driver's there, 0\.0\.1"):
+        plan.carry_out(spark)
+    shutil.rmtree(plan.out)
     Path(plan.out).touch()
-    with pytest.raises(AuditError, match="out"):
+    with pytest.raises(ResultsUnusableError, match="cannot be written"):
         plan.carry_out(spark)
 
 

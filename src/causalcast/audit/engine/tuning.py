@@ -38,6 +38,12 @@ logger.steps3.name = org.apache.spark.sql.execution.streaming.MicroBatchExecutio
 logger.steps3.level = off
 logger.python.name = org.apache.spark.sql.execution.python
 logger.python.level = off
+logger.writer.name = org.apache.spark.sql.execution.datasources.FileFormatWriter
+logger.writer.level = off
+logger.aborts.name = org.apache.spark.util.Utils
+logger.aborts.level = off
+logger.scheduler.name = org.apache.spark.scheduler.TaskSchedulerImpl
+logger.scheduler.level = off
 logger.gateway.name = org.apache.spark.api.python.PythonGatewayServer
 logger.gateway.level = error
 """

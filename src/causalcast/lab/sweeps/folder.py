@@ -112,6 +112,10 @@ class SweepFolder:
     def __init__(self, path: str | os.PathLike[str]) -> None:
         self.path = storage.canonical(str(path))
 
+    def make(self) -> None:
+        """Make the folder of the batches. Asked for one that is missing, Spark would log a stack trace."""
+        storage.write_whole(f"{self.path}/rows/_batches", b"")
+
     def index(self, name: str) -> SweepIndex | None:
         """Return the index `RESULTS` or `EVENTS`, if the folder has it. Raises `ResultsUnusableError`."""
         try:

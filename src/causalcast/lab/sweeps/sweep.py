@@ -120,6 +120,7 @@ def sweep(
 
     Raises `EnvironmentUnusable` if no job can succeed, `ResultsUnusableError`, and what `trial.try_out` raises.
     """
+    folder.make()
     done = finished(folder.receipts(spark), runs, wishes)
     missing = list({run.key: run for run in runs if run.key not in done}.values())
     for spec, seed in {split(run.spec.stack)[0]: (run.spec, run.seed) for run in missing if run.spec}.values():
