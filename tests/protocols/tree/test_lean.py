@@ -200,6 +200,25 @@ def test_a_site_that_has_not_heard_of_the_new_root_keeps_its_publications(entry,
     assert sum(kind == "deliver" and path(name) == "r" for kind, name, *_ in run.history) == count
 
 
+def test_what_was_kept_for_a_new_root_is_not_delivered_again_in_a_second_subscription():
+    run = Run(ROUTED, names=["r", "r.a", "r.b"])
+    run.toggle("r.a", "t")
+    run.rest()
+    run.remove("r", "evicted")
+    run.nodes["r.a"].membership.evict("r")
+    run.publish("r.b", "t")
+    run.rest()
+    run.toggle("r.a", "t")
+    run.rest()
+    run.stalled |= {("r.a", "r.b"), ("r+", "r.b")}
+    run.join("r.a", "r+")
+    run.flow()
+    run.nodes["r+"].suspect("r.b")
+    run.toggle("r.a", "t")
+    run.calm()
+    assert run.faults() == set()
+
+
 @both
 def test_nodes_that_cannot_reach_each_other_keep_nothing_and_may_meet_at_any_time(entry):
     for seed in range(examples(gate=4, full=200)):

@@ -17,7 +17,7 @@ what it passes on, so the rules below let a node begin and cease to carry withou
 | regreet | If a carrier below goes without draining, greet again, and get its messages before quitting | `_regreet` |
 | orphan | What a node says that it carries does not count once the parent that it named is gone | `_is_orphan` |
 | borrow | Before it admits a new root, a child becomes the twin of its siblings in their topics | `awaited_for` |
-| vacancy | While the root's position is empty, keep all that climbs: a new root may have subscribed | `_confirmed` |
+| vacancy | While the root's position is empty, keep all that climbs, and quit no topic | `_confirmed` |
 | linger | A leaver waits until near nodes have reported its last messages, for a fence may ignore them | `may_leave` |
 
 A parent numbers its admissions with *terms*, which tell a near node whether the parent's word or the child's is newer.
@@ -25,6 +25,7 @@ A parent numbers its admissions with *terms*, which tell a near node whether the
 Promise. As `locamu` within each topic. A subscription is complete after one round trip to the nearest carrier above,
 and waits while a node on that way is down. A subscriber may also get some earlier messages.
 The order *between* topics holds only while no node is routed around and no subscription changes.
+A node that unsubscribes in the last second of a root, and subscribes again under the next, may get a message again.
 
 Cost: a copy for each node on the way to the root and each carrier; a `Route` for each topic that a near node carries.
 A subscription walks the rows and messages of its own topic only.
@@ -426,7 +427,8 @@ class RoutedLoCaMu(LoCaMu):
         elif route.phase == "carrier" and (route.drain is not None or self._has_all_from_below(topic)):
             if route.drain is None:
                 route.drain = self.log.end
-            if self._is_drained(topic, route.drain):
+            # A new root gets the rows from the carriers. Without them it would pass on again what was kept for it.
+            if self._is_drained(topic, route.drain) and not self._is_root_vacant:
                 self._quit(topic, route)
         if route == _NO_ROUTE:
             del self.routes.topics[topic]
