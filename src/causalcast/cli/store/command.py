@@ -14,6 +14,7 @@ import typer
 
 import causalcast
 from causalcast.cli.common import settings
+from causalcast.cli.common.client_tls import client_context
 from causalcast.cli.common.errors import CommandError
 from causalcast.cli.store import process, redis_conf
 from causalcast.cli.store.site_options import site_url
@@ -28,7 +29,6 @@ from causalcast.store.errors import ReplyError
 from causalcast.store.patterns import MAX_PATTERN_BYTES
 
 if TYPE_CHECKING:
-    import ssl
     from collections.abc import Iterator
 
 logger = logging.getLogger("causalcast")
@@ -203,7 +203,7 @@ def store(  # noqa: PLR0913, PLR0917 - the options of the command
     ]
     if twice := [x.pattern for at, x in enumerate(places) if any(x.pattern == y.pattern for y in places[:at])]:
         raise CommandError(f"--place: {os.fsdecode(twice[0])!r:.100} is given twice; list all its sites at once", 2)
-    client_tls = _client_tls(client_tls_certificate, client_tls_key, client_tls_authority)
+    client_tls = client_context(client_tls_certificate, client_tls_key, client_tls_authority)
     given = (tls_certificate, tls_key, tls_authority)
     if any(given) and not all(given):
         raise CommandError("TLS takes all three of --tls-certificate, --tls-key and --tls-authority", 2)
@@ -324,13 +324,3 @@ def _library_homes(texts: list[str]) -> Iterator[str]:
         if library.lower() not in PATTERNS or not sites:
             raise CommandError(f"--home-for: {text!r:.100} is not LIBRARY=SITES, with one of {', '.join(PATTERNS)}", 2)
         yield from (f"{pattern}={sites}" for pattern in PATTERNS[library.lower()])
-
-
-def _client_tls(certificate: Path | None, key: Path | None, authority: Path | None) -> ssl.SSLContext | None:
-    if certificate is None:
-        if key or authority:
-            raise CommandError("TLS for clients needs --client-tls-certificate", 2)
-        return None
-    from causalcast.store.server.clients.client_tls import renewing_context  # noqa: PLC0415 - needs the extra
-
-    return renewing_context(certificate, key, authority)

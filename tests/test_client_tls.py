@@ -8,7 +8,7 @@ import ssl
 
 import pytest
 
-from causalcast.store.server.clients.client_tls import renewing_context
+from causalcast.client_tls import renewing_context
 from tests.runtime.certificates import Files
 
 

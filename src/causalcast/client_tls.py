@@ -1,4 +1,4 @@
-"""This module makes the TLS context of the clients' port, which takes up renewed files."""
+"""This module makes the TLS context of a port for Redis or MQTT clients, which takes up renewed files."""
 
 from __future__ import annotations
 
@@ -6,8 +6,7 @@ import logging
 import ssl
 from typing import TYPE_CHECKING
 
-from causalcast.secret_files import Watch
-from causalcast.store.errors import StoreError
+from causalcast.secret_files import SecretError, Watch
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -16,7 +15,7 @@ logger = logging.getLogger("causalcast")
 
 
 def renewing_context(certificate: Path, key: Path | None, authority: Path | None) -> ssl.SSLContext:
-    """Return a context whose handshakes use the files as they are then. Raises `StoreError`.
+    """Return a context whose handshakes use the files as they are then. Raises `SecretError`.
 
     Changed files that cannot be used leave the earlier ones in force.
     """
@@ -30,7 +29,7 @@ def renewing_context(certificate: Path, key: Path | None, authority: Path | None
         if watch.changed():
             try:
                 current = _context(certificate, key, authority)
-            except StoreError as error:
+            except SecretError as error:
                 logger.warning("keeps its earlier certificate for clients: %s", error)
             else:
                 logger.info("uses the renewed certificate %s for clients", certificate)
@@ -52,5 +51,6 @@ def _context(certificate: Path, key: Path | None, authority: Path | None) -> ssl
             context.num_tickets = 0
     except OSError as error:
         files = ", ".join(str(path) for path in (certificate, key, authority) if path)
-        raise StoreError(f"cannot use {files} for TLS: {error.strerror}; give PEM files, the key unencrypted") from None
+        advice = "give PEM files, the key unencrypted"
+        raise SecretError(f"cannot use {files} for TLS: {error.strerror}; {advice}") from None
     return context

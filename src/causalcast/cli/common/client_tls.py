@@ -1,0 +1,21 @@
+"""The options by which a server speaks TLS to its clients."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from causalcast.cli.common.errors import CommandError
+from causalcast.client_tls import renewing_context
+
+if TYPE_CHECKING:
+    import ssl
+    from pathlib import Path
+
+
+def client_context(certificate: Path | None, key: Path | None, authority: Path | None) -> ssl.SSLContext | None:
+    """Return the context for the `--client-tls` options, if there is one. Raises `CommandError`, `SecretError`."""
+    if certificate is None:
+        if key or authority:
+            raise CommandError("TLS for clients needs --client-tls-certificate", 2)
+        return None
+    return renewing_context(certificate, key, authority)
