@@ -30,7 +30,7 @@ demo-pubsub: $(VENV)/.has-audit $(VENV)/.has-java ## Sixteen processes, topics w
 demo-store: $(VENV)/.has-clients compile ## Celery, a rate limiter, sessions and a place on three sites of the store, one cut off and killed
 	@$(BIN)/python -m demo.store
 
-conformance: $(VENV)/.has-dev $(VENV)/.has-clients $(VENV)/.has-redis build/node/package.json build/arq compile ## The audit on RabbitMQ and Celery; the web examples on real servers; the store under real clients and the suites of Redis, redis-py and nine libraries (Debian 12, tclsh, npm, Maven, Go, unshare, ip, micromamba)
+conformance: $(VENV)/.has-dev $(VENV)/.has-clients $(VENV)/.has-redis build/node/package.json build/arq compile ## The audit on RabbitMQ and Celery; the web examples on real servers; MQTT under real clients; the store under real clients and the suites of Redis, redis-py and nine libraries (Debian 12, tclsh, npm, Maven, Go, unshare, ip, micromamba, mosquitto-clients)
 	@$(BIN)/python tools/scripts/sidekiq.py
 	@$(BIN)/python tools/scripts/rabbitmq.py
 	@$(BIN)/python tools/scripts/validators.py
@@ -64,7 +64,7 @@ chaos: $(VENV)/.has-dev $(VENV)/.has-redis $(VENV)/.has-java compile ## Members 
 	@$(BIN)/python -m chaos.damage
 	@$(BIN)/python -m chaos.full_links
 
-fuzz: $(VENV)/.has-dev ## Coverage-guided fuzzing of what members read from the network and of RDB files, SECONDS=60 for each of six targets
+fuzz: $(VENV)/.has-dev ## Coverage-guided fuzzing of what members read from the network and of RDB files, SECONDS=60 for each of seven targets
 	@$(BIN)/python -m fuzz --seconds $(if $(filter command line environment,$(origin SECONDS)),$(SECONDS),60)
 	@$(BIN)/python -m fuzz.core --seconds $(if $(filter command line environment,$(origin SECONDS)),$(SECONDS),60)
 

@@ -30,6 +30,7 @@ nav:
       - When something fails: operate/troubleshooting.md
       - Settings and monitoring: operate/operations.md
       - Security: operate/security.md
+      - MQTT across sites: operate/mqtt.md
       - The journal: operate/journal.md
       - Upgrading: operate/upgrading.md
   - Experiments:

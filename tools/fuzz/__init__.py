@@ -6,5 +6,7 @@ TARGETS: Final = {"fixed": "tcb", "moving": "tcb-dynamic", "topics": "vcube-ps",
 """What can be fuzzed, and by which stack. Here, where nothing of causalcast is imported: that must be instrumented."""
 FOLLOWER: Final = "follower"
 """The target that is a replica, and hears a follower."""
+MQTT: Final = "mqtt"
+"""The target that is a broker, and hears a client."""
 RDB: Final = "rdb"
 """The target that is no member."""

@@ -5,8 +5,9 @@ a find if it makes anything but a `LinkError` end its connection, makes tables g
 beyond `--rss-mb`, or leaves a member that does not serve its application any more. Exit status: 0 nothing was found, 1
 something was, and lies under `--out`; 2 it cannot run.
 
-The target `follower` changes what a follower says to a replica. The target `rdb` changes files of Redis and Valkey.
-There a find is any error but `RdbError`, or a value that is not read back as it is written.
+The target `follower` changes what a follower says to a replica, and `mqtt` what a client says to a broker. The target
+`rdb` changes files of Redis and Valkey. There a find is any error but `RdbError`, or a value that is not read back as
+it is written.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ import tempfile
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from fuzz import FOLLOWER, RDB, TARGETS
+from fuzz import FOLLOWER, MQTT, RDB, TARGETS
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -49,16 +50,19 @@ def _instrumented() -> Any:
     ):
         importlib.import_module("fuzz.member")
         importlib.import_module("fuzz.followers")
+        importlib.import_module("fuzz.mqtt")
         importlib.import_module("fuzz.rdb")
     return atheris
 
 
 def _target(name: str) -> tuple[Callable[[bytes], object], Sequence[bytes]]:
     """The function that takes an input, and the first inputs."""
-    from fuzz import followers, member, rdb  # noqa: PLC0415 - must be instrumented first
+    from fuzz import followers, member, mqtt, rdb  # noqa: PLC0415 - must be instrumented first
 
     if name == FOLLOWER:
         return followers.Target().run, followers.seeds()
+    if name == MQTT:
+        return mqtt.run, mqtt.seeds()
     if name == RDB:
         return rdb.run, rdb.seeds()
     hello, found = member.seeds(name)
@@ -128,7 +132,10 @@ def main() -> None:
     """Parse the command line, and fuzz."""
     parser = argparse.ArgumentParser(prog="fuzz", description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument(
-        "target", nargs="?", choices=[*TARGETS, FOLLOWER, RDB], help="one of them; all, one after another, if left out"
+        "target",
+        nargs="?",
+        choices=[*TARGETS, FOLLOWER, MQTT, RDB],
+        help="one of them; all, one after another, if left out",
     )
     parser.add_argument("--seconds", type=int, default=60, help="for each target")
     parser.add_argument("--runs", type=int, help="inputs for each target, in place of seconds")
@@ -144,7 +151,7 @@ def main() -> None:
     elif options.target is not None:
         fuzz(options.target, options)
     else:
-        sys.exit(_each([*TARGETS, FOLLOWER, RDB], options))
+        sys.exit(_each([*TARGETS, FOLLOWER, MQTT, RDB], options))
 
 
 if __name__ == "__main__":

@@ -72,6 +72,12 @@ class Child:
         return None if self._process is None else self._process.returncode
 
     @property
+    def pid(self) -> int:
+        """The id of the last process."""
+        assert self._process is not None
+        return self._process.pid
+
+    @property
     def is_alive(self) -> bool:
         """Whether there is a process, which may be stopped."""
         return self._process is not None and self._process.returncode is None

@@ -49,6 +49,10 @@ HEADINGS = {
     "joining_s": "Joining (s)",
     "contact_pause_ms": "Pause at the contact (ms)",
     "other_pause_ms": "Pause at the other member (ms)",
+    # MQTT
+    "broker_us": "Of that, the broker (µs)",
+    "ratio_to_mosquitto": "Times Mosquitto",
+    "lost_at_a_kill": "Lost when the hub is killed",
     # Homes
     "times_an_ordinary_write": "Times an ordinary durable write",
     "all_sites_us": "CPU at all sites (µs)",

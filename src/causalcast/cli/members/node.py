@@ -17,6 +17,7 @@ import msgspec
 import typer
 
 import causalcast
+from causalcast.cli.common.client_tls import client_context
 from causalcast.cli.common.errors import EXIT_EVICTED, CommandError
 from causalcast.cli.common.settings import Config
 from causalcast.cli.common.tolerance import Tolerance, tolerating
@@ -26,6 +27,7 @@ from causalcast.daemon.control import answering
 from causalcast.daemon.health import notifying, serving
 from causalcast.daemon.lines import LineError, PublishLine, SubscribeLine, UnsubscribeLine, parse_line
 from causalcast.daemon.pipes import LineReader, LineWriter
+from causalcast.extras import require
 from causalcast.model import (
     CausalcastError,
     Delivered,
@@ -53,8 +55,13 @@ from causalcast.runtime.limits import BACKLOG_BYTES, GRACE_S
 from causalcast.runtime.transport.address import Address
 
 if TYPE_CHECKING:
+    from collections.abc import Coroutine
+
+    from prometheus_client.registry import Collector
+
     from causalcast.datatypes import Replica
     from causalcast.model import Dot, Event, Tag
+    from causalcast.mqtt.server import MqttServer
     from causalcast.runtime import Durability, Group
 
 STDIN = 0
@@ -177,6 +184,24 @@ def node(  # noqa: PLR0913, PLR0917 - the options of the command
     export: Annotated[
         Path | None, typer.Option(metavar="FILE", help="As a replica, save all values with their types, and end.")
     ] = None,
+    mqtt: Annotated[
+        str, typer.Option(metavar="HOST:PORT", help="On locamu, serve MQTT clients there, and read and print no lines.")
+    ] = "",
+    mqtt_password_file: Annotated[
+        Path | None, typer.Option(metavar="FILE", help="The password of all MQTT clients, with any user name.")
+    ] = None,
+    mqtt_allow_anonymous: Annotated[
+        bool, typer.Option("--mqtt-allow-anonymous", help="Serve MQTT beyond loopback without a password.")
+    ] = False,
+    client_tls_certificate: Annotated[
+        Path | None, typer.Option(metavar="PEM", help="Speak TLS to MQTT clients, with this certificate.")
+    ] = None,
+    client_tls_key: Annotated[
+        Path | None, typer.Option(metavar="PEM", help="The private key of --client-tls-certificate.")
+    ] = None,
+    client_tls_authority: Annotated[
+        Path | None, typer.Option(metavar="PEM", help="Demand certificates of this authority from MQTT clients.")
+    ] = None,
 ) -> None:
     """Take part in a group: lines on standard input are broadcast, events leave on standard output as JSON lines.
 
@@ -234,10 +259,15 @@ def node(  # noqa: PLR0913, PLR0917 - the options of the command
     }
     keeper = None
     is_replica = replica or hold or followers or load or export
+    kept = None if durability == "none" else journal
+    client_tls = client_context(client_tls_certificate, client_tls_key, client_tls_authority)
+    if mqtt and (is_replica or topics or not chosen.name.startswith("locamu")):
+        raise CommandError("--mqtt needs --stack locamu, and neither --topics nor the options of a replica", 2)
+    if not mqtt:
+        _check_no_broker(kept, has_options=bool(mqtt_password_file or mqtt_allow_anonymous or client_tls))
     if is_replica:
         if topics:
             raise CommandError("--topics: a replica reads no lines; leave it out", 2)
-        kept = None if durability == "none" else journal
         check_files(load, export, kept, has_others=bool(join or peers))
         is_guest = (load or export) and (join or peers) and kept is None
         holds = [] if is_guest else hold or []
@@ -245,11 +275,41 @@ def node(  # noqa: PLR0913, PLR0917 - the options of the command
         keeper = Keeper(
             causalcast.datatypes.open(name, holds=holds, followers=followers, **options), load, export, copied
         )
-    member = causalcast.open(name, **options) if keeper is None else keeper.replica.group
+    member = keeper.replica.group if keeper else causalcast.open(name, redeliver=bool(mqtt and kept), **options)
+    broker = None
+    if mqtt:
+        from causalcast.mqtt.listener import MqttAccess  # noqa: PLC0415 - other commands start faster without it
+        from causalcast.mqtt.server import MqttServer  # noqa: PLC0415
+
+        access = MqttAccess(
+            *Address.parse(mqtt), password_file=mqtt_password_file, tls=client_tls, allow_anonymous=mqtt_allow_anonymous
+        )
+        broker = MqttServer(member, access, kept)
     # Where topics are all that there is, nobody is subscribed to the group itself.
     by_topic = topics or (chosen.topics and chosen.topic_message is None and not chosen.one_order)
     servers = {Address.parse(text): full for text, full in ((health, False), (metrics, True)) if text}
-    asyncio.run(_run(member, listen, control, servers, keeper, by_topic=by_topic))
+    asyncio.run(_run(member, listen, control, servers, keeper, broker, by_topic=by_topic))
+
+
+def _check_no_broker(journal: Path | None, *, has_options: bool) -> None:
+    """Raise `CommandError` if a node without `--mqtt` was meant to be a broker, or has been one."""
+    if has_options:
+        raise CommandError("the options for MQTT clients need --mqtt HOST:PORT", 2)
+    if journal is not None:
+        from causalcast.mqtt.storage import file_beside  # noqa: PLC0415 - other commands start faster without it
+
+        if (sessions := file_beside(journal)).exists():
+            raise CommandError(f"{sessions} has MQTT sessions, which would miss messages: give --mqtt, or delete it", 2)
+
+
+def _collectors(broker: MqttServer | None) -> list[Collector]:
+    """Return the collectors of the metrics that the group does not have itself."""
+    if broker is None:
+        return []
+    require("--metrics", "metrics", "prometheus_client")
+    from causalcast.mqtt.metrics import MqttCollector  # noqa: PLC0415 - needs the extra
+
+    return [MqttCollector(broker)]
 
 
 def parse_peers(text: str) -> dict[str, str]:
@@ -271,6 +331,7 @@ async def _run(  # noqa: PLR0912 - the ways in which a node ends
     control: Path | None,
     servers: dict[Address, bool],
     keeper: Keeper | None,
+    broker: MqttServer | None,
     *,
     by_topic: bool,
 ) -> None:
@@ -286,7 +347,8 @@ async def _run(  # noqa: PLR0912 - the ways in which a node ends
         if control is not None:
             await exits.enter_async_context(answering(member, control, leave))
         for address, metrics in servers.items():
-            await exits.enter_async_context(serving(member, address, metrics=metrics))
+            collectors = _collectors(broker) if metrics else []
+            await exits.enter_async_context(serving(member, address, metrics=metrics, collectors=collectors))
         await exits.enter_async_context(notifying(member))
         try:
             entered = await _enter(member if keeper is None else keeper.replica, exits, stop, leave)
@@ -299,12 +361,18 @@ async def _run(  # noqa: PLR0912 - the ways in which a node ends
                 keeper.check_ended_early()
             return
         group = member
-        work = [keeper.work()] if keeper else [_tell(group, output), _speak(group, output, stop, by_topic=by_topic)]
+        work: list[Coroutine[Any, Any, None]]
+        if broker is not None:
+            work = [broker.run()]
+        else:
+            work = [keeper.work()] if keeper else [_tell(group, output), _speak(group, output, stop, by_topic=by_topic)]
         leaving = keeper.wait_to_leave(leave) if keeper else leave.wait()
         tasks = [asyncio.create_task(task) for task in (*work, stop.wait(), output.broken.wait(), leaving)]
         done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
         for task in tasks:
             task.cancel()
+        if broker is not None:
+            await asyncio.wait(tasks[:1])  # its last round needs the open group
         for task in done:
             await task
         if tasks[-1] in done:

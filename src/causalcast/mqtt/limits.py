@@ -1,0 +1,50 @@
+"""The bounds of the MQTT broker."""
+
+from typing import Final
+
+PACKET_BYTES: Final = 2**20
+"""The largest packet that a client may send."""
+CONNECT_BYTES: Final = 72 * 1024
+"""The largest CONNECT packet, which comes before the client has shown a password. A will of 64 KiB fits."""
+TOPIC_BYTES: Final = 1_024
+"""The longest topic, filter or client id."""
+FILTER_LEVELS: Final = 32
+"""The most levels in a filter."""
+
+CONNECTIONS: Final = 10_000
+"""The most connected clients. There are fewer if the process may not open so many files."""
+HANDSHAKES: Final = 1_000
+"""The most connections without an accepted CONNECT. A further one ends the oldest."""
+HANDSHAKE_S: Final = 10
+"""The time in which a new connection must send CONNECT, and in which a closing one must take its last bytes."""
+SESSIONS: Final = 20_000
+"""The most sessions, those of absent clients included."""
+SESSION_SUBSCRIPTIONS: Final = 1_000
+"""The most subscriptions of one session."""
+SUBSCRIPTIONS: Final = 100_000
+"""The most subscriptions of all sessions together."""
+
+SESSION_BYTES: Final = 64 * 2**20
+"""The memory of the messages that one client has not acknowledged. Beyond half of it, those with QoS 0 are dropped."""
+BACKLOG_BYTES: Final = 256 * 2**20
+"""The same for all sessions together, where a message that several wait for counts once. The largest session ends."""
+MESSAGE_OVERHEAD: Final = 256
+"""The memory of a message beside its topic, properties and payload, about."""
+DELIVERY_OVERHEAD: Final = 96
+"""The memory of a message's entry in one session's queue, about."""
+RETAINED_BYTES: Final = 32 * 2**20
+"""The memory of retained messages at which a client may add no more. Those of other nodes are kept up to twice this."""
+DELETIONS: Final = 10_000
+"""How many deletions of retained messages are remembered, so that a late, older value does not bring one back."""
+
+WINDOW: Final = 256
+"""The most deliveries with QoS 1 or 2 that are on their way to one client."""
+RECEIVE_MAXIMUM: Final = 1_024
+"""The most publications with QoS 2 that a client of MQTT 5 may leave unreleased."""
+WRITE_BYTES: Final = 256 * 1024
+"""About the most bytes that are made for one client at a time, and the most replies that may wait for it."""
+
+SAVE_BYTES: Final = 8 * 2**20
+"""The state is saved once a second, and earlier after so many bytes of messages."""
+UNSAVED_BYTES: Final = 32 * 2**20
+"""With so many bytes of messages since the last save, no more are accepted from clients or from the tree."""

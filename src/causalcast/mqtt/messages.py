@@ -1,0 +1,100 @@
+"""What the MQTT nodes of a tree broadcast to each other. Journals and `storage` keep these forms.
+
+Fields are stored by position: add one only at the end, with a default. A node ignores a broadcast of any other form, so
+other programs may share the tree, and a later release may add kinds.
+"""
+
+from __future__ import annotations
+
+from typing import Annotated, Final, Protocol, TypeAlias
+
+import msgspec
+
+from causalcast.mqtt.limits import MESSAGE_OVERHEAD
+
+
+class MqttPublication(msgspec.Struct, array_like=True, omit_defaults=True, gc=False, tag="mqtt"):
+    """What a client has published."""
+
+    topic: Annotated[bytes, msgspec.Meta(min_length=1, max_length=65_535)]
+    payload: bytes
+    qos: Annotated[int, msgspec.Meta(ge=0, le=2)] = 0
+    version: int = 0
+    """Above 0 if it is to be retained. Of a topic's retained publications, the highest version wins at every node."""
+    properties: bytes = b""
+    """The properties of MQTT 5 that subscribers get unchanged, encoded."""
+    expires_at: float | None = None
+    """The time of day after which it is sent to nobody."""
+    client: str = ""
+    """The publisher, where its own node needs that to repeat the publication after a crash: for QoS 2 and No Local."""
+    packet_id: int = 0
+    """With QoS 2, the identifier by which that node knows a second copy from the client."""
+
+    @property
+    def memory(self) -> int:
+        """About how many bytes it takes in memory."""
+        return MESSAGE_OVERHEAD + len(self.topic) + len(self.payload) + len(self.properties)
+
+
+class RetainedWanted(msgspec.Struct, array_like=True, tag="mqtt wanted"):
+    """The origin lacks retained messages, and asks who has some."""
+
+    of_all: bool
+    """Whether every node is to answer. Otherwise only the near ones do."""
+
+
+class RetainedOffered(msgspec.Struct, array_like=True, tag="mqtt offered"):
+    """The origin has retained messages for `asker`."""
+
+    asker: str
+
+
+class RetainedOrdered(msgspec.Struct, array_like=True, tag="mqtt ordered"):
+    """The origin has chosen the offer of `source`."""
+
+    source: str
+
+
+class RetainedCopied(msgspec.Struct, array_like=True, tag="mqtt copied"):
+    """Some of the origin's retained messages, in the order in which it got them."""
+
+    asker: str
+    publications: list[MqttPublication]
+    is_last: bool
+
+
+CopyMessage: TypeAlias = RetainedWanted | RetainedOffered | RetainedOrdered | RetainedCopied
+NodeMessage: TypeAlias = MqttPublication | CopyMessage
+
+encode: Final = msgspec.msgpack.Encoder().encode
+_decode: Final = msgspec.msgpack.Decoder(NodeMessage).decode
+
+
+def decode(payload: bytes) -> NodeMessage | None:
+    """Return the message in a broadcast, or `None` if the broadcast is not from an MQTT node."""
+    try:
+        message: NodeMessage = _decode(payload)
+    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+        return None
+    return message
+
+
+class TreeAccess(Protocol):
+    """What the broker needs of its node."""
+
+    @property
+    def identity(self) -> str:
+        """The origin of this node's broadcasts."""
+
+    @property
+    def has_room(self) -> bool:
+        """Whether the node takes more publications now."""
+
+    def is_near(self, identity: str) -> bool:
+        """Return whether that node is one of the near ones."""
+
+    def send(self, message: NodeMessage) -> bool:
+        """Broadcast `message`, even without room. Returns false, and does nothing, if it cannot be written down."""
+
+    def report(self, kind: str, text: str) -> None:
+        """Count an incident of this kind, and log it."""

@@ -1,0 +1,43 @@
+"""Prometheus metrics of the MQTT broker. Needs the extra `metrics`."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily
+from prometheus_client.registry import Collector
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from prometheus_client import Metric
+
+    from causalcast.mqtt.server import MqttServer
+
+_INCIDENTS: Final = {
+    "sessions_ended": "Sessions that the node has ended, after a gap or an overflow.",
+    "dropped": "Messages that a client or the retained messages had no room for, although no session has ended.",
+    "refusals": "Connections, subscriptions and publications that were refused.",
+    "failed_saves": "Attempts to write the journal or the sessions that have failed.",
+}
+
+
+class MqttCollector(Collector):
+    """The metrics of one server. It reads only single numbers, so any thread may scrape it."""
+
+    def __init__(self, server: MqttServer) -> None:
+        self._server = server
+
+    def collect(self) -> Iterator[Metric]:
+        """Yield one family for each metric."""
+        broker = self._server.broker
+        for kind, text in _INCIDENTS.items():
+            yield CounterMetricFamily(f"causalcast_mqtt_{kind}", text, self._server.incidents[kind])
+        for name, text, value in (
+            ("clients", "Connected clients.", len(self._server.listener.clients)),
+            ("sessions", "Sessions, those of absent clients included.", len(broker.sessions)),
+            ("subscriptions", "Subscriptions of all sessions.", broker.subscriptions),
+            ("backlog_bytes", "Memory of the messages that clients have not acknowledged.", broker.ledger.size),
+            ("retained_bytes", "Memory of the retained messages.", broker.retained.size),
+        ):
+            yield GaugeMetricFamily(f"causalcast_mqtt_{name}", text, value)

@@ -1,0 +1,267 @@
+"""`MqttServer` ties a broker to its member of the tree, and lets nothing reach a client before it is on the disk.
+
+Output leaves in *rounds*. A round takes the replies of all connections, waits for the journal, saves the broker's state
+if a reply depends on that, and then writes. So an acknowledgement means that the journal has the message. A message is
+delivered only after its round too: a client that had got a message which its node then forgot could publish an answer
+ahead of that message. From then on it goes out as fast as the client takes it.
+
+The group is opened with `redeliver`. About once a second the state is saved, and the events so far are declared done.
+After a crash the journal hands over the others again, the node's own publications among them.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+from collections import Counter
+from typing import TYPE_CHECKING, Final
+
+from causalcast import Delivered, EvictedError, GroupClosedError, JournalError, MembershipChanged, NoRoomError
+from causalcast.mqtt import messages
+from causalcast.mqtt.broker import MqttBroker
+from causalcast.mqtt.limits import MESSAGE_OVERHEAD, SAVE_BYTES, UNSAVED_BYTES
+from causalcast.mqtt.listener import MqttListener
+from causalcast.mqtt.storage import MqttStorage, MqttStorageError, file_beside
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+    from causalcast import Event, Group
+    from causalcast.mqtt.listener import MqttAccess
+    from causalcast.mqtt.messages import NodeMessage
+
+logger = logging.getLogger("causalcast")
+
+TICK_S: Final = 1.0
+LAST_ROUND_S: Final = 5.0
+"""How long a node that stops waits for its last round."""
+LINES_PER_TICK: Final = 10
+"""The most lines that are logged in a second for one kind of incident. One more line counts the rest."""
+
+
+class MqttServer:
+    """The broker of one node. It is the broker's `TreeAccess`."""
+
+    def __init__(self, group: Group, access: MqttAccess, journal: Path | None) -> None:
+        """`group` has this `journal` and `redeliver`, or neither of them."""
+        self.incidents = Counter[str]()
+        """By kind, how often `report` was called."""
+        self.broker = MqttBroker(self)
+        self._work = asyncio.Event()
+        """Set when a round is due."""
+        self.listener = MqttListener(access, self.broker, self._work.set)
+        self.is_serving = asyncio.Event()
+        self._group = group
+        self._journal = journal
+        self._storage: MqttStorage
+        self._counters: dict[str, int] = {}
+        """By origin, the counter of the last broadcast that the broker has had."""
+        self._last_event: Event | None = None
+        self._unsaved = 0
+        """About the memory of the events and own broadcasts that are not declared done."""
+        self._is_save_due = False
+        self._is_saving = False
+        """Whether a periodic save is under way. `done` can name no own broadcast, so clients do not publish then."""
+        self._has_failed = False
+        """Whether a broadcast has failed since the last tick."""
+        self._saved = asyncio.Event()
+        self._resuming: asyncio.Task[None] | None = None
+        self._lines = Counter[str]()
+        self._is_ending = False
+
+    # ------------------------------------------------------------------ `TreeAccess`
+
+    @property
+    def identity(self) -> str:
+        """The origin of this node's broadcasts."""
+        return self._group.identity
+
+    @property
+    def has_room(self) -> bool:
+        """Whether the node takes more publications now."""
+        return not (self._is_saving or self._has_failed) and self._unsaved < UNSAVED_BYTES and self._group.has_room
+
+    def is_near(self, identity: str) -> bool:
+        """Return whether that node is one of the near ones."""
+        return identity in self._group.members
+
+    def send(self, message: NodeMessage) -> bool:
+        """Broadcast `message`, even without room. Returns false, and does nothing, if it cannot be written down."""
+        group = self._group
+        payload = messages.encode(message)
+        try:
+            try:
+                tag = group.send(payload)
+            except NoRoomError:
+                with group.beyond_room():
+                    tag = group.send(payload)
+        except (JournalError, NoRoomError, EvictedError, GroupClosedError):
+            self._has_failed = True  # the group has logged why
+            return False
+        self._follow(tag.origin, tag.counter, len(payload))
+        return True
+
+    def report(self, kind: str, text: str) -> None:
+        """Count an incident of this kind, and log it."""
+        self.incidents[kind] += 1
+        self._lines[kind] += 1
+        if self._lines[kind] <= LINES_PER_TICK:
+            logger.warning("%s: MQTT: %s", self._group.name, text)
+
+    # ------------------------------------------------------------------ running
+
+    async def run(self) -> None:
+        """Serve until cancelled, or until the member has ended. Raises `MqttListenError` and `MqttStorageError`."""
+        self._storage = MqttStorage(None if self._journal is None else file_beside(self._journal), self.broker)
+        with contextlib.closing(self._storage), contextlib.suppress(EvictedError, GroupClosedError, StopAsyncIteration):
+            await self._recover()
+            await self.listener.start()
+            self.is_serving.set()
+            if self._journal is None:
+                logger.warning("%s: MQTT: without --journal, a restart loses acknowledged messages", self._group.name)
+            rounds = asyncio.create_task(self._make_rounds())
+            tasks = [rounds, asyncio.create_task(self._take_events()), asyncio.create_task(self._tick())]
+            try:
+                done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+                await done.pop()
+            finally:
+                await self._stop(tasks)
+
+    async def _recover(self) -> None:
+        """Bring the saved state up to date, before any client can publish."""
+        group = self._group
+        node = self._storage.node
+        self._counters = node.counters
+        if (node.group, node.identity) != (group.id, group.identity):
+            self._counters.clear()
+            self.broker.missed("the node has started without its journal")
+        node.group = group.id
+        node.identity = group.identity
+        for _ in range(group.untaken):
+            self._take(await anext(group))
+        self.broker.resume()
+
+    async def _stop(self, tasks: list[asyncio.Task[None]]) -> None:
+        """End all connections, which publishes their wills, and let the first of `tasks` make a last round."""
+        for task in filter(None, (*tasks[1:], self._resuming)):
+            task.cancel()
+        self.listener.stop()
+        self._is_ending = True
+        self._work.set()
+        try:
+            await asyncio.wait(tasks[:1], timeout=LAST_ROUND_S)
+        finally:
+            tasks[0].cancel()
+            for connection in [*self.listener.clients]:
+                connection.transport.abort()
+            await asyncio.gather(*tasks, return_exceptions=True)
+
+    async def _tick(self) -> None:
+        while True:
+            self._has_failed = False
+            self.listener.tick()
+            self.broker.tick()
+            for kind, count in self._lines.items():
+                if count > LINES_PER_TICK:
+                    logger.warning("%s: MQTT: and %d more (%s)", self._group.name, count - LINES_PER_TICK, kind)
+            self._lines.clear()
+            self._is_save_due = bool(self._unsaved or self.broker.ledger.changed or self.broker.retained.changed)
+            self._work.set()
+            await asyncio.sleep(TICK_S)
+
+    # ------------------------------------------------------------------ what comes from the tree
+
+    async def _take_events(self) -> None:
+        with contextlib.suppress(StopAsyncIteration):
+            while True:
+                while self._unsaved >= UNSAVED_BYTES:
+                    self._saved.clear()
+                    await self._saved.wait()
+                self._take(await anext(self._group))
+
+    def _take(self, event: Event) -> None:
+        self._last_event = event
+        if isinstance(event, Delivered) and not event.message.topic:
+            tag = event.message.tag
+            # The last run may have ended between a save and `done`.
+            if event.again and tag.counter <= self._counters.get(tag.origin, 0):
+                self._unsaved += MESSAGE_OVERHEAD
+                return
+            self._follow(tag.origin, tag.counter, len(event.message.payload))
+            if (message := messages.decode(event.message.payload)) is not None:
+                self.broker.receive(tag.origin, message, again=event.again)
+            return
+        self._unsaved += MESSAGE_OVERHEAD
+        for gap in event.missed if isinstance(event, MembershipChanged) else ():
+            if not gap.topic and gap.last > self._counters.get(gap.origin, 0):
+                self._counters[gap.origin] = gap.last
+                self.broker.missed(f"the node has missed messages of {gap.origin}")
+
+    def _follow(self, origin: str, counter: int, size: int) -> None:
+        """Note a broadcast. If it is not the next one of its origin, the file and the journal do not fit together."""
+        expected = self._counters.get(origin, counter - 1) + 1
+        self._counters[origin] = counter
+        self._unsaved += MESSAGE_OVERHEAD + size
+        if self._unsaved >= SAVE_BYTES:
+            self._work.set()
+        if counter != expected:
+            self.broker.missed(f"the saved state expects message {expected} of {origin}, and the journal has {counter}")
+
+    # ------------------------------------------------------------------ what goes to the clients
+
+    async def _make_rounds(self) -> None:
+        listener = self.listener
+        ledger = self.broker.ledger
+        is_last = False
+        while not is_last:
+            await self._work.wait()
+            is_last = self._is_ending
+            self.broker.send_wills()
+            self._work.clear()
+            scheduled = listener.scheduled
+            listener.scheduled = []
+            output = [(connection, connection.output()) for connection in scheduled]
+            ledger.round += 1
+            await self._secure(is_periodic=self._is_save_due or is_last or self._unsaved >= SAVE_BYTES)
+            ledger.secured += 1
+            for connection, made in output:
+                connection.write(*made)
+            if listener.waiting and self._resuming is None and not self._is_ending:
+                self._resuming = asyncio.create_task(self._resume_publishers())
+
+    async def _secure(self, *, is_periodic: bool) -> None:
+        """Wait until all that has happened so far survives a crash. A periodic save lets the journal forget it."""
+        unsaved = self._unsaved
+        last_event = self._last_event
+        if is_periodic or self.broker.ledger.is_urgent:
+            self._storage.collect()
+        self._is_save_due = False
+        self._is_saving = is_periodic
+        while True:
+            try:
+                # The journal comes first: the file must not know of a message that the journal could still forget.
+                # A quick disk is waited for in the event loop, which saves the way to a thread and back.
+                if not self._group.try_commit(bool, may_block=True):
+                    await self._group.commit()
+                await self._storage.write()
+                break
+            except (JournalError, MqttStorageError) as error:
+                self.report("failed_saves", f"answers no client: {error}")
+                await asyncio.sleep(TICK_S)
+        if is_periodic:
+            self._is_saving = False
+            self._unsaved -= unsaved
+            if self._journal is not None and (not self._unsaved or last_event is not None):
+                self._group.done(last_event if self._unsaved else None)
+            self._saved.set()
+
+    async def _resume_publishers(self) -> None:
+        with contextlib.suppress(EvictedError, GroupClosedError):
+            await self._group.wait_for_room()
+            self._resuming = None
+            if self.has_room:
+                waiting = self.listener.waiting
+                self.listener.waiting = {}
+                for connection in waiting:
+                    connection.go_on()

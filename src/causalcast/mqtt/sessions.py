@@ -1,0 +1,268 @@
+"""A session is what a node keeps for one client id: subscriptions, and the deliveries that are not acknowledged.
+
+A session has one queue for all topics and all QoS, so its client gets messages in the node's causal order.
+
+The packet identifier of a delivery follows from its position among the session's deliveries. After a crash the node
+repeats the publications since its last save, and so arrives at the same identifiers. That is why a PUBLISH with QoS 2
+needs no save of its own to arrive exactly once.
+"""
+
+from __future__ import annotations
+
+import math
+import time
+from collections import deque
+from itertools import islice
+from typing import TYPE_CHECKING, Final, Protocol
+
+import msgspec
+
+from causalcast.mqtt import packets
+from causalcast.mqtt.limits import DELIVERY_OVERHEAD, WINDOW, WRITE_BYTES
+from causalcast.mqtt.messages import MqttPublication
+from causalcast.mqtt.packets import PUBACK, PUBREC, PUBREL, V5
+
+if TYPE_CHECKING:
+    from causalcast.mqtt.messages import TreeAccess
+    from causalcast.mqtt.packets import PacketError, WillRequest
+
+UNSENT, SENT, RELEASED, FINISHED = range(4)
+"""The stages of a delivery. One with QoS 2 is *released* once the client has confirmed it with PUBREC."""
+PACKET_IDS: Final = 65_535
+
+
+class SharedMessage(msgspec.Struct, gc=False):
+    """A publication, and what the sessions that wait for it have in common."""
+
+    publication: MqttPublication
+    memory: int
+    round: int = 0
+    """The round that brings it to the disk."""
+    users: int = 0
+    """How many deliveries have it."""
+    row: int = 0
+    """Its key in the storage, once it is saved."""
+
+
+class MqttDelivery(msgspec.Struct, gc=False):
+    """One message for one session."""
+
+    message: SharedMessage
+    qos: int
+    retain: bool
+    position: int
+    """Its number among the session's deliveries with QoS 1 or 2, from 1 on. It is 0 with QoS 0."""
+    stage: int = UNSENT
+
+
+class SessionClient(Protocol):
+    """What the broker needs of a connection."""
+
+    version: int
+    window: int
+    packet_bytes: int
+
+    def wake(self) -> None:
+        """Have the connection's output made in the next round."""
+
+    def refuse(self, error: PacketError) -> None:
+        """End the connection, and tell the client why if its version allows that."""
+
+
+class SessionLedger:
+    """What all sessions of a node share: the count of their memory, and what the next save must write."""
+
+    def __init__(self) -> None:
+        self.size = 0
+        self.round = 1
+        """The number of the next round, see `server`."""
+        self.secured = 0
+        """The number of the last round that is complete."""
+        self.changed: dict[MqttSession, None] = {}
+        self.freed_rows: list[int] = []
+        """The saved messages that no delivery has any more."""
+        self.is_urgent = False
+        """Whether a reply has been made that must not leave before the next save."""
+
+
+class MqttSession:
+    """One session.
+
+    Invariant: `flying` and then `queue` have the unfinished deliveries in order. `flying` is empty without a client.
+    """
+
+    def __init__(self, name: str, ledger: SessionLedger) -> None:
+        self.name = name
+        """The client id."""
+        self.client: SessionClient | None = None
+        self.expiry_s = 0
+        """How long the session outlives a connection. It is *persistent*, and saved, if that is above 0."""
+        self.left_at: float | None = None
+        """The time of day at which the last connection ended, while there is none."""
+        self.will: WillRequest | None = None
+        self.subscriptions: dict[bytes, int] = {}
+        self.has_no_local = False
+        """Whether a subscription has, or had, the option No Local."""
+        self.received: set[int] = set()
+        """The identifiers of the client's publications with QoS 2 that it has not released."""
+        self.queue: deque[MqttDelivery] = deque()
+        self.flying: dict[int, MqttDelivery] = {}
+        """By packet identifier, the deliveries that were sent on the present connection."""
+        self.position = 0
+        """The position of the latest delivery."""
+        self.size = 0
+        """The memory of the unfinished deliveries."""
+        self.row = 0
+        """Its key in the storage, once it is saved."""
+        self.saved_to = 0
+        """The deliveries up to this position were there at the last save."""
+        self.advanced: list[MqttDelivery] = []
+        """Those of them that have reached another stage since."""
+        self._ledger = ledger
+        self._unreleased = 0
+        """How many in `flying` have QoS 2, and are not released."""
+
+    def touch(self, *, urgent: bool = False) -> None:
+        """Have the next save write this session. If that is `urgent`, all output waits for the save."""
+        if self.expiry_s or self.row:
+            self._ledger.changed[self] = None
+            self._ledger.is_urgent |= urgent
+
+    def add(self, message: SharedMessage, qos: int, *, retain: bool) -> None:
+        """Queue a delivery."""
+        if qos:
+            self.position += 1
+            if self.expiry_s:
+                self._ledger.changed[self] = None
+        self.append(MqttDelivery(message, qos, retain, self.position if qos else 0))
+        if self.client is not None:
+            self.client.wake()
+
+    def append(self, delivery: MqttDelivery) -> None:
+        """Queue a delivery that has its position."""
+        message = delivery.message
+        self.queue.append(delivery)
+        self.size += message.memory
+        self._ledger.size += DELIVERY_OVERHEAD if message.users else DELIVERY_OVERHEAD + message.memory
+        message.users += 1
+
+    def _finish(self, delivery: MqttDelivery) -> None:
+        message = delivery.message
+        message.users -= 1
+        self.size -= message.memory
+        self._ledger.size -= DELIVERY_OVERHEAD if message.users else DELIVERY_OVERHEAD + message.memory
+        if message.row and not message.users:
+            self._ledger.freed_rows.append(message.row)
+        if delivery.position <= self.saved_to:
+            self._advance(delivery, FINISHED)
+
+    def _advance(self, delivery: MqttDelivery, stage: int) -> None:
+        delivery.stage = stage
+        if 0 < delivery.position <= self.saved_to:
+            self.advanced.append(delivery)
+            self.touch()
+
+    def detach(self, now: float) -> None:
+        """Go on without a client: what is not acknowledged will be sent again, and what has QoS 0 is dropped."""
+        self.client = None
+        self.left_at = now
+        waiting = self.queue
+        self.queue = deque(self.flying.values())
+        for delivery in self.queue:
+            self._advance(delivery, delivery.stage)  # that it was sent is saved only now
+        self.flying.clear()
+        self._unreleased = 0
+        for delivery in waiting:
+            if delivery.qos:
+                self.queue.append(delivery)
+            else:
+                self._finish(delivery)
+        self.touch()
+
+    def assume_sent(self) -> None:
+        """After a restart, treat as sent the deliveries that may have been on their way."""
+        for delivery in islice(self.queue, WINDOW):
+            delivery.stage = max(delivery.stage, SENT)
+
+    def clear(self) -> None:
+        """Drop all deliveries of a session without a client, and have the next save delete it."""
+        self.expiry_s = 0
+        self.saved_to = 0
+        while self.queue:
+            self._finish(self.queue.popleft())
+        self.touch(urgent=True)
+
+    def acknowledge(self, kind: int, packet_id: int, *, is_refusal: bool) -> bool:
+        """Handle PUBACK, PUBREC or PUBCOMP, and return whether PUBREL must follow.
+
+        One that fits no delivery on this connection is ignored. If it is late, the delivery is sent again anyway.
+        """
+        delivery = self.flying.get(packet_id)
+        if delivery is None or (kind == PUBACK) != (delivery.qos == 1):
+            return False
+        if kind == PUBREC and delivery.stage == SENT:
+            self._unreleased -= 1
+            if not is_refusal:
+                # After PUBREL the client would take a second PUBLISH for a new message.
+                self._advance(delivery, RELEASED)
+                self.touch(urgent=True)
+                return True
+        elif kind == PUBREC:
+            return True
+        elif kind != PUBACK and delivery.stage != RELEASED:
+            return False
+        del self.flying[packet_id]
+        self._finish(delivery)
+        return False
+
+    def output(self, client: SessionClient, tree: TreeAccess) -> list[bytes]:
+        """Return the packets of the next deliveries, as far as the disk, the window and `WRITE_BYTES` allow."""
+        made = []
+        queue = self.queue
+        flying = self.flying
+        size = 0
+        while queue and size < WRITE_BYTES and queue[0].message.round <= self._ledger.secured:
+            delivery = queue[0]
+            packet_id = (delivery.position - 1) % PACKET_IDS + 1
+            # Many clients hand over a message with QoS 2 only at its PUBREL, so nothing else may pass it before that.
+            if self._unreleased and delivery.qos < 2:
+                break
+            if delivery.qos and (len(flying) >= client.window or packet_id in flying):
+                break
+            queue.popleft()
+            if delivery.stage == RELEASED:
+                data = packets.acknowledgement(PUBREL, packet_id)
+            else:
+                data = _publish_packet(delivery, packet_id, client.version)
+            if len(data) > client.packet_bytes:
+                tree.report("dropped", f"drops a message of {len(data):,} bytes, more than {self.name!r} takes")
+            elif data:
+                made.append(data)
+                size += len(data)
+                if delivery.qos:
+                    flying[packet_id] = delivery
+                    delivery.stage = delivery.stage or SENT
+                    self._unreleased += delivery.qos == 2 and delivery.stage == SENT
+                    continue
+            self._finish(delivery)
+        return made
+
+
+def _publish_packet(delivery: MqttDelivery, packet_id: int, version: int) -> bytes:
+    """Return the PUBLISH packet of a delivery. It is empty if the message has expired."""
+    publication = delivery.message.publication
+    properties = publication.properties
+    if publication.expires_at is not None:
+        left_s = publication.expires_at - time.time()
+        # A client that may have a message with QoS 2 keeps its identifier until the exchange is complete.
+        if left_s < 0 and (delivery.stage == UNSENT or delivery.qos < 2):
+            return b""
+        properties += packets.number_property(packets.MESSAGE_EXPIRY, math.ceil(min(max(left_s, 0), packets.NEVER)))
+    topic = publication.topic
+    head = len(topic).to_bytes(2) + topic
+    if delivery.qos:
+        head += packet_id.to_bytes(2)
+    if version == V5:
+        head += packets.with_length(properties)
+    first = packets.PUBLISH << 4 | (delivery.stage == SENT) << 3 | delivery.qos << 1 | delivery.retain
+    return first.to_bytes() + packets.length(len(head) + len(publication.payload)) + head + publication.payload
