@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import subprocess
 import sys
 from typing import TYPE_CHECKING
@@ -57,6 +58,23 @@ def test_stacks_as_a_table_names_every_stack_and_property() -> None:
     assert (done.returncode, done.stderr) == (0, "")
     for name in (*STACKS, *PROPERTIES):
         assert name in done.stdout
+
+
+def test_stacks_begins_with_the_five_systems_and_their_works() -> None:
+    first = invoke("stacks").stdout.partition("All stacks")[0]
+    assert re.findall(r"\d{4}\): --stack (\S+)", first) == ["tcb-dynamic", "pc", "cptcast", "vcube-ps", "locamu"]
+
+
+@pytest.mark.parametrize("stack", ["pc", "cptcast", "tcb-dynamic", "vcube-ps", "locamu"])
+def test_a_workload_after_the_joins_reaches_everybody(stack: str) -> None:
+    arguments = ("simulate", "--stack", stack, "--nodes", "12", "--messages", "2", "--until", "20")
+    late = json.loads(invoke(*arguments, "--after-joins", "--json").stdout)
+    assert (late["deliveries"], late["reach_percent"], late["broadcasts_before_last_join"]) == (24 * 11, 100, 0)
+    assert late["copies_per_delivery"] >= 1
+    assert 5 <= late["median_latency_ms"] <= late["p99_latency_ms"]
+    early = invoke(*arguments).stdout
+    assert ("broadcasts preceded the last join" in early) == (stack in {"pc", "cptcast"})
+    assert ("reach         100 %" in early) == (stack not in {"pc", "cptcast"})
 
 
 def test_stacks_as_json() -> None:

@@ -91,7 +91,7 @@ def test_every_command_line_in_the_pages_has_only_options_that_exist() -> None:
 
 
 def test_stacks_take_a_line_each_and_a_name_gives_the_rest() -> None:
-    lines = CliRunner().invoke(app, ["stacks"]).stdout.partition("\n\n")[0].splitlines()
+    lines = CliRunner().invoke(app, ["stacks"]).stdout.partition("baselines:\n\n")[2].partition("\n\n")[0].splitlines()
     assert [line.split()[0] for line in lines[1:]] == list(STACKS)
     assert STACKS["tcb"].source in CliRunner().invoke(app, ["stacks", "tcb"]).stdout
 

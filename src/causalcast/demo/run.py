@@ -1,4 +1,4 @@
-"""The demonstration from end to end: six runs, then their audits and metrics in one Spark session, and the result."""
+"""The demonstration from end to end: six runs, their audits and metrics on Spark, a large group, and the result."""
 
 from __future__ import annotations
 
@@ -15,6 +15,7 @@ from causalcast.audit.engine.javas import find_java
 from causalcast.audit.engine.session import spark_session
 from causalcast.audit.pipeline import run_audit
 from causalcast.audit.report import finding_lines, write_report
+from causalcast.demo import large_group
 from causalcast.demo.network import HIGH_SECONDS, LOW_SECONDS, SLOW, SLOW_FACTOR
 from causalcast.demo.stage import CONTROL, SYSTEMS, DemoError, judges_prices, perform
 from causalcast.demo.workload import MEMBERS, SCRIPT
@@ -118,7 +119,10 @@ def demonstrate(out: Path, plan: TalkPlan, console: Console) -> bool:
     # Spark starts only after the runs, which it would slow down.
     runs = perform(SYSTEMS, out, plan, lambda system: step(f"talking on {system.title}"))
     step("starting Spark")
-    judged, found = judge_and_measure(runs, step)
+    with spark_session(None) as spark:
+        judged, found = judge_and_measure(runs, step)
+        step("simulating a large group")
+        large = large_group.measure(spark, out / "lab", SYSTEMS)
     rows = [each.cells() for each in figures_of(judged, found)]
     notes = _overload(runs)
     page = out / "demo.html"
@@ -127,6 +131,7 @@ def demonstrate(out: Path, plan: TalkPlan, console: Console) -> bool:
     console.print(_table(rows))
     for note in notes:
         say(note, "yellow")
+    console.print(_table_of_large_group(large))
     console.print(_table_of_tags([each for each in judged if judges_prices(each.run.system)]))
     _show_disorder(judged[-1], say, console.width)
     say(f"\nCharts: {page}\nThe audit's reports: {out / 'STACK' / 'audit' / 'report.html'}")
@@ -200,6 +205,15 @@ def _table(rows: Sequence[Sequence[str]]) -> Table:
         table.add_column(heading, justify="right" if position > 1 else "left", no_wrap=position < 2)
     for title, verdict, *figures in rows:
         table.add_row(title, Text(verdict, "green" if verdict == "pass" else "red"), *figures)
+    return table
+
+
+def _table_of_large_group(rows: Sequence[Sequence[str]]) -> Table:
+    table = Table(title=large_group.TITLE, caption="Links of 10 to 30 ms, and 100 Mb/s for each member.")
+    for position, heading in enumerate(large_group.HEADINGS):
+        table.add_column(heading, justify="right" if position else "left", no_wrap=not position)
+    for row in rows:
+        table.add_row(*row)
     return table
 
 

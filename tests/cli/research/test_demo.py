@@ -12,9 +12,10 @@ import sys
 import pytest
 from rich.console import Console
 
-from causalcast.demo import run, stage
+from causalcast.demo import large_group, run, stage
 from causalcast.demo.workload import TalkPlan
 from causalcast.extras import install_command
+from causalcast.lab.experiment import EXPERIMENTS
 from causalcast.lab.measure_page import SHOWN
 from tests.audit.conftest import spark
 from tests.cli.command import assert_one_line
@@ -24,18 +25,28 @@ from tests.effort import examples
 __all__ = ["spark"]
 
 
+@pytest.fixture(autouse=True)
+def _fewer_members(tmp_path, monkeypatch):
+    text = EXPERIMENTS.joinpath(f"{large_group.EXPERIMENT}.toml").read_text(encoding="utf-8")
+    (tmp_path / "few.toml").write_text(text.replace("nodes = 200", "nodes = 16"), encoding="utf-8")
+    monkeypatch.setattr(large_group, "EXPERIMENT", str(tmp_path / "few.toml"))
+
+
 def demonstrated(folder):
     screen = io.StringIO()
     is_as_expected = run.demonstrate(folder, TalkPlan(ticks=3, rounds=4), Console(file=screen, width=140))
-    rows = [[cell.strip() for cell in line.split("│")[1:-1]] for line in screen.getvalue().splitlines()]
-    return is_as_expected, {row[0]: row[1:] for row in rows if row}
+    tables = []
+    for text in screen.getvalue().split(large_group.TITLE):
+        rows = [[cell.strip() for cell in line.split("│")[1:-1]] for line in text.splitlines()]
+        tables.append({row[0]: row[1:] for row in rows if row})
+    return is_as_expected, *tables
 
 
 @pytest.mark.usefixtures("spark")
 def test_the_systems_pass_and_the_control_fails(tmp_path, monkeypatch):
     systems = examples(gate=(stage.SYSTEMS[0], stage.SYSTEMS[3], stage.CONTROL), full=stage.SYSTEMS)
     monkeypatch.setattr(run, "SYSTEMS", systems)
-    is_as_expected, rows = demonstrated(tmp_path)
+    is_as_expected, rows, later_rows = demonstrated(tmp_path)
     assert is_as_expected
     page = (tmp_path / "demo.html").read_text()
     for system in systems:
@@ -49,7 +60,13 @@ def test_the_systems_pass_and_the_control_fails(tmp_path, monkeypatch):
             for row in re.findall(rf'<th scope="row">{re.escape(system.title)}</th>(.*)', page)
         )
         assert [figures[0].rstrip("*"), *figures[1:]] == [latency["median"], redundancy["mean"], metadata["mean"]]
-    assert rows["judged wrongly"][0] == "0"
+    assert later_rows["judged wrongly"][0] == "0"
+    tcb, vcube = (
+        list(map(float, (cell.replace(",", "") for cell in later_rows[name]))) for name in ("TCB", "VCube-PS")
+    )
+    assert tcb[0] == vcube[0] == 100
+    assert tcb[1] < vcube[1], "one hop is quicker"
+    assert tcb[-1] > vcube[-1], "a tree spreads the load"
     assert page.count("<img") == 3
 
 

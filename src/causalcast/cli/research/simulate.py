@@ -102,6 +102,9 @@ def simulate(  # noqa: PLR0913, PLR0917 - the options of the command
     save_overlay: Annotated[
         Path | None, typer.Option(metavar="FILE", help="Write the overlay of the end there, for --overlay.")
     ] = None,
+    after_joins: Annotated[
+        bool, typer.Option("--after-joins", help="Start the workload once all processes have joined the overlay.")
+    ] = False,
 ) -> None:
     """Run a stack in virtual time: the same protocol code as `causalcast node`, without sockets.
 
@@ -113,6 +116,8 @@ def simulate(  # noqa: PLR0913, PLR0917 - the options of the command
     Examples:
 
     - `causalcast simulate --stack tcb --nodes 32 --messages 100 --seed 7`
+
+    - `causalcast simulate --stack pc --nodes 64 --messages 2 --after-joins`
 
     - `causalcast simulate --stack unordered --trace build/control && causalcast audit build/control`
 
@@ -133,6 +138,8 @@ def simulate(  # noqa: PLR0913, PLR0917 - the options of the command
             code = replay_file(replay, sink, stack_name)
         raise typer.Exit(code)
     from causalcast.cli.research import scenario  # noqa: PLC0415 - the other commands do without the simulator
+    from causalcast.cli.research.overview import RunOverview  # noqa: PLC0415
+    from causalcast.lab.sweeps.observe import ObservedSimulator  # noqa: PLC0415
     from causalcast.simulation.simulator.scenario import Scenario  # noqa: PLC0415
     from causalcast.simulation.simulator.topology import overlay_of, parse_overlay  # noqa: PLC0415
 
@@ -154,7 +161,15 @@ def simulate(  # noqa: PLR0913, PLR0917 - the options of the command
     with _sink(trace) as sink, showing("Simulating") as tell, _naming_failures():
         # A schedule must name the stack so that a replay finds it.
         chosen = dataclasses.replace(stack(stack_name), name=stack_name)
-        prepare = functools.partial(described.simulator, seed, chosen=chosen, trace=sink)
+        overview = RunOverview()
+
+        def prepare(**more: Any) -> Simulator:
+            made: ObservedSimulator = described.simulator(
+                seed, ObservedSimulator, chosen, after_joins=after_joins and chosen.session_links, trace=sink, **more
+            )
+            made.observe([overview])
+            return made
+
         show = functools.partial(_progress, tell, described, time.monotonic())
         verdict: Verdict | None = None
         if check is None:
@@ -169,7 +184,7 @@ def simulate(  # noqa: PLR0913, PLR0917 - the options of the command
     broken = verdict.schedule if verdict is not None else None
     if check is not None and broken is not None:
         save_schedule(check, broken)
-    _warn_of_unrepaired_crashes(simulator)
+    _warn(simulator, after_joins=after_joins)
     counters = simulator.counters
     if json:
         result = {
@@ -177,6 +192,7 @@ def simulate(  # noqa: PLR0913, PLR0917 - the options of the command
             "processes": nodes,
             "seed": seed,
             **dataclasses.asdict(counters),
+            **overview.result(),
             "virtual_seconds": simulator.queue.now / 1e9,
             "wall_seconds": wall,
             "ended": simulator.ended,
@@ -185,12 +201,14 @@ def simulate(  # noqa: PLR0913, PLR0917 - the options of the command
         }
         print(msgspec.json.encode(result).decode())
     else:
-        _show(simulator, wall, trace, verdict, check)
+        _show(simulator, list(overview.rows()), wall, trace, verdict, check)
     if verdict is not None and verdict.violation is not None:
         raise typer.Exit(EXIT_VIOLATED)
 
 
-def _warn_of_unrepaired_crashes(simulator: Simulator) -> None:
+def _warn(simulator: Simulator, *, after_joins: bool) -> None:
+    if after_joins and not simulator.counters.broadcasts:
+        stderr_console().print("Warning: nothing was broadcast. --after-joins waits in vain if a process never joins.")
     if simulator.crashed and not simulator.stack.survives_crashes:
         warning = f"Warning: {simulator.stack.name} repairs nothing after a crash, so survivors may lack messages."
         stderr_console().print(warning, markup=False, highlight=False, soft_wrap=True)
@@ -269,7 +287,14 @@ def _report(verdict: Verdict) -> dict[str, Any]:
     }
 
 
-def _show(simulator: Simulator, wall: float, trace: Path | None, verdict: Verdict | None, file: Path | None) -> None:
+def _show(
+    simulator: Simulator,
+    figures: list[tuple[str, str]],
+    wall: float,
+    trace: Path | None,
+    verdict: Verdict | None,
+    file: Path | None,
+) -> None:
     console = stdout_console()
     counters = simulator.counters
     disturbed = [(name, getattr(counters, name)) for name in ("held", "lost", "duplicated", "retransmitted", "refused")]
@@ -278,6 +303,7 @@ def _show(simulator: Simulator, wall: float, trace: Path | None, verdict: Verdic
         ("processes", f"{len(simulator.roster):,}"),
         ("broadcasts", f"{counters.broadcasts:,}"),
         ("deliveries", f"{counters.deliveries:,}"),
+        *figures,
         ("stable", f"{counters.stables:,}"),
         ("sends", f"{counters.sends:,}"),
         *((label, f"{number:,}") for label, number in disturbed if number),

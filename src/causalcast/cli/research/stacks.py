@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Annotated
+import textwrap
+from typing import TYPE_CHECKING, Annotated, Final, NamedTuple
 
 import msgspec
 import typer
@@ -14,6 +15,51 @@ from causalcast.protocols.stack import SOCKETS
 
 if TYPE_CHECKING:
     from causalcast.protocols import Stack
+
+
+class PublishedSystem(NamedTuple):
+    """One of the five systems."""
+
+    title: str
+    work: str
+    stack: str
+    """The stack to deploy."""
+    promise: str
+    """What it gives beyond causal order, and at what price."""
+
+
+SYSTEMS: Final = (
+    PublishedSystem(
+        "TCB",
+        "Younes 2023",
+        "tcb-dynamic",
+        "One hop, tags that show what is concurrent, stability, journals. Each member connects to all others.",
+    ),
+    PublishedSystem(
+        "PC-broadcast",
+        "Nédelec 2018",
+        "pc",
+        "Hundreds of members with few links each, and constant metadata. Every payload crosses every link.",
+    ),
+    PublishedSystem(
+        "CPTCast",
+        "Dias 2020",
+        "cptcast",
+        "Hundreds of members, each of which gets about one copy of a payload. Paths are longer.",
+    ),
+    PublishedSystem(
+        "VCube-PS",
+        "de Araujo 2019",
+        "vcube-ps",
+        "Topics that reach only their subscribers, each in its own order. The members are fixed.",
+    ),
+    PublishedSystem(
+        "LoCaMu",
+        "Santos 2019",
+        "locamu",
+        "A tree of sites whose nodes know only their neighbourhood. It waits if too many nodes in a row are down.",
+    ),
+)
 
 
 class StackRow(msgspec.Struct, frozen=True):
@@ -76,7 +122,7 @@ def stacks(
     json: Annotated[bool, typer.Option("--json", help="Print one JSON object and nothing else.")] = False,
     name: Annotated[str | None, typer.Argument(metavar="[NAME]", help="One stack, with its costs and source.")] = None,
 ) -> None:
-    """List the protocol stacks, or show what one promises and costs.
+    """List the five systems and the other protocol stacks, or show what one promises and costs.
 
     A stack is named with `--stack` in the other commands. The properties P1 to P8 are explained below the table.
     """
@@ -90,6 +136,11 @@ def stacks(
 
 
 def _show_all(rows: list[StackRow]) -> None:
+    print("The five systems. Each delivers a message once, and never before its causes.\n")
+    for system in SYSTEMS:
+        print(f"{system.title} ({system.work}): --stack {system.stack}")
+        print(textwrap.fill(system.promise, 80, initial_indent="    ", subsequent_indent="    "))
+    print("\nAll stacks, with the variants and the works' baselines:\n")
     lines = [("stack", "promises", "sockets", "has")]
     for row in rows:
         promises = " ".join(each + "*" * (each == "P2" and not row.survives_crashes) for each in row.promises)

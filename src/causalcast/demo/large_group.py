@@ -1,0 +1,52 @@
+"""The demonstration's second table: the five systems among 200 simulated members, swept and measured on Spark."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from causalcast.demo.stage import DemoError
+from causalcast.lab import experiment, measure_page
+from causalcast.lab.steps import SweepPlan
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+    from pathlib import Path
+
+    from pyspark.sql import SparkSession
+
+    from causalcast.demo.stage import System
+
+EXPERIMENT: Final = "five-systems"
+SMALL_BYTES: Final = 100
+LARGE_BYTES: Final = 100_000
+_COLUMNS: Final = (
+    ("reach (%)", None, "reach_percent", "min", 1.0),
+    ("100 B: median latency (ms)", SMALL_BYTES, "latency_ns", "median", 1e-6),
+    ("100 B: bytes for a delivery", SMALL_BYTES, "delivery_bytes", "value", 1.0),
+    ("100 kB: median latency (ms)", LARGE_BYTES, "latency_ns", "median", 1e-6),
+    ("100 kB: busiest member (MB a message)", LARGE_BYTES, "busiest_bytes", "value", 1e-6),
+)
+"""Each column's heading, payload, metric, statistic and scale. Without a payload, it has the least value of both."""
+HEADINGS: Final = ("system", *(heading for heading, *_ in _COLUMNS))
+TITLE: Final = "The same systems among 200 simulated members"
+
+
+def measure(spark: SparkSession, out: Path, systems: Sequence[System]) -> list[tuple[str, ...]]:
+    """Sweep the experiment into `out`, and return a row under `HEADINGS` for each of `systems` that it has.
+
+    Raises `DemoError` and `AuditError`.
+    """
+    outcome = SweepPlan(experiment.load(EXPERIMENT), EXPERIMENT, str(out), all_probes=False).carry_out(spark)
+    for failure in outcome.swept.failures:
+        raise DemoError(f"a simulated run has failed: {failure}")
+    rows = []
+    for system in systems:
+        cells = [cell for cell in outcome.summary.cells if cell.parameters["stack"] == system.stack]
+        figures = []
+        for _, payload, metric, statistic, scale in _COLUMNS if cells else ():
+            chosen = (cell for cell in cells if payload in {None, cell.parameters["payload_bytes"]})
+            least = min(float(cell.measured[metric][statistic][0] or 0) for cell in chosen)
+            figures.append(measure_page.figure(least * scale))
+        if figures:
+            rows.append((system.title, *figures))
+    return rows
