@@ -27,6 +27,8 @@ if TYPE_CHECKING:
 
 RECORD: Final = Path(__file__).with_name("behaviour.json")
 BUNDLED: Final = RESULTS[-1]
+SUPPLIED: Final = Path(__file__).with_name("supplied")
+"""Made-up files in place of those that an experiment `needs`."""
 
 _NODES: Final = 16
 _MOST: Final = {
@@ -65,7 +67,9 @@ def miniatures(experiment: Experiment) -> list[grid.LabRun]:
         if seen and seen.issuperset(cell.items()):
             continue
         seen.update(cell.items())
-        table, probes = grid.filled_in(experiment, cell | _capped({"nodes": cell.get("nodes", 0)}), "")
+        table, probes = grid.filled_in(
+            experiment, cell | _capped({"nodes": cell.get("nodes", 0)}), str(SUPPLIED / "miniature.toml")
+        )
         probes |= {"memory": {"every": 1}} if "memory" in probes else {}
         spec = msgspec.convert(_shrunk(table), RunSpec) if table else None
         parameters = _capped(cell) if experiment.calculate else {}
@@ -85,6 +89,8 @@ def _shrunk(table: dict[str, Any]) -> dict[str, Any]:
     workload = run["workload"] = _capped(table["workload"])
     if "session" in workload:
         workload["session"]["mean_ns"] = _SESSION_NS
+    if run.get("network", {}).get("brokers"):
+        run["network"]["brokers"] = _MOST["spared"]
     if "transmission_ns" in run.get("network", ()):
         run["network"]["transmission_ns"] *= _SLOWER
     for fault in run.get("faults", ()):

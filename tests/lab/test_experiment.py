@@ -7,10 +7,11 @@ from typing import TYPE_CHECKING
 import pytest
 
 from causalcast.lab.errors import ExperimentInvalidError, UnknownExperimentError
-from causalcast.lab.experiment import load, names, parse
+from causalcast.lab.experiment import current_names, load, names, parse
 from causalcast.lab.histogram import reading_order
 from causalcast.lab.model.references import references
 from causalcast.lab.sweeps.grid import cells, runs
+from tests.lab.miniatures import SUPPLIED
 from tests.lab.tiny import write_tiny
 
 if TYPE_CHECKING:
@@ -120,14 +121,15 @@ def test_a_key_follows_what_decides_a_run_and_nothing_else(tmp_path: Path) -> No
 
 
 @pytest.mark.parametrize("name", names())
-def test_an_experiment_of_causalcast_can_be_run(name: str) -> None:
+def test_an_experiment_of_causalcast_can_be_run(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(SUPPLIED)
     experiment = load(name)
     assert len(runs(experiment, name, quick=True)) == len(cells(experiment, quick=True)) * experiment.quick.repetitions
     assert {answer.id for answer in experiment.answers} <= references().keys()
 
 
 def test_no_reference_value_is_answered_by_two_experiments() -> None:
-    answered = [answer.id for name in names() for answer in load(name).answers]
+    answered = [answer.id for name in current_names() if not load(name).extends for answer in load(name).answers]
     assert len(set(answered)) == len(answered)
 
 

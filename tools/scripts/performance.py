@@ -226,15 +226,6 @@ HEADLINES = (
             Figure("quiet", "ratio_to_nats", ".* sends?\\b.*"),
         ),
     ),
-    Headline(
-        "One client's durable write at one of three compiled sites costs {} times the CPU of Redis with "
-        "`appendfsync always`.",
-        (Figure("one_client", "cpu_over_redis", ".*, every-message"),),
-    ),
-    Headline(
-        "Auditing a queue's million log lines takes {} s of CPU, without Spark.",
-        (Figure("raw_logs", "audit_cpu_s", ".*, beside (Polars|DuckDB)"),),
-    ),
 )
 
 

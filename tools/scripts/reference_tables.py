@@ -15,13 +15,14 @@ import api_reference
 import option_reference
 import performance
 from causalcast.cli.research.lab import RESULTS
-from causalcast.cli.research.stacks import StackRow, stack_rows
+from causalcast.cli.research.stacks import SYSTEMS, StackRow, stack_rows
 from causalcast.lab.experiment import current_names, load
 from causalcast.lab.metrics import PROBES
 from causalcast.lab.model.references import FORMULA, MEASUREMENT
 from causalcast.lab.sweeps import summary
 from causalcast.lab.verdicts.claims import claims
 from causalcast.lab.verdicts.compare import OUTCOMES, PaperComparison, compare
+from causalcast.lab.verdicts.figures import QUESTIONS, count, figures
 from causalcast.lab.works import WORKS
 from causalcast.protocols import PROPERTIES
 from causalcast.protocols.capabilities import CAPABILITIES
@@ -51,13 +52,7 @@ USERS_LIMITS = (
     "SESSIONS",
 )
 """The limits of the runtime that a user can meet as a wait or an error. The others only tune the runtime."""
-FIVE_SYSTEMS = {
-    "TCB": "tcb-dynamic",
-    "PC-broadcast": "pc",
-    "CPTCast": "cptcast",
-    "VCube-PS": "vcube-ps",
-    "LoCaMu": "locamu",
-}
+FIVE_SYSTEMS = {system.title: system.stack for system in SYSTEMS}
 """The stack to deploy for each of the five systems."""
 
 
@@ -171,15 +166,13 @@ def probes() -> str:
 
 def readme_figures(compared: PaperComparison) -> str:
     """The README's list of figures. The first is about causal broadcast."""
-    measurements = [row.outcome for row in compared.rows if row.is_judged and row.kind == MEASUREMENT]
     verdicts = Counter(claim.verdict for claim in claims(compared))
     reproduced = (
-        f"In the simulator, {measurements.count('agree')} of the {len(measurements)} published measurements "
-        f"[reproduce](docs/research/reproduction.md). Of the works' {verdicts.total()} claims, "
-        f"{verdicts['holds']} hold and {verdicts['holds in part']} hold in part."
+        f"The simulator [repeats the works' experiments](docs/research/reproduction.md). "
+        f"Of their {verdicts.total()} claims, {verdicts['holds']} hold and {verdicts['holds in part']} hold in part. "
+        f"{count(figures(compared))}"
     )
-    delivery, *others = performance.headlines()
-    return "".join(f"- {sentence}\n" for sentence in (delivery, reproduced, *others))
+    return "".join(f"- {sentence}\n" for sentence in (*performance.headlines(), reproduced))
 
 
 def account(compared: PaperComparison, summaries: dict[str, summary.Summary]) -> Iterator[tuple[str, str]]:
@@ -196,9 +189,12 @@ def account(compared: PaperComparison, summaries: dict[str, summary.Summary]) ->
         for each in claims(compared)
     ]
     yield "the claims", table(("Work", "Claim", "Where", "Verdict", "Values that agree", "Measured values"), judged)
+    printed = [each for each in figures(compared) if each.is_measured]
+    answered = [(each.work.cited_as, f"{each.name}: {each.shows}", *map(str, each.answers)) for each in printed]
+    yield "the figures", f"{count(printed)}\n\n" + table(("Work", "Figure", *QUESTIONS), answered)
     text = f"{compared.agreement}\n"
     for kind, heading in ((MEASUREMENT, "Measurements"), (FORMULA, "Formulas and worked examples")):
-        counts = Counter((row.document, row.outcome) for row in compared.rows if row.kind == kind)
+        counts = Counter((row.document, row.outcome) for row in compared.rows if row.kind == kind and not row.timed)
         rows = [(work.systems, *(counts[work.number, outcome] for outcome in OUTCOMES)) for work in WORKS]
         total = ("All", *(sum(counts[work.number, outcome] for work in WORKS) for outcome in OUTCOMES))
         text += "\n" + table((heading, *map(str.capitalize, OUTCOMES)), [*rows, total])

@@ -17,7 +17,7 @@ import msgspec
 
 from causalcast.lab.errors import ExperimentInvalidError, UnknownExperimentError
 from causalcast.lab.histogram import InvalidStatisticError, check_statistic
-from causalcast.lab.model.aliases import current_name, first_name
+from causalcast.lab.model.aliases import MERGED, current_name, first_name
 from causalcast.lab.model.references import Reference, references
 from causalcast.lab.model.tolerance import InvalidToleranceError, check_tolerance, expected_number
 from causalcast.model.loading import LoadError, load_module, search_in
@@ -73,6 +73,8 @@ class Check(_ExperimentPart, frozen=True):
     """The row's own, if it has a regular form and nothing is given."""
     says: str = ""
     """What this check compares, for whoever reads the verdict."""
+    significant: bool = False
+    """Whether both ends of the confidence interval must be within the tolerance too, so that chance cannot pass it."""
 
 
 class ExperimentAnswer(_ExperimentPart, frozen=True):
@@ -85,13 +87,15 @@ class ExperimentAnswer(_ExperimentPart, frozen=True):
     source: str = ""
     """Where a reference value of one's own comes from. Its checks then say what is expected."""
     tested: str = ""
-    """The experiment, check or test that shows the reason to be true. Without one the reason is called a guess."""
+    """The experiment in which the difference is gone, without a fitted number. Otherwise the reason is a guess."""
     mistake: bool = False
     """Whether the reason shows, from the cited work's own data, that its value is wrong."""
     one_run: bool = False
     """Whether the value was published from a single run, so that the spread of ours judges it."""
     not_comparable: str = ""
     """How our run differs from the published one, in a way that moves the result. The checks then judge nothing."""
+    cause_checks: tuple[Check, ...] = ()
+    """The same checks on runs without the suspected cause. They decide only whether the reason is tested."""
 
     @property
     def reference(self) -> Reference:
@@ -121,7 +125,7 @@ class Plot(_ExperimentPart, frozen=True):
     title: str
     metric: str
     x: str = ""
-    """The parameter along the horizontal axis; none in a `cdf`."""
+    """The parameter along the horizontal axis; none in a `cdf` or a `histogram`."""
     statistic: str = "value"
     where: dict[str, Scalar | tuple[Scalar, ...]] = {}
     series: tuple[str, ...] = ()
@@ -131,7 +135,7 @@ class Plot(_ExperimentPart, frozen=True):
     """What stands along the axis of the metric."""
     log_x: bool = False
     log_y: bool = False
-    kind: Literal["line", "cdf"] = "line"
+    kind: Literal["line", "cdf", "histogram"] = "line"
     x_label: str = ""
     y_label: str = ""
     legend: dict[str, str | dict[str, str]] = {}
@@ -141,11 +145,13 @@ class Plot(_ExperimentPart, frozen=True):
     math: bool = False
     """Whether labels and legend have mathematics between dollar signs."""
     published: tuple[Published, ...] = ()
+    bins: tuple[str, ...] = ()
+    """The bars of a `histogram`, each a statistic such as `percent (4, 8]`."""
 
     @property
     def statistics(self) -> tuple[str, ...]:
         """The statistics that it is drawn from."""
-        return tuple(QUANTILES) if self.kind == "cdf" else (self.statistic,)
+        return tuple(QUANTILES) if self.kind == "cdf" else self.bins or (self.statistic,)
 
 
 class Quick(_ExperimentPart, frozen=True):
@@ -157,7 +163,7 @@ class Quick(_ExperimentPart, frozen=True):
 
 
 class Fewer(_ExperimentPart, frozen=True):
-    """Dear cells, which are run with the first so many seeds only."""
+    """Expensive cells, which are run with the first so many seeds only."""
 
     where: dict[str, Scalar | tuple[Scalar, ...]]
     repetitions: int
@@ -191,6 +197,12 @@ class Experiment(_ExperimentPart, frozen=True, dict=True):
     quick: Quick = Quick()
     plots: tuple[Plot, ...] = ()
     answers: tuple[ExperimentAnswer, ...] = ()
+    extends: str = ""
+    """A bundled experiment of which this one changes a setting; see `_extended`."""
+    base_label: str = ""
+    """What the plots call the lines of that experiment, which they show beside this one's."""
+    needs: dict[str, str] = {}
+    """The files that the user has to supply, and where each is published."""
 
     @cached_property
     def names(self) -> frozenset[str]:
@@ -218,15 +230,15 @@ class Experiment(_ExperimentPart, frozen=True, dict=True):
     def checks(self) -> Iterator[Check]:
         """The checks of all answers."""
         for answer in self.answers:
-            yield from answer.checks
+            yield from (*answer.checks, *answer.cause_checks)
 
 
 EXPERIMENTS: Final = files("causalcast.lab").joinpath("experiments")
 
 
 def names() -> tuple[str, ...]:
-    """The bundled experiments, each under the name that it was first released with."""
-    return tuple(sorted(map(first_name, current_names())))
+    """The names that the bundled experiments were first released with, also of those that are now merged."""
+    return tuple(sorted(map(first_name, (*current_names(), *MERGED))))
 
 
 def current_names() -> tuple[str, ...]:
@@ -261,7 +273,7 @@ def load(name_or_path: str) -> Experiment:
 def parse(content: bytes, file: str) -> Experiment:
     """The experiment that `content` describes; `file` is named in errors. Raises `ExperimentInvalidError`."""
     try:
-        experiment = msgspec.convert(tomllib.loads(content.decode("utf-8-sig")), Experiment)
+        experiment = msgspec.convert(_extended(tomllib.loads(content.decode("utf-8-sig")), file), Experiment)
         probes = {rooted(name, Path(file).parent): options for name, options in experiment.probes.items()}
         experiment = msgspec.structs.replace(experiment, probes=probes)
         mistake = next(_mistakes(experiment), None)
@@ -274,6 +286,34 @@ def parse(content: bytes, file: str) -> Experiment:
     if mistake is not None:
         raise ExperimentInvalidError(file, mistake)
     return experiment
+
+
+def _extended(table: dict[str, Any], file: str) -> dict[str, Any]:
+    """Return the table of a file, completed by that of the experiment which it `extends`, if any.
+
+    The file's fields replace those of the other, also within `run` and `run.network`. The other's checks are kept. Its
+    reasons for differences are not, since they are about other runs: the file gives its own, by `id`.
+    """
+    name = table.get("extends")
+    if not name:
+        return table
+    if name not in current_names():
+        raise ExperimentInvalidError(
+            file, f"extends: no bundled experiment is called {name!r}; see `causalcast lab list`"
+        )
+    base = tomllib.loads(EXPERIMENTS.joinpath(f"{name}.toml").read_text(encoding="utf-8"))
+    if "extends" in base:
+        raise ExperimentInvalidError(file, f"extends: {name!r} is no whole experiment; extend {base['extends']!r}")
+    run = msgspec.convert(table.get("run", {}), dict[str, Any])
+    if "network" in run:
+        run["network"] = base.get("run", {}).get("network", {}) | msgspec.convert(run["network"], dict[str, Any])
+    answers = {each["id"]: each for each in base.get("answers", ())}
+    for answer in answers.values():
+        for field in ("explained", "tested", "mistake") if answer.get("checks") else ():
+            answer.pop(field, None)
+    for answer in msgspec.convert(table.get("answers", ()), list[dict[str, Any]]):
+        answers[str(answer.get("id"))] = answers.get(str(answer.get("id")), {}) | answer
+    return base | table | {"run": base.get("run", {}) | run, "answers": list(answers.values())}
 
 
 def rooted(reference: str, folder: Path) -> str:
@@ -299,31 +339,37 @@ def _mistakes(experiment: Experiment) -> Iterator[str]:
     yield from _grid_mistakes(experiment)
     yield from _measure_mistakes(experiment)
     for position, plot in enumerate(experiment.plots):
-        where = f"plots[{position}] (figure {plot.figure})"
-        if plot.kind == "cdf" and (plot.x or plot.statistic != "value"):
-            yield f"{where}: a cdf shows the whole distribution; leave out x and statistic"
-        if plot.kind == "line" and not plot.x:
-            yield f"{where}: x is missing; name a parameter"
-        for parameter in filter(
-            None,
-            (
-                plot.x,
-                *plot.series,
-                *(name for each in plot.published for name in each.where),
-                *plot.where,
-                *plot.legend,
-            ),
-        ):
-            if parameter not in experiment.names:
-                yield f"{where}: no parameter is called {parameter!r}"
-        yield from _legend_mistakes(experiment, plot, where)
-        yield from _statistic_mistakes(where, plot.statistic)
+        yield from _plot_mistakes(experiment, plot, f"plots[{position}] (figure {plot.figure})")
     seen: set[str] = set()
     for answer in experiment.answers:
         if answer.id in seen:
             yield f"answers: {answer.id} is answered twice"
         seen.add(answer.id)
         yield from _answer_mistakes(experiment, answer)
+
+
+def _plot_mistakes(experiment: Experiment, plot: Plot, where: str) -> Iterator[str]:
+    if plot.kind != "line" and (plot.x or plot.statistic != "value"):
+        yield f"{where}: a {plot.kind} shows the whole distribution; leave out x and statistic"
+    if (plot.kind == "histogram") != bool(plot.bins):
+        yield f'{where}: `bins` and kind = "histogram" need each other'
+    if plot.kind == "line" and not plot.x:
+        yield f"{where}: x is missing; name a parameter"
+    for parameter in filter(
+        None,
+        (
+            plot.x,
+            *plot.series,
+            *(name for each in plot.published for name in each.where),
+            *plot.where,
+            *plot.legend,
+        ),
+    ):
+        if parameter not in experiment.names:
+            yield f"{where}: no parameter is called {parameter!r}"
+    yield from _legend_mistakes(experiment, plot, where)
+    for statistic in plot.statistics:
+        yield from _statistic_mistakes(where, statistic)
 
 
 def _legend_mistakes(experiment: Experiment, plot: Plot, where: str) -> Iterator[str]:
@@ -397,9 +443,9 @@ def _answer_mistakes(experiment: Experiment, answer: ExperimentAnswer) -> Iterat
         return
     if not answer.checks and not answer.explained:
         yield f"{where}: has neither checks nor an explanation"
-    if (answer.mistake or answer.tested) and not answer.explained:
-        yield f"{where}: `mistake` and `tested` need the reason in `explained`"
-    for check in answer.checks:
+    if (answer.mistake or answer.tested or answer.cause_checks) and not answer.explained:
+        yield f"{where}: `mistake` and `tested` need the reason in `explained`, as do `cause_checks`"
+    for check in (*answer.checks, *answer.cause_checks):
         selections = [check.where] + ([check.over.where] if check.over is not None else [])
         for parameter in (name for selection in selections for name in selection):
             if parameter not in experiment.names:

@@ -127,7 +127,7 @@ def _figure(plot: Plot, experiment: Experiment, summary: Summary, made: str) -> 
         )
     for form in ("svg", "pdf"):
         yield form, plots.image(plot, lines, marks, form, paper=True)
-    across = plot.x or "share"
+    across = plot.x or ("bin" if plot.bins else "share")
     points = [
         (label, x, seeds, y, *((y - half, y + half) if seeds > 1 else (None, None)))
         for label, line in lines.items()
@@ -135,7 +135,7 @@ def _figure(plot: Plot, experiment: Experiment, summary: Summary, made: str) -> 
     ]
     yield "csv", _csv(("series", across, "seeds", "mean", "low", "high"), points)
     columns = [{point.x: latex.estimate(point.y, point.half) for point in line} for line in lines.values()]
-    xs = dict.fromkeys(x for column in columns for x in column) if plot.x else (0.5, 0.9, 0.99, 1.0)
+    xs = dict.fromkeys(x for column in columns for x in column) if plot.kind != "cdf" else (0.5, 0.9, 0.99, 1.0)
     rows = [[latex.text(x), *(column.get(x, "--") for column in columns)] for x in xs]
     heads = [
         (plot.x and plot.x_label) or across,

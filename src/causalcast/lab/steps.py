@@ -149,6 +149,7 @@ class SweepPlan:
                 self._cells(spark, kept, everything=False) if kept else (),
                 grid.experiment_digest(self.runs),
                 len(swept.failures),
+                inputs=grid.input_digests(self.experiment, self.file),
             )
             file = summary.write(found, os.path.join(self.out, "quick") if self.quick else self.out)
         audits = tuple(receipt.audit for receipt in receipts if receipt.audit and wishes.traces)

@@ -87,8 +87,11 @@ def test_what_is_seen_of_packets_adds_up(stack: str) -> None:
 def test_pairs_are_received_later_and_wait_less_than_alone() -> None:
     found = measured("causal-aggregation", messages=3, interval="uniform:0:100", delay="uniform:20:200")
     assert found["pair_reception_ns"].count == 2 * found["aggregate_messages"].counts[2]
-    held = found["pair_reception_ns"].sum - found["pair_reception_alone_ns"].sum
-    assert held == found["pair_pending_alone_ns"].sum - found["pair_pending_ns"].sum > 0
+    assert found["pair_reception_alone_ns"].count == found["pair_reception_ns"].count
+    assert found["pair_reception_ns"].sum > found["pair_reception_alone_ns"].sum
+    assert found["pair_pending_ns"].sum < found["pair_pending_alone_ns"].sum
+    without = measured("causal-aggregation-off", messages=3, interval="uniform:0:100", delay="uniform:20:200")
+    assert found["pair_pending_alone_ns"].counts.keys() <= without["pending_ns"].counts.keys()
 
 
 def test_a_source_queues_a_copy_for_each_child() -> None:

@@ -166,3 +166,12 @@ def test_srpt_acknowledges_each_copy_in_the_tree_once(stack: str) -> None:
     assert acknowledging.counters.sends - plain.counters.sends == 16 * (layers[0].nodes - 1)
     assert acknowledging.counters.deliveries == 16 * 15
     assert all(layer.tables() == {"queued": 0} for layer in layers)
+
+
+def test_reception_latency_leaves_out_exactly_the_wait_for_causes() -> None:
+    looking = [probe("publications", {}), probe("publications", {"reception": True}), probe("reception", {})]
+    network = Network(Uniform(1_000_000, 200_000_000), fifo=False)
+    prepare(RunSpec("vcube-ps", 8, Stream(30, Constant(20_000_000)), network), 1, looking).run()
+    delivery, reception, waits = (each.result() for each in looking)
+    waited = delivery["publication_latency_ns"].sum - reception["publication_latency_ns"].sum
+    assert waited == waits["causal_wait_ns"].sum > 0

@@ -18,6 +18,7 @@ from causalcast.lab.sweeps import summary, task
 from causalcast.lab.sweeps.grid import runs
 from causalcast.lab.verdicts.claims import claims
 from causalcast.lab.verdicts.compare import compare
+from causalcast.lab.verdicts.figures import count, figures
 from tests.lab.made_results import experiment, results, size
 from tests.lab.miniatures import BUNDLED
 from tests.lab.tiny import write_tiny
@@ -56,9 +57,8 @@ def test_formulas_are_counted_apart_from_measurements() -> None:
 
 def test_the_readme_has_the_counts_of_the_account(compared) -> None:
     readme = " ".join((Path(__file__).parents[3] / "README.md").read_text(encoding="utf-8").split())
-    measurements = [row.outcome for row in compared.rows if row.is_judged and row.kind == MEASUREMENT]
     verdicts = [claim.verdict for claim in claims(compared)]
-    assert f"{measurements.count('agree')} of the {len(measurements)} published measurements" in readme
+    assert count(figures(compared)) in readme
     assert (
         f"{len(verdicts)} claims, {verdicts.count('holds')} hold and {verdicts.count('holds in part')} hold" in readme
     )

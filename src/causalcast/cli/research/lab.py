@@ -96,7 +96,7 @@ def list_(results: Results = None, json: Json = False) -> None:
         return
     width = max(len(row["current_name"]) for row in found)
     print(f"{'name':{width}}  runs  results  title")
-    for row in sorted(found, key=lambda row: row["current_name"]):
+    for _, row in sorted({row["current_name"]: row for row in found}.items()):
         print(f"{row['current_name']:{width}} {row['runs']:5}  {'yes' if row['results'] else 'no':7}  {row['title']}")
 
 
@@ -280,7 +280,8 @@ def compare(
 
     - `causalcast lab compare --all --json | jq .summary`
     """
-    from causalcast.lab.experiment import current_names, load, name_of, names  # noqa: PLC0415
+    from causalcast.lab.experiment import current_names, load, name_of  # noqa: PLC0415
+    from causalcast.lab.model.aliases import first_name  # noqa: PLC0415
     from causalcast.lab.reports import page  # noqa: PLC0415
     from causalcast.lab.verdicts import compare as comparing  # noqa: PLC0415 - see `list_`
 
@@ -291,7 +292,7 @@ def compare(
     if out is not None:
         require("lab compare --out", "lab", *NEEDED_FOR_PAGES)
     # Programs that read the JSON know experiments by their first names.
-    asked = experiments or (names() if json else current_names())
+    asked = experiments or sorted(map(first_name, current_names()) if json else current_names())
     chosen = {name_of(each): load(each) for each in asked}
     summaries = {name_of(each): found for each in asked if (found := _latest(results, each))}
     comparison = comparing.compare(chosen, summaries, everything=everything)
@@ -524,6 +525,7 @@ _STYLES: Final = {"agree": "green", "differ": "bold red", "not tried": "dim"}
 
 def _show_comparison(comparison: PaperComparison, out: Path | None) -> None:
     from causalcast.lab.reports.page import number, span  # noqa: PLC0415 - see `list_`
+    from causalcast.lab.verdicts.figures import QUESTIONS, figures  # noqa: PLC0415
 
     console = stdout_console()
     table = Table("id", "where", "expected", "measured", "95 % interval", "tolerance", "verdict")
@@ -537,6 +539,13 @@ def _show_comparison(comparison: PaperComparison, out: Path | None) -> None:
     for row in comparison.rows:
         if row.verdict in {"missed", "explained"}:
             line(f"{row.id} ({row.outcome}): {row.account}")
+    by_figure = Table("work", "figure", *map(str.lower, QUESTIONS))
+    for each in figures(comparison):
+        for name, answers in ((each.name, each.answers), (f"{each.name}, CPU time", each.timed_answers)):
+            if any(answer.asked for answer in answers):
+                by_figure.add_row(each.work.cited_as, name, *map(str, answers))
+    if by_figure.rows:
+        console.print(by_figure)
     line(", ".join(f"{number} {outcome}" for outcome, number in comparison.outcomes.items()))
     if any(row.document for row in comparison.rows):
         line(comparison.agreement)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from numbers import Real
-from typing import TYPE_CHECKING, Any, ClassVar, Final, TypeAlias, TypeGuard
+from typing import TYPE_CHECKING, Any, ClassVar, Final, Protocol, TypeAlias, TypeGuard
 
 import msgspec
 
@@ -129,6 +129,13 @@ class Probe(Hooks, ABC):
         """Return whether this probe overrides the method named `hook`."""
         own: Any = getattr(type(self), hook)
         return own is not getattr(Hooks, hook)
+
+
+class Repeatable(Protocol):
+    """The simulator of a sweep, as a probe sees it that compares its run with another."""
+
+    def repeat(self, stack: str, probes: Sequence[Probe]) -> None:
+        """Simulate the same run, with the same seed, on another stack and under these probes."""
 
 
 def is_timed(kind: type[Probe]) -> bool:

@@ -8,18 +8,20 @@ those that section 4.5.3 counts, not those of our frames. A message is *received
 from __future__ import annotations
 
 from collections import Counter
-from typing import TYPE_CHECKING, Any, ClassVar, TypeAlias
+from typing import TYPE_CHECKING, Any, ClassVar, TypeAlias, cast
 
 from causalcast.lab.errors import MeasurementError
 from causalcast.lab.histogram import Histogram
 from causalcast.lab.metrics.base import Measured, Metric, Probe
 from causalcast.model import Delivered, ProcessId
+from causalcast.protocols import STACKS
 from causalcast.protocols.dissemination.aggregating_tree import HEADER_BYTES, Packet, message_bytes
 from causalcast.protocols.ordering.aggregation import CausalMessage
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence
 
+    from causalcast.lab.metrics.base import Repeatable
     from causalcast.model import Event, Tag
     from causalcast.protocols import WireMessage
     from causalcast.simulation import Simulator
@@ -119,8 +121,8 @@ class Packets(_OfTrees):
 class Waits(_OfTrees):
     """Reception, delivery, and waiting in between and in send queues (figures 4.4 to 4.9).
 
-    `pairs`: look at the packets of two messages besides (figure 4.5): what is delayed for a child is set against
-    what it would have been, had it been sent on at once and waited at the child instead.
+    `pairs`: also look at the messages that come in packets of two (figure 4.5). They are set against the same messages
+    at the same processes in a second run, which has the same seed and no aggregation. That doubles the cost.
     """
 
     metrics: ClassVar = (
@@ -143,13 +145,9 @@ class Waits(_OfTrees):
         ),
         Metric("delayed", "messages", "receptions that could not be delivered at once"),
         Metric("pair_reception_ns", "ns", "reception of what comes in a packet of two", distribution=True),
-        Metric(
-            "pair_reception_alone_ns", "ns", "the same, had it not been held back for its last hop", distribution=True
-        ),
+        Metric("pair_reception_alone_ns", "ns", "the same, in a run without aggregation", distribution=True),
         Metric("pair_pending_ns", "ns", "how long what comes in a packet of two is pending", distribution=True),
-        Metric(
-            "pair_pending_alone_ns", "ns", "the same, had it not been held back for its last hop", distribution=True
-        ),
+        Metric("pair_pending_alone_ns", "ns", "the same, in a run without aggregation", distribution=True),
     )
 
     def __init__(self, pairs: bool = False) -> None:
@@ -160,8 +158,8 @@ class Waits(_OfTrees):
         self._arrived: dict[ProcessId, dict[Key, int]] = {}
         self._free: dict[ProcessId, int] = {}
         """When a process's send queue has sent what is in it, as `simulation.links` has it."""
-        self._delays: dict[ProcessId, dict[Key, int]] = {}
-        """By receiver and message: how long what comes in a packet of two was delayed before."""
+        self._paired: dict[ProcessId, set[Key]] = {}
+        """By receiver, the messages that came in packets of two."""
         self._seen: dict[str, Counter[float]] = {
             name: Counter() for name in (each.name for each in self.metrics) if name.endswith("_ns")
         }
@@ -171,7 +169,7 @@ class Waits(_OfTrees):
         if simulator.network.bits_per_second is not None:
             raise MeasurementError("waits: queues are followed where a packet takes its transmission alone")
         self._arrived = {name: {} for name in simulator.roster}
-        self._delays = {name: {} for name in simulator.roster}
+        self._paired = {name: set() for name in simulator.roster}
 
     def reset(self) -> None:
         for seen in self._seen.values():
@@ -193,14 +191,9 @@ class Waits(_OfTrees):
             waits[start - ready] += 1
             start += network.transmission_ns
         self._free[process] = start
-        if not self._pairs:
-            return
-        packed = messages_of(message)
-        if len(packed) == 2:
-            arrived = self._arrived[process]
-            delay = self._delays[destinations[0]]
-            for each in packed:
-                delay[each.origin, each.counter] = now - arrived.get((each.origin, each.counter), now)
+        if self._pairs and len(packed := messages_of(message)) == 2:
+            for destination in destinations:
+                self._paired[destination].update((each.origin, each.counter) for each in packed)
 
     def received(self, process: ProcessId, sender: ProcessId, message: WireMessage) -> None:
         now = self._simulator.queue.now
@@ -218,25 +211,44 @@ class Waits(_OfTrees):
             return
         key = event.message.tag.dot
         now = self._simulator.queue.now
-        arrived = self._arrived[process][key] if self._pairs else self._arrived[process].pop(key)
+        arrived = self._arrived[process].pop(key)
         sent = self._times[key]
         pending = now - arrived
         self._seen["delivery_ns"][now - sent] += 1
         self._seen["pending_ns"][pending] += 1
-        delay = self._delays[process].pop(key, None)
-        if delay is not None:
+        if key in self._paired[process]:
             self._seen["pair_reception_ns"][arrived - sent] += 1
-            self._seen["pair_reception_alone_ns"][arrived - delay - sent] += 1
             self._seen["pair_pending_ns"][pending] += 1
-            self._seen["pair_pending_alone_ns"][pending + delay] += 1
 
     def result(self) -> Mapping[str, Measured]:
+        unaggregated = f"{self._simulator.stack.name}-off"
+        if self._seen["pair_reception_ns"] and unaggregated in STACKS:
+            alone = _WaitsOfSome(self._paired)
+            cast("Repeatable", self._simulator).repeat(unaggregated, [alone])
+            self._seen["pair_reception_alone_ns"] = alone.seen("pair_reception_ns")
+            self._seen["pair_pending_alone_ns"] = alone.seen("pair_pending_ns")
         tallies = list(self._layers("ordering"))
         return {
             **{name: Histogram(seen) for name, seen in self._seen.items()},
             "most_pending": Histogram(Counter(tally.most_waiting for tally in tallies)),
             "delayed": float(sum(tally.waited for tally in tallies)),
         }
+
+
+class _WaitsOfSome(Waits):
+    """The waits of given messages at given processes, which it reports as those of pairs."""
+
+    def __init__(self, chosen: dict[ProcessId, set[Key]]) -> None:
+        super().__init__()
+        self._chosen = chosen
+
+    def begin(self, simulator: Simulator) -> None:
+        super().begin(simulator)
+        self._paired = self._chosen
+
+    def seen(self, metric: str) -> Counter[float]:
+        """Return how often each value of a metric has occurred."""
+        return self._seen[metric]
 
 
 class Dependencies(_OfTrees):

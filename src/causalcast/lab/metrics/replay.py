@@ -18,7 +18,7 @@ from causalcast.lab.metrics.metadata import Entries, Memory
 from causalcast.lab.metrics.work import Cpu, Operations
 from causalcast.model import Delivered, Stable
 from causalcast.protocols import STACKS
-from causalcast.protocols.ordering.cbcast import VectorMessage
+from causalcast.protocols.ordering.cbcast import CBCAST, VectorMessage
 from causalcast.protocols.ordering.tcb_graph import TaggedMessage
 from causalcast.protocols.ordering.vv import TwoVectorMessage
 from causalcast.protocols.twin_stacks import TWIN_STACKS
@@ -89,14 +89,22 @@ class MemberReplay(Probe):
             self.histories[process].append(self._tags[message.origin, message.counter])
 
     def result(self) -> Mapping[str, Measured]:
+        samples = self._samples(lists_dots=True)
+        if any(issubclass(kind, VectorMessage) for kind in STACKS[self._stack].wire_types):
+            # The printed algorithms build no dots for a tag. Only the memory is that of the stack as it is.
+            timed = self._samples(lists_dots=False)
+            samples.update({metric.name: timed[metric.name] for metric in Cpu.metrics})
+        return {metric.name: Histogram(samples[metric.name]) for metric in self.metrics}
+
+    def _samples(self, *, lists_dots: bool) -> defaultdict[str, Counter[float]]:
         samples: defaultdict[str, Counter[float]] = defaultdict(Counter)
         for name, history in self.histories.items():
             if history:
-                member = _ReplayedMember(name, self._stack, history[0].roster)
+                member = _ReplayedMember(name, self._stack, history[0].roster, lists_dots=lists_dots)
                 warmup_length = self._warmup_lengths.get(name, 0)
                 member.run(history[:warmup_length], defaultdict(Counter))
                 member.run(history[warmup_length:], samples)
-        return {metric.name: Histogram(samples[metric.name]) for metric in self.metrics}
+        return samples
 
 
 class _MeteredEvent(NamedTuple):
@@ -110,10 +118,12 @@ class _MeteredEvent(NamedTuple):
 class _ReplayedMember:
     """The port and the application of one member. What it sends goes nowhere, and its timers never fire."""
 
-    def __init__(self, name: ProcessId, stack: str, roster: Roster) -> None:
+    def __init__(self, name: ProcessId, stack: str, roster: Roster, *, lists_dots: bool) -> None:
         self.name = name
         self._queue: list[_MeteredEvent] = []
         self._ordering: Any = STACKS[stack].process(cast("Port", self), roster).ordering
+        if isinstance(self._ordering, CBCAST):
+            self._ordering.lists_dots = lists_dots
 
     def run(self, history: Sequence[Tag], samples: Mapping[str, Counter[float]]) -> None:
         """Repeat `history`, and add to `samples`. Memory is sampled at each broadcast of this member."""

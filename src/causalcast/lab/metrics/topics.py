@@ -56,13 +56,16 @@ class _OfTopics(Probe):
 
 
 class PublicationProbe(_OfTopics):
-    """PUBs, and the time from a publication to its being taken, topic by topic."""
+    """PUBs, and the time from a publication to its being taken, topic by topic.
+
+    `reception`: the time ends when the publication first arrives, so it leaves out the wait for its causes.
+    """
 
     metrics: ClassVar = (
         Metric(
             "publication_latency_ns",
             "ns",
-            "from a publication to its being taken by each other application",
+            "from a publication to its being taken by each other application, or with `reception` to its arrival",
             distribution=True,
         ),
         Metric("publications", "messages", "publications"),
@@ -73,7 +76,11 @@ class PublicationProbe(_OfTopics):
     )
     tallies = ("_latency", "_copies", "_handovers", "_publications")
 
-    def __init__(self) -> None:
+    def __init__(self, reception: bool = False) -> None:
+        if not isinstance(reception, bool):
+            raise ValueError(f"reception: {reception!r} is not true or false")
+        self._reception = reception
+        self._arrived: dict[tuple[ProcessId, Key], int] = {}
         self._times: dict[Key, int] = {}
         self._latency: Counter[float] = Counter()
         self._copies = 0
@@ -84,6 +91,9 @@ class PublicationProbe(_OfTopics):
     def reset(self) -> None:
         super().reset()
         self._wrong_before = self._wrong()
+
+    def wants(self, hook: str) -> bool:
+        return self._reception if hook == "received" else super().wants(hook)
 
     def _wrong(self) -> int:
         return sum((layer.tally if isinstance(layer, VCubePS) else layer).false_positives for layer in self._layers)
@@ -106,11 +116,17 @@ class PublicationProbe(_OfTopics):
         else:
             self._copies += len(destinations)
 
+    def received(self, process: ProcessId, sender: ProcessId, message: WireMessage) -> None:
+        key = publication(message)
+        if key is not None:
+            self._arrived.setdefault((process, key), self._simulator.queue.now)
+
     def taken(self, process: ProcessId, event: Event) -> None:
         if isinstance(event, Delivered):
             message = event.message
-            tag = message.tag
-            self._latency[self._simulator.queue.now - self._times[message.topic, tag.origin, tag.counter]] += 1
+            key = message.topic, message.tag.origin, message.tag.counter
+            end = self._arrived.pop((process, key)) if self._reception else self._simulator.queue.now
+            self._latency[end - self._times[key]] += 1
 
     def result(self) -> Mapping[str, Measured]:
         wrong = self._wrong() - self._wrong_before
@@ -201,6 +217,8 @@ class _Queued(_OfTopics):
         network = simulator.network
         if not network.transmission_ns or network.bits_per_second is not None:
             raise MeasurementError("queues are counted in networks with a transmission_ns and no bits_per_second")
+        if network.brokers or network.instant:
+            raise MeasurementError("queues are counted in networks without `brokers` and `instant`")
         self._service = network.transmission_ns
         self._processing = network.processing_ns
         self._unqueued = frozenset(network.unqueued)

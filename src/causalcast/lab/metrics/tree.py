@@ -20,7 +20,7 @@ from causalcast.protocols.tree.messages import Copy, Heard
 from causalcast.protocols.tree.process import LOCAMU
 from causalcast.protocols.tree.renaming import RENAMING, Renamed
 from causalcast.protocols.tree.shape import layout, parent
-from causalcast.simulation import NS_PER_MS, Constant, Network, Simulator, process_names
+from causalcast.simulation import NS_PER_MS, Broadcasts, Constant, Network, Simulator, process_names
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -40,6 +40,10 @@ NUMBER_BYTES: Final = 4
 ENTRY_BYTES: Final = 8
 """The size of one entry of metadata: a number, and the node that it belongs to."""
 NS_PER_S: Final = 1_000 * NS_PER_MS
+_DELIVERED_NS: Final = 100 * NS_PER_MS
+"""By then messages have crossed any tree with links of 1 ms, and no node has begun to forget."""
+_ORDERING_TABLES: Final = {"rows": DOT_BYTES, "past": NUMBER_BYTES, "counters": NUMBER_BYTES, "barriers": ENTRY_BYTES}
+"""The tables by which the systems keep order, and the bytes of an entry of each."""
 
 
 def metadata_bytes(message: WireMessage) -> int:
@@ -174,6 +178,22 @@ def mean_metadata(
 ) -> float:
     """Bytes of metadata for each copy sent, reports and confirmations included."""
     return tree_load(system, nodes, groups, publishers, rate, mbps, f, link_ms).metadata_bytes
+
+
+def kept_metadata(system: str, nodes: int, f: int) -> int:
+    """Bytes that the node with the most keeps for the order, after all nodes have published at once (figure 7b).
+
+    They are counted in a simulated run with one group. Messages that are kept for retransmission are left out.
+    """
+    if system not in SYSTEMS:
+        raise ValueError(f"{system!r} must be one of {', '.join(SYSTEMS)}")
+    workload = Broadcasts(messages=1, interval=Constant(0), payload_bytes=PAYLOAD_BYTES)
+    simulator = Simulator(
+        stack(SYSTEMS[system], f=f), process_names(nodes), workload, network=Network(Constant(NS_PER_MS))
+    )
+    simulator.run(until_ns=_DELIVERED_NS)
+    tables = (host.process.tables() for host in simulator.hosts.values())
+    return max(sum(size * each.get(name, 0) for name, size in _ORDERING_TABLES.items()) for each in tables)
 
 
 def busiest_depth(

@@ -1,4 +1,4 @@
-"""The names that experiments had in 0.1.0. They were released, so they keep working."""
+"""The names that experiments had in earlier releases. They were released, so they keep working."""
 
 from __future__ import annotations
 
@@ -54,11 +54,16 @@ _CURRENT: Final = {
     "004-membership-hour": "tcb-membership-hour",
 }
 _FIRST: Final = {current: first for first, current in _CURRENT.items()}
+MERGED: Final = {
+    f"causal-aggregation-{part}": "causal-aggregation" for part in ("256", "1024", "sizes", "moments", "moments-large")
+}
+"""Experiments that are no longer bundled, and the one that has taken the place of each."""
 
 
 def current_name(name: str) -> str:
     """The name under which an experiment is bundled and shown."""
-    return _CURRENT.get(name, name)
+    renamed = _CURRENT.get(name, name)
+    return MERGED.get(renamed, renamed)
 
 
 def first_name(name: str) -> str:

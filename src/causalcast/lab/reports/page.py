@@ -9,7 +9,9 @@ from importlib.resources import files
 from math import isfinite
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from causalcast.lab.model.aliases import current_name
 from causalcast.lab.model.tolerance import band
+from causalcast.lab.verdicts import figures
 from causalcast.lab.verdicts.claims import claims
 from causalcast.lab.works import WORKS
 
@@ -22,10 +24,11 @@ if TYPE_CHECKING:
     from causalcast.lab.reports.plots import Picture
     from causalcast.lab.sweeps.summary import Summary
     from causalcast.lab.verdicts.compare import Checked, ComparedRow, PaperComparison
+    from causalcast.lab.verdicts.figures import PrintedFigure
 
 CSV_COLUMNS: Final = (
     "id", "document", "where", "system", "metric", "expected", "measured", "low", "high", "tolerance", "verdict",
-    "reason", "experiment", "outcome", "guess", "tested", "older", "kind",
+    "reason", "experiment", "outcome", "guess", "tested", "older", "kind", "timed", "base_outcome",
 )  # fmt: skip
 _NUMBER: Final = re.compile(
     r"((?:[A-Z]{3}-|[-+~]|[<>]=? ?)?\d+(?:(?:[.,-]|e[-+]|\.\.)\d+)*(?: ?(?:%|u\.t\.|(?:[mu]?s|[kKM]?B|x)\b))?)"
@@ -33,13 +36,22 @@ _NUMBER: Final = re.compile(
 
 
 class _Section(NamedTuple):
-    """One experiment on the page."""
+    """One experiment on the page, with those of its rows and pictures that belong to no printed figure."""
 
     name: str
     experiment: Experiment | None
     summary: Summary | None
     rows: tuple[ComparedRow, ...]
     pictures: Sequence[Picture]
+
+
+class _FigureSection(NamedTuple):
+    """One printed figure on the page."""
+
+    figure: PrintedFigure
+    pictures: list[Picture]
+    experiments: list[str]
+    """The experiments that its rows and pictures come from."""
 
 
 class _Strip(NamedTuple):
@@ -119,29 +131,55 @@ def to_csv(comparison: PaperComparison) -> str:
                 row.id, row.document, row.where, row.system, row.metric, row.expected,
                 "" if row.measured is None else row.measured,
                 low, high, row.tolerance, row.verdict, row.reason, row.experiment or "",
-                row.outcome, row.guess, row.tested, row.older, row.kind,
+                row.outcome, row.guess, row.tested, row.older, row.kind, row.timed, row.base_outcome,
             ]
         )  # fmt: skip
     return text.getvalue()
 
 
-def to_html(
+def _sections(
     comparison: PaperComparison, experiments: Mapping[str, Experiment], summaries: Mapping[str, Summary]
-) -> str:
-    """The page: claims, contents, a section for each experiment with its plots and rows, then what nothing answers."""
-    from jinja2 import Environment, PackageLoader, StrictUndefined  # noqa: PLC0415 - an optional dependency
+) -> tuple[list[_FigureSection], list[_Section]]:
+    """Return the sections of the printed figures, and those of the experiments. Each row is in one of them."""
+    from causalcast.lab.reports.plots import picture_of  # noqa: PLC0415 - Matplotlib is an optional dependency
 
-    from causalcast.lab.reports.plots import pictures  # noqa: PLC0415 - Matplotlib is one too
-
+    printed = [_FigureSection(each, [], []) for each in figures.figures(comparison)]
+    placed = {row.id for each in printed for row in each.figure.rows}
+    results = {current_name(name): summary for name, summary in summaries.items()}
+    # The lines of an experiment that another one extends are in the other's pictures.
+    extended = {each.extends for name, each in experiments.items() if name in summaries}
     sections = []
     for name, experiment in experiments.items():
         summary = summaries.get(name)
-        rows = tuple(row for row in comparison.rows if row.experiment == name)
-        drawn = pictures(experiment, summary) if summary is not None else []
-        sections.append(_Section(name, experiment, summary, rows, drawn))
-    rest = tuple(row for row in comparison.rows if row.experiment is None)
+        rows = tuple(row for row in comparison.rows if row.experiment == name and row.id not in placed)
+        own: list[Picture] = []
+        for plot in () if current_name(name) in extended else experiment.plots:
+            base = results.get(experiment.extends)
+            picture = None if summary is None else picture_of(plot, experiment, summary, base)
+            if picture is None:
+                continue
+            homes = [each for each in printed if each.figure.is_drawn_by(experiment, plot)]
+            for home in homes:
+                home.pictures.append(picture)
+                home.experiments.append(name)
+            if not homes:
+                own.append(picture)
+        sections.append(_Section(name, experiment, summary, rows, own))
+    for each in printed:
+        each.experiments.extend(row.experiment for row in each.figure.rows if row.experiment)
+    rest = tuple(row for row in comparison.rows if row.experiment is None and row.id not in placed)
     if rest:
         sections.append(_Section("Not tried", None, None, rest, ()))
+    return [each for each in printed if each.pictures or each.figure.rows], sections
+
+
+def to_html(
+    comparison: PaperComparison, experiments: Mapping[str, Experiment], summaries: Mapping[str, Summary]
+) -> str:
+    """The page: claims, a section for each printed figure, one for each experiment, then what nothing answers."""
+    from jinja2 import Environment, PackageLoader, StrictUndefined  # noqa: PLC0415 - an optional dependency
+
+    printed, sections = _sections(comparison, experiments, summaries)
     environment = Environment(
         loader=PackageLoader("causalcast.lab"),
         autoescape=True,
@@ -160,6 +198,9 @@ def to_html(
     return environment.get_template("compare.html").render(
         comparison=comparison,
         claims=claims(comparison),
+        printed=printed,
+        count=figures.count(each.figure for each in printed),
+        questions=figures.QUESTIONS,
         sections=sections,
         works={work.number: work.cited_as for work in WORKS},
         style=style,

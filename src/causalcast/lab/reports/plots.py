@@ -18,7 +18,7 @@ from causalcast.lab.model.tolerance import band, needs_expected
 from causalcast.lab.verdicts.estimate import NotMeasuredError, base_of, estimate, interval, values_of
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Iterator, Sequence
+    from collections.abc import Collection, Iterator, Mapping, Sequence
 
     from causalcast.lab.experiment import Check, Experiment, ExperimentAnswer, Plot, Scalar
     from causalcast.lab.sweeps.summary import Summary, SummaryCell
@@ -28,6 +28,8 @@ _STYLE: Final[Any] = {"svg.hashsalt": "causalcast", "pdf.fonttype": 42}
 COLOURS: Final = ("#0072B2", "#D55E00", "#009E73", "#CC79A7", "#E69F00", "#56B4E9", "#000000")
 """Okabe and Ito's, which the colour-blind tell apart. Markers and dashes differ too, for print in grey."""
 _COLUMN_INCHES: Final = (3.4, 2.4)
+_BARS_WIDTH: Final = 0.8
+"""The share of a bin that its bars fill."""
 _MOST_INSIDE: Final = 6
 """Entries of a legend that fit inside a figure of one column."""
 _VALUE: Final = "published"
@@ -88,16 +90,20 @@ class Picture(NamedTuple):
     """The reference values for which numbers of our own are drawn."""
 
 
-def pictures(experiment: Experiment, summary: Summary) -> list[Picture]:
-    """A picture for each plot for which there are results."""
-    found = []
-    for plot in experiment.plots:
-        lines = lines_of(plot, summary)
-        if lines:
-            found.append(
-                _picture(plot, lines, list(marks_of(plot, experiment, summary)), _missing(plot, summary, lines))
-            )
-    return found
+def pictures(experiment: Experiment, summary: Summary, base: Summary | None = None) -> list[Picture]:
+    """A picture for each plot for which there are results. `base` has those of the experiment that it `extends`."""
+    found = (picture_of(plot, experiment, summary, base) for plot in experiment.plots)
+    return [each for each in found if each is not None]
+
+
+def picture_of(plot: Plot, experiment: Experiment, summary: Summary, base: Summary | None = None) -> Picture | None:
+    """Return the picture of one plot, or `None` if there are no results for it. See `pictures`."""
+    lines = lines_of(plot, summary)
+    if not lines:
+        return None
+    for label, points in lines_of(plot, base).items() if base is not None else ():
+        lines[", ".join(filter(None, (label, experiment.base_label or experiment.extends)))] = points
+    return _picture(plot, lines, list(marks_of(plot, experiment, summary)), _missing(plot, summary, lines))
 
 
 def _missing(plot: Plot, summary: Summary, lines: Collection[str]) -> tuple[str, ...]:
@@ -113,8 +119,7 @@ def lines_of(plot: Plot, summary: Summary) -> dict[str, list[Point]]:
     cells = [cell for cell in summary.cells if matches(cell.parameters, plot.where)]
     series = _series(plot, cells)
     for cell in cells:
-        positions = QUANTILES if plot.kind == "cdf" else {plot.statistic: cell.parameters.get(plot.x)}
-        for statistic, x in positions.items():
+        for statistic, x in _positions(plot, cell).items():
             try:
                 values = values_of(cell, plot.metric, statistic)
             except NotMeasuredError:
@@ -127,6 +132,13 @@ def lines_of(plot: Plot, summary: Summary) -> dict[str, list[Point]]:
     if any(isinstance(point.x, str | bool) for points in lines.values() for point in points):
         return {label: [point._replace(x=str(point.x)) for point in points] for label, points in lines.items()}
     return {label: sorted(points) for label, points in lines.items()}
+
+
+def _positions(plot: Plot, cell: SummaryCell) -> Mapping[str, Scalar | None]:
+    """The statistics of a cell that a plot shows, and the place of each along the horizontal axis."""
+    if plot.kind == "histogram":
+        return {each: each.partition(" ")[2].removeprefix("=").strip() or each for each in plot.bins}
+    return QUANTILES if plot.kind == "cdf" else {plot.statistic: cell.parameters.get(plot.x)}
 
 
 def _series(plot: Plot, cells: Sequence[SummaryCell]) -> list[str]:
@@ -144,25 +156,26 @@ def _series(plot: Plot, cells: Sequence[SummaryCell]) -> list[str]:
 
 def marks_of(plot: Plot, experiment: Experiment, summary: Summary) -> Iterator[PlotMark]:
     """What the cited work says of the points of a plot: values, bounds, and ratios to other points."""
-    cells = [cell for cell in summary.cells if matches(cell.parameters, plot.where) and plot.x in cell.parameters]
+    cells = [cell for cell in summary.cells if matches(cell.parameters, plot.where)]
+    cells = [cell for cell in cells if plot.bins or plot.x in cell.parameters]
     series = _series(plot, cells)
     rows = references()
-    for each in plot.published:
+    for each in plot.published if plot.x else ():
         for cell in (cell for cell in cells if matches(cell.parameters, each.where)):
             line = _label(plot, series, cell.parameters)
             label, marker = _look(_VALUE, is_printed=each.id not in rows or rows[each.id].prints(each.value))
             yield PlotMark(cell.parameters[plot.x], each.value, label, line, marker, each.id)
     for answer in experiment.answers:
         for check in answer.checks:
-            if (check.metric, check.statistic) != (plot.metric, plot.statistic) or check.fold not in _OF_POINTS:
+            if check.metric != plot.metric or check.statistic not in plot.statistics or check.fold not in _OF_POINTS:
                 continue
             try:
                 for cell, kind, y, number in _published(check, answer, cells, summary):
                     label, marker = _look(kind, is_printed=bool(answer.source) or answer.reference.prints(number))
                     line = _label(plot, series, cell.parameters)
-                    yield PlotMark(
-                        cell.parameters[plot.x], y * plot.scale, answer.source or label, line, marker, answer.id
-                    )
+                    x = _positions(plot, cell)[check.statistic]
+                    assert x is not None
+                    yield PlotMark(x, y * plot.scale, answer.source or label, line, marker, answer.id)
             except NotMeasuredError:
                 continue
 
@@ -225,8 +238,13 @@ def image(plot: Plot, lines: dict[str, list[Point]], marks: Sequence[PlotMark], 
     with mpl.rc_context(_STYLE | style):
         figure = Figure(figsize=_COLUMN_INCHES if paper and inside else (7.2, 4.2), layout="constrained")
         axes = figure.add_subplot()
-        handles = _draw_lines(axes, plot, lines)
-        handles += _draw_marks(axes, marks, lines)
+        if plot.kind == "histogram":
+            handles, placed = _draw_bars(axes, lines, marks)
+        else:
+            handles = _draw_lines(axes, plot, lines)
+            named = any(isinstance(points[0].x, str) for points in lines.values())
+            placed = [mark._replace(x=str(mark.x)) if named else mark for mark in marks]
+        handles += _draw_marks(axes, placed, () if plot.bins else lines)
         points = [point for line in lines.values() for point in line]
         _draw_axes(
             axes,
@@ -263,14 +281,27 @@ def _draw_lines(axes: Any, plot: Plot, lines: dict[str, list[Point]]) -> list[An
     return handles
 
 
-def _draw_marks(axes: Any, marks: Sequence[PlotMark], lines: dict[str, list[Point]]) -> list[Any]:
-    """Each mark in the colour of its line. Returns a black one for each label, for the legend."""
-    named = any(isinstance(points[0].x, str) for points in lines.values())
+def _draw_bars(axes: Any, lines: dict[str, list[Point]], marks: Sequence[PlotMark]) -> tuple[list[Any], list[PlotMark]]:
+    """Draw a group of bars for each bin. Returns the handles for the legend, and the marks moved to their bars."""
+    bins = list(dict.fromkeys(str(point.x) for points in lines.values() for point in points))
+    width = _BARS_WIDTH / len(lines)
+    shifts = {label: (number - (len(lines) - 1) / 2) * width for number, label in enumerate(lines)}
+    handles = []
+    for (label, points), colour in zip(lines.items(), itertools.cycle(COLOURS), strict=False):
+        xs, ys, halves, _ = zip(*points, strict=True)
+        places = [bins.index(x) + shifts[label] for x in xs]
+        handles.append(axes.bar(places, ys, width, yerr=halves, color=colour, error_kw={"linewidth": 0.8}))
+    axes.set_xticks(range(len(bins)), bins, rotation=45, horizontalalignment="right")
+    shown = (mark for mark in marks if mark.x in bins and mark.line in shifts)
+    return handles, [mark._replace(x=bins.index(str(mark.x)) + shifts[mark.line]) for mark in shown]
+
+
+def _draw_marks(axes: Any, marks: Sequence[PlotMark], lines: Collection[str]) -> list[Any]:
+    """Draw each mark in the colour of its line, or else in black. Returns one for each label, for the legend."""
     colours = dict(zip(lines, itertools.cycle(COLOURS), strict=False))
     look = {"markersize": 11, "fillstyle": "none", "markeredgewidth": 0.9, "linestyle": "none"}
     for mark in marks:
-        x = str(mark.x) if named else mark.x
-        axes.plot([x], [mark.y], marker=mark.marker, color=colours.get(mark.line, "black"), **look)
+        axes.plot([mark.x], [mark.y], marker=mark.marker, color=colours.get(mark.line, "black"), **look)
     markers = {mark.label: mark.marker for mark in marks}
     return [axes.plot([], [], marker=marker, color="black", **look)[0] for marker in markers.values()]
 
@@ -280,8 +311,9 @@ def _draw_axes(axes: Any, plot: Plot, xs: Sequence[float | str], ys: Sequence[fl
 
     metric = plot.label or plot.metric
     cdf = plot.kind == "cdf"
-    axes.set_xlabel(plot.x_label or (metric if cdf else plot.x.replace("_", " ")))
-    axes.set_ylabel(plot.y_label or ("cumulative share" if cdf else metric))
+    axes.set_xlabel(plot.x_label or (plot.x.replace("_", " ") if plot.x else metric))
+    counted = plot.bins[0].partition(" ")[0] if plot.bins else "cumulative share"
+    axes.set_ylabel(plot.y_label or (metric if plot.x else counted))
     axes.grid(visible=True, alpha=0.3)
     log_x = plot.log_x and not isinstance(xs[0], str)
     for axis, scale, limit, wanted, values in (

@@ -29,7 +29,7 @@ from causalcast.lab.sweeps.spare import spare_names
 from causalcast.model import CausalcastError
 from causalcast.protocols import stack
 from causalcast.protocols.parameters import split
-from causalcast.simulation import parse_delay, process_names, read_churn, read_matrix, read_regions
+from causalcast.simulation import parse_delay, process_names, read_churn, read_links, read_matrix, read_regions
 from causalcast.simulation.simulator.failure import failure_text
 from causalcast.simulation.simulator.topology import parse_overlay
 
@@ -95,6 +95,7 @@ def runs(
 
     `all_probes`: whether spare probes watch the runs; by default they do in the user's own experiments.
     """
+    input_digests(experiment, file)
     made = code.library_digest(code.SIMULATING + code.MEASURING * bool(experiment.calculate))
     possible = bool(experiment.run) and not any(is_timed(probe_class(name)) for name in experiment.probes)
     if all_probes and not possible:
@@ -119,6 +120,19 @@ def runs(
     for mistake in lint.of_experiment(experiment):
         raise ExperimentInvalidError(file, mistake)
     return tasks
+
+
+def input_digests(experiment: Experiment, file: str) -> dict[str, str]:
+    """Return the SHA-256 of each file that the experiment `needs`. Raises `ExperimentInvalidError` without one."""
+    digests = {}
+    for name, published in experiment.needs.items():
+        path = Path(file).parent / name
+        try:
+            digests[name] = hashlib.sha256(path.read_bytes()).hexdigest()
+        except OSError as error:
+            advice = f"It does not come with causalcast. Save there {published}"
+            raise ExperimentInvalidError(file, f"needs {path.absolute()} ({error.strerror}). {advice}") from None
+    return digests
 
 
 def experiment_digest(tasks: Sequence[LabRun]) -> str:
@@ -174,7 +188,7 @@ def filled_in(experiment: Experiment, cell: Mapping[str, Scalar], file: str) -> 
     values = _Values(experiment, cell)
     nodes = values.put(experiment.run.get("nodes"))
     names = process_names(nodes) if isinstance(nodes, int) and nodes > 0 else ()
-    table = _with_files(_Values(experiment, cell, names).put(experiment.run), Path(file).parent)
+    table = _with_files(_Values(experiment, cell, names).put(experiment.run), Path(file).parent, names)
     return table, values.put(experiment.probes)
 
 
@@ -215,7 +229,7 @@ def input_files(experiment: Experiment, file: str) -> dict[Path, bytes]:
     for cell in cells(experiment):
         nodes = _Values(experiment, cell).put(experiment.run.get("nodes", 1))
         run = _Values(experiment, cell, process_names(nodes) if isinstance(nodes, int) else ()).put(experiment.run)
-        tables = [(run.get("network") or {}).get(field) for field in ("regions", "matrix")]
+        tables = [(run.get("network") or {}).get(field) for field in ("regions", "matrix", "links")]
         names += [each.get("file") if isinstance(each, dict) else each for each in tables]
         names += [run.get("overlay"), *run.get("faults", ())]
     folder = Path(file).parent
@@ -224,7 +238,7 @@ def input_files(experiment: Experiment, file: str) -> dict[Path, bytes]:
     return {path: (folder / path).read_bytes() for path in below if (folder / path).is_file()}
 
 
-def _with_files(run: dict[str, Any], folder: Path) -> dict[str, Any]:
+def _with_files(run: dict[str, Any], folder: Path, names: Sequence[str]) -> dict[str, Any]:
     """The table `run` with the content of the files that it names, which lie relative to `folder`."""
     if isinstance(run.get("stack"), str):
         name = split(run["stack"])[0]
@@ -234,6 +248,8 @@ def _with_files(run: dict[str, Any], folder: Path) -> dict[str, Any]:
     if isinstance(run.get("faults"), list):
         run["faults"] = [read_churn(folder / each) if isinstance(each, str) else each for each in run["faults"]]
     if isinstance(network := run.get("network"), dict):
+        if isinstance(network.get("links"), str):
+            network["links"] = read_links(folder / network["links"], names)
         for field, read in (("regions", read_regions), ("matrix", read_matrix)):
             table = {"file": network[field]} if isinstance(network.get(field), str) else network.get(field)
             if isinstance(table, dict) and isinstance(table.get("file"), str):

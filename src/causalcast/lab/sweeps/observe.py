@@ -36,6 +36,7 @@ def prepare(spec: RunSpec, seed: int, probes: Sequence[Probe] = (), trace: Trace
     if any(probe.wants(hook) for probe in probes for hook in _AT_PROCESSES):
         chosen = _observed(chosen, names, probes)
     simulator: ObservedSimulator = spec.simulator(seed, ObservedSimulator, chosen, trace=trace)
+    simulator.spec = spec
     for probe in probes if spec.warmup_ns else ():
         simulator.queue.push(spec.warmup_ns, lambda each, _: each.reset(), probe)
     simulator.observe(probes)
@@ -48,6 +49,7 @@ _AT_PROCESSES = ("received", "handled", "delivered", "stable")
 class ObservedSimulator(Simulator):
     """A simulator that tells probes what is broadcast, sent and taken."""
 
+    spec: RunSpec
     _sent: Sequence[Callable[..., None]] = ()
     _broadcast = _sent
     _published = _sent
@@ -59,6 +61,10 @@ class ObservedSimulator(Simulator):
         # A probe of CPU time must see each process do all of its work.
         timed = any(is_timed(type(probe)) and probe.times_the_run for probe in stack.probes)
         return stack if timed else replace(stack, chosen=super()._sharing(stack.chosen))
+
+    def repeat(self, stack: str, probes: Sequence[Probe]) -> None:
+        """Simulate the same run, with the same seed, on another stack and under these probes."""
+        prepare(msgspec.structs.replace(self.spec, stack=stack), self.seed, probes).run(until_ns=self.spec.until_ns)
 
     def observe(self, probes: Sequence[Probe]) -> None:
         """Tell these probes from now on, beginning with the beginning."""

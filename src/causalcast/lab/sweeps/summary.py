@@ -70,6 +70,8 @@ class Summary(msgspec.Struct, frozen=True):
     """Runs that failed, and are missing from the cells."""
     older: str = ""
     """What has changed since, if today's code would give other results."""
+    inputs: dict[str, str] = {}
+    """The SHA-256 of each file that the experiment `needs`."""
 
 
 class Difference(msgspec.Struct, frozen=True):
@@ -170,7 +172,7 @@ def read(folder: str | Path, name: str) -> Summary | None:
     """The summary of an experiment under either of its names, if there is one. Raises `ResultsUnusableError`."""
     if (found := _read(file_of(folder, name))) is not None:
         return found
-    for alias in {current_name(name), first_name(name)} - {name}:
+    for alias in (first_name(name), current_name(name), first_name(current_name(name))):
         if (found := _read(file_of(folder, alias))) is not None:
             return msgspec.structs.replace(found, experiment=name)
     return None

@@ -11,14 +11,14 @@ People read the `outcome`, which tells a difference from a mistake of the public
 
 from __future__ import annotations
 
-from collections import Counter
+from math import isinf
 from typing import TYPE_CHECKING, Final, Literal, TypeAlias
 
 import msgspec
 
 from causalcast.lab.experiment import Check, Experiment, ExperimentAnswer, expected_of, tolerance_of
 from causalcast.lab.model.references import FORMULA, MEASUREMENT, Reference, references
-from causalcast.lab.model.tolerance import accepts, needs_expected
+from causalcast.lab.model.tolerance import accepts, band, needs_expected
 from causalcast.lab.verdicts.estimate import Estimate, NotMeasuredError, estimate
 
 if TYPE_CHECKING:
@@ -33,6 +33,8 @@ NOT_COMPARABLE: Final = "not comparable"
 OUTCOMES: Final = ("agree", "differ", MISTAKE, NOT_COMPARABLE, "not tried")
 SPREAD_RUNS: Final = 20
 """Runs from which on their range judges a value of one run. One more run falls within it in 19 of 21 cases or more."""
+SYSTEM_PARAMETERS: Final = frozenset({"stack", "system", "config"})
+"""The parameters that choose a system. A check that varies one of them compares two systems."""
 NO_ANSWER: Final = "no experiment answers it"
 
 
@@ -51,6 +53,10 @@ class Checked(msgspec.Struct, frozen=True):
     spread: tuple[float, float] | None = None
     """The least and the greatest of our runs, where they judge instead of the tolerance."""
     repetitions: int = 0
+    asks: Literal["winner", "ratio", "value"] = "value"
+    """Whether the check is only about which of two systems is ahead, about a ratio or trend, or about a value."""
+    same_winner: bool | None = None
+    """Whether the same of two systems is ahead as in the work. `None` if the check names no winner."""
 
 
 class ComparedRow(msgspec.Struct, frozen=True):
@@ -82,6 +88,12 @@ class ComparedRow(msgspec.Struct, frozen=True):
     """See `Summary.older`."""
     kind: str = MEASUREMENT
     """See `Reference.kind`."""
+    timed: bool = False
+    """Whether the work has measured a CPU time. Ours are those of Python, so such rows are counted apart."""
+    base_outcome: str = ""
+    """The outcome in the experiment that this row's experiment `extends`, if that was compared too."""
+    cause_checks: tuple[Checked, ...] = ()
+    """See `ExperimentAnswer.cause_checks`."""
 
     @property
     def decides(self) -> Checked | None:
@@ -115,31 +127,43 @@ class PaperComparison(msgspec.Struct, frozen=True):
     @property
     def agreement(self) -> str:
         """A line that counts measurements apart from formulas, whose agreement says much less."""
-        checked = Counter(row.kind for row in self.rows if row.is_judged)
-        agreeing = [row for row in self.rows if row.outcome == "agree"]
-        measurements = [row for row in agreeing if row.kind == MEASUREMENT]
-        of_one_run = sum(row.repetitions == 1 for row in measurements)
-        return (
-            f"Measurements that agree: {len(measurements)} of {checked[MEASUREMENT]}, {of_one_run} from a single run. "
-            f"Formulas and worked examples: {len(agreeing) - len(measurements)} of {checked[FORMULA]}."
-        )
+        measurements = [row for row in self.rows if row.is_judged and row.kind == MEASUREMENT]
+        simulated = [row for row in measurements if not row.timed]
+        timed = [row.outcome for row in measurements if row.timed]
+        formulas = [row.outcome for row in self.rows if row.is_judged and row.kind == FORMULA]
+        agreeing = [row for row in simulated if row.outcome == "agree"]
+        of_one_run = sum(row.repetitions == 1 for row in agreeing)
+        sentences = [f"Measurements that agree: {len(agreeing)} of {len(simulated)}, {of_one_run} from a single run."]
+        if any(row.base_outcome for row in simulated):
+            on_base = sum((row.base_outcome or row.outcome) == "agree" for row in simulated)
+            sentences.append(f"With the works' stated settings alone: {on_base}.")
+        if timed:
+            sentences.append(f"CPU times, Python against Erlang: {timed.count('agree')} of {len(timed)}.")
+        sentences.append(f"Formulas and worked examples: {formulas.count('agree')} of {len(formulas)}.")
+        return " ".join(sentences)
 
 
 def compare(
     experiments: Mapping[str, Experiment], summaries: Mapping[str, Summary], *, everything: bool
 ) -> PaperComparison:
-    """The rows that these experiments answer, in the order of the references; with `everything`, all rows."""
-    answers: dict[str, tuple[str, ExperimentAnswer]] = {}
-    for name, experiment in experiments.items():
-        answers.update((answer.id, (name, answer)) for answer in experiment.answers if not answer.source)
-    rows = []
-    for reference in references().values():
-        found = answers.get(reference.id)
-        if found is not None:
-            name, answer = found
-            rows.append(row(reference, answer, name, summaries.get(name)))
-        elif everything:
-            rows.append(_row(reference, "unanswered", NO_ANSWER))
+    """The rows that these experiments answer, in the order of the references; with `everything`, all rows.
+
+    One experiment decides each row. One that `extends` another takes the other's place, if it has results.
+    """
+    answered: dict[str, ComparedRow] = {}
+    for name, experiment in sorted(experiments.items(), key=lambda named: bool(named[1].extends)):
+        for answer in (answer for answer in experiment.answers if not answer.source):
+            found = row(answer.reference, answer, name, summaries.get(name))
+            base = answered.get(answer.id) if experiment.extends else None
+            if base is None or base.verdict == "unanswered":
+                answered[answer.id] = found
+            elif found.verdict != "unanswered":
+                answered[answer.id] = msgspec.structs.replace(found, base_outcome=base.outcome)
+    rows = [
+        answered.get(reference.id) or _row(reference, "unanswered", NO_ANSWER)
+        for reference in references().values()
+        if everything or reference.id in answered
+    ]
     for name, experiment in experiments.items():
         rows += [row(each.reference, each, name, summaries.get(name)) for each in experiment.answers if each.source]
     return PaperComparison(tuple(rows), {verdict: sum(row.verdict == verdict for row in rows) for verdict in VERDICTS})
@@ -154,6 +178,7 @@ def row(reference: Reference, answer: ExperimentAnswer, name: str, summary: Summ
         return _row(reference, "unanswered", f"no results of it yet: run `causalcast lab run {name}`", name)
     try:
         checks = tuple(_checked(check, answer, summary) for check in answer.checks)
+        cause_checks = tuple(_checked(check, answer, summary) for check in answer.cause_checks)
     except NotMeasuredError as error:
         return _row(reference, "unanswered", str(error), name)
     failed = [check for check in checks if not check.holds]
@@ -165,12 +190,17 @@ def row(reference: Reference, answer: ExperimentAnswer, name: str, summary: Summ
     verdict: Verdict = "met" if not failed else "explained" if answer.explained else "missed"
     reason = "" if not failed else answer.explained or "; ".join(check.off for check in failed)
     explained = verdict == "explained"
+    tested = answer.tested
+    if cause_checks:
+        tested = "runs without that cause, which agree" if all(check.holds for check in cause_checks) else ""
     return msgspec.structs.replace(
         _row(reference, verdict, reason, name, decides, checks, decides.repetitions),
         outcome="agree" if not failed else MISTAKE if answer.mistake else "differ",
-        guess=explained and not (answer.tested or answer.mistake),
-        tested=answer.tested if explained else "",
+        guess=explained and not (tested or answer.mistake),
+        tested=tested if explained else "",
         older=summary.older,
+        timed=reference.kind == MEASUREMENT and any(check.metric.endswith("cpu_ns") for check in answer.checks),
+        cause_checks=cause_checks if explained else (),
     )
 
 
@@ -203,6 +233,31 @@ def _row(
 
 
 def _checked(check: Check, answer: ExperimentAnswer, summary: Summary) -> Checked:
+    """Return the outcome of a check, and the question that it answers.
+
+    "26 % less than SRPT" gives a ratio and names a winner, so 10 % less has the same winner and fails on the ratio.
+    """
+    found = _judged(check, answer, summary)
+    is_trend = check.fold in {"spread", "rise", "fall"}
+    if check.over is None and not is_trend:
+        return found
+    is_between_systems = check.over is not None and not SYSTEM_PARAMETERS.isdisjoint(check.over.where)
+    if is_trend or not is_between_systems or not isinstance(found.measured, float) or isinstance(found.expected, str):
+        return msgspec.structs.replace(found, asks="ratio")
+    tie = check.scale if check.relation == "ratio" else 0
+    low, high = band(found.tolerance, None) if found.expected is None else (found.expected, found.expected)
+    same_winner = None
+    if low >= tie and high > tie:
+        same_winner = found.measured > tie
+    elif high <= tie and low < tie:
+        same_winner = found.measured < tie
+    only_names_winner = tie in {low, high} and isinf(high - low)
+    if only_names_winner:
+        return msgspec.structs.replace(found, asks="winner", same_winner=found.holds)
+    return msgspec.structs.replace(found, asks="ratio", same_winner=same_winner)
+
+
+def _judged(check: Check, answer: ExperimentAnswer, summary: Summary) -> Checked:
     expected = expected_of(check, answer)
     tolerance = tolerance_of(check, answer)
     found = estimate(check, summary)
@@ -217,6 +272,13 @@ def _checked(check: Check, answer: ExperimentAnswer, summary: Summary) -> Checke
         allowed = f"the spread of {runs} runs"
         return Checked(says, expected, allowed, found.value, found.interval, within, off, (low, high), runs)
     holds = _holds(tolerance, expected, found)
+    off = "" if holds else _off(says, tolerance, expected, found)
+    is_beyond_chance = found.interval is not None and all(
+        accepts(tolerance, expected, end) for end in found.interval or ()
+    )
+    if holds and check.significant and not is_beyond_chance:
+        holds = False
+        off = f"{says}: {found.value:.4g} may be chance, since its confidence interval is not within {tolerance}"
     return Checked(
         says,
         expected if needs_expected(tolerance) else None,
@@ -224,7 +286,7 @@ def _checked(check: Check, answer: ExperimentAnswer, summary: Summary) -> Checke
         found.value,
         found.interval,
         holds,
-        "" if holds else _off(says, tolerance, expected, found),
+        off,
         repetitions=runs,
     )
 

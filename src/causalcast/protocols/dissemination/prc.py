@@ -98,16 +98,27 @@ class PRC(SafeLinks):
     messages.
     """
 
-    __slots__ = ("_ahead", "_bursts", "_discovers", "_expected", "_in", "_incoming")
+    __slots__ = ("_ahead", "_bursts", "_discovers", "_echoes", "_expected", "_in", "_incoming")
 
     wire_types: ClassVar[tuple[type[WireMessage], ...]] = (*SafeLinks.wire_types, Begin, Ack)
 
     def __init__(
-        self, port: Port, membership: Overlay, retention: Retention | None = None, *, discovery: bool = False
+        self,
+        port: Port,
+        membership: Overlay,
+        retention: Retention | None = None,
+        *,
+        discovery: bool = False,
+        printed: bool = False,
     ) -> None:
-        """With `discovery`, the way for each new link is found by a flood, as algorithms 2 to 4 print it."""
+        """With `discovery`, the way for each new link is found by a flood, as algorithms 2 to 4 print it.
+
+        With `printed`, a payload also goes back over the link that brought it, as in line 23 of algorithm 1.
+        Otherwise an acknowledgement takes its place.
+        """
         super().__init__(port, membership, retention or DEFAULT_RETENTION)
         self._discovers = discovery
+        self._echoes = printed
         self._in: dict[ProcessId, int] = {}
         """Neighbours from whom every message comes over the link, once, and which attempt has made it so."""
         self._incoming: dict[ProcessId, Incoming] = {}
@@ -174,11 +185,12 @@ class PRC(SafeLinks):
         super().broadcast(message)
 
     def _pass_on(self, message: PathMessage, sender: ProcessId | None) -> None:
-        others = self._lacking(message, sender)
+        spared = None if self._echoes else sender
+        others = self._lacking(message, spared)
         if others:
             self._port.send(others, message)
-        if sender is not None and sender in self._safe:
-            self._port.send((sender,), Ack(message.origin, message.counter))
+        if spared is not None and spared in self._safe:
+            self._port.send((spared,), Ack(message.origin, message.counter))
 
     def _lacking(self, message: PathMessage, sender: ProcessId | None) -> list[ProcessId]:
         """The neighbours that get a new message: all but `sender`, and those that had it before their link was safe."""

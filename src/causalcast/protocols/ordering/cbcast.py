@@ -58,6 +58,8 @@ class CBCAST:
     """
 
     wire_types: ClassVar[tuple[type[BroadcastMessage], ...]] = (VectorMessage,)
+    lists_dots = True
+    """Whether a tag lists the dots of its vector. The printed algorithms list none, so timed runs do without."""
 
     def __init__(self, port: Port, membership: StaticMembership, dissemination: Direct) -> None:
         roster = membership.roster
@@ -132,6 +134,8 @@ class CBCAST:
         return None
 
     def _tag(self, origin: ProcessId, slot: int, counts: tuple[int, ...]) -> Tag:
+        if not self.lists_dots:
+            return Tag(origin, counts[slot], (), counts, self._roster)
         past = list(counts)
         past[slot] -= 1
         context = tuple(zip(self._roster.names, past, strict=True))

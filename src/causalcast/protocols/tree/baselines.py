@@ -109,6 +109,10 @@ class DelayedDelivery(AlongEdges):
             self._waiting.remove(ready)
             self.upward(ready)
 
+    def tables(self) -> dict[str, int]:
+        """The number of counters that this node keeps: one for each sender and topic."""
+        return {"counters": len(self._counts)}
+
     @abstractmethod
     def _accept(self, copy: Copy) -> bool:
         """Whether `copy` can be delivered now; if so, its metadata is taken in."""
@@ -172,6 +176,10 @@ class CausalBarriers(DelayedDelivery):
         self._barriers: dict[tuple[Row, int], int] = {}
         self._scopes: dict[str, int] = {}
         self._me = 1 << tree.slots[port.name]
+
+    def tables(self) -> dict[str, int]:
+        """Its counters, and its barriers: an entry for each destination of each message in them."""
+        return super().tables() | {"barriers": sum(nodes.bit_count() for nodes in self._barriers.values())}
 
     def _destinations(self, topic: str) -> int:
         if topic not in self._scopes:
