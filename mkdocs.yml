@@ -25,6 +25,14 @@ nav:
       - Quickstart: start/quickstart.md
       - Concepts: start/concepts.md
       - Choosing: start/choosing.md
+  - The five systems:
+      - Overview: research/works.md
+      - TCB: library/members.md
+      - PC-broadcast and CPTCast: research/overlays.md
+      - VCube-PS: research/vcube-ps.md
+      - LoCaMu: research/locamu.md
+      - Groups and messages: library/library.md
+      - Testing an application: library/testing.md
   - Operate:
       - Run a group: operate/index.md
       - When something fails: operate/troubleshooting.md
@@ -34,7 +42,6 @@ nav:
       - The journal: operate/journal.md
       - Upgrading: operate/upgrading.md
   - Experiments:
-      - The five works: research/works.md
       - Your own protocol: research/tutorial.md
       - Layers of your own protocol: research/layers.md
       - Simulation: research/simulation.md
@@ -42,9 +49,6 @@ nav:
       - The laboratory: research/lab.md
       - Measuring on Spark: research/measuring.md
       - From a protocol to a paper's figure: research/paper.md
-      - Overlays: research/overlays.md
-      - Topics on a hypercube: research/vcube-ps.md
-      - Multicast over a tree: research/locamu.md
       - Stacks side by side: research/comparisons.md
       - Reproduction: research/reproduction.md
       - Errata: research/errata.md
@@ -57,10 +61,7 @@ nav:
       - Followers: library/followers.md
       - Laptops and hubs: library/hubs.md
       - Changing a data model: library/migrations.md
-      - Testing an application: library/testing.md
       - Handling failures of replicas: library/failures.md
-      - Groups and messages: library/library.md
-      - Members: library/members.md
       - Data for some members only: library/partial.md
   - Store:
       - A Redis at several sites: store/index.md

@@ -14,9 +14,11 @@ from tests.cli.reader import carry_out
 
 ROOT = Path(__file__).resolve().parents[2]
 NAVIGATION = re.findall(r"(?m): (\w+/\S+\.md)$", (ROOT / "mkdocs.yml").read_text(encoding="utf-8"))
-FIRST = {page.partition("/")[0]: page for page in reversed(NAVIGATION)}
+OF_THE_SYSTEMS = NAVIGATION[NAVIGATION.index("research/works.md") : NAVIGATION.index("operate/index.md")]
+"""The section on the five systems, whose pages lie in several folders. Their programs have tests of their own."""
+FIRST = {page.partition("/")[0]: page for page in reversed(NAVIGATION) if page not in OF_THE_SYSTEMS}
 ELSEWHERE = {
-    "research/works.md",  # tests/examples/test_works_page.py runs it
+    "research/tutorial.md",  # tests/examples/test_tutorial.py runs it
 }
 GUIDES = {
     "audit/audit.md",

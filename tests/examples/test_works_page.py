@@ -1,4 +1,4 @@
-"""The programs of the page "The five works" run as they stand, but for their ports."""
+"""The programs on the pages of the five systems run as they stand, but for their ports."""
 
 from __future__ import annotations
 
@@ -9,12 +9,22 @@ import pytest
 
 from harness.ports import free_ports
 
-PAGE = (Path(__file__).resolve().parents[2] / "docs/research/works.md").read_text(encoding="utf-8")
+DOCS = Path(__file__).resolve().parents[2] / "docs"
 
 
-@pytest.mark.parametrize("system", ["TCB", "PC-broadcast", "CPTCast", "VCube-PS", "LoCaMu"])
-def test_the_program_of_a_work_delivers_on_sockets(system, capsys):
-    program = re.search(rf"^## {system}$.*?```python\n(.*?)```", PAGE, re.MULTILINE | re.DOTALL)[1]
+@pytest.mark.parametrize(
+    ("page", "stack"),
+    [
+        ("library/members.md", "tcb-dynamic"),
+        ("research/overlays.md", "pc"),
+        ("research/overlays.md", "cptcast"),
+        ("research/vcube-ps.md", "vcube-ps"),
+        ("research/locamu.md", "locamu"),
+    ],
+)
+def test_the_program_of_a_system_delivers_on_sockets(page, stack, capsys):
+    text = (DOCS / page).read_text(encoding="utf-8")
+    program = re.search(r"```python\n(.*?)```", text, re.DOTALL)[1].replace('"cptcast"', f'"{stack}"')
     ports = dict(zip(("7401", "7402"), free_ports(2), strict=True))
     exec(re.sub("740[12]", lambda found: str(ports[found[0]]), program), {})
-    assert capsys.readouterr().out == ("b'hello' True\n" if system == "TCB" else "b'hello'\n")
+    assert capsys.readouterr().out == ("b'hello' True\n" if stack == "tcb-dynamic" else "b'hello'\n")

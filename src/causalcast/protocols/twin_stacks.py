@@ -49,7 +49,7 @@ TWIN_STACKS: Final = (
     ),
     _static(
         name="vv",
-        summary="version vectors end to end and a delivery queue: the twin of tcb-delivery",
+        summary="version vectors end to end and a delivery queue: the baseline for tcb-delivery",
         ordering=VV,
         wire_types=(*VV.wire_types, *Relay.wire_types),
         promises=_DELIVERY,
@@ -59,7 +59,7 @@ TWIN_STACKS: Final = (
     ),
     _static(
         name="vv-stable",
-        summary="version vectors end to end with a stability matrix: the twin of tcb",
+        summary="version vectors end to end with a stability matrix: the baseline for tcb",
         ordering=StableVV,
         wire_types=(*StableVV.wire_types, *Relay.wire_types),
         promises=_STABILITY,

@@ -233,7 +233,7 @@ def _search_what_ends(case: Case) -> tuple[Case, Outcome]:
 
 
 def _has_too_few_timers(case: Case, outcome: Outcome) -> bool:
-    """Return whether a search has found a violation that a further timer would mend."""
+    """Return whether a search has found a violation that a further timer would fix."""
     try:
         _smallest(case, outcome)
     except CommandError:
