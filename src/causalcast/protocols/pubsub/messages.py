@@ -52,7 +52,7 @@ class Publication(BroadcastMessage, frozen=True, array_like=True, gc=True, dict=
     @cached_property
     def memory(self) -> int:
         """About how many bytes the publications of this one's wave take in memory."""
-        return sum(BYTES_PER_PUBLICATION + len(each.payload) for each in (*self.earlier, self))
+        return sum([BYTES_PER_PUBLICATION + len(each.payload) for each in (*self.earlier, self)])
 
     @cached_property
     def counters(self) -> tuple[int, ...]:
@@ -102,9 +102,12 @@ class Publication(BroadcastMessage, frozen=True, array_like=True, gc=True, dict=
         known: Message | None = beside.get("_message")
         if known is not None and known.tag.roster is roster:
             return known
-        names = map(roster.names.__getitem__, self.past[::2])
-        tag = Tag(self.origin, self.counter, tuple(zip(names, self.counters, strict=True)), (), roster)
-        made = Message(self.payload, tag, self.topic)
+        past = self.past
+        if len(past) == 2:  # the usual barrier in a burst
+            context: tuple[tuple[ProcessId, int], ...] = ((roster.names[past[0]], past[1]),)
+        else:
+            context = tuple(zip(map(roster.names.__getitem__, past[::2]), past[1::2], strict=True))
+        made = Message(self.payload, Tag(self.origin, self.counter, context, (), roster), self.topic)
         beside["_message"] = made
         return made
 
@@ -264,7 +267,9 @@ def check_publication(publication: Publication, roster: Roster) -> PublicationKe
             raise ProtocolViolationError(
                 f"{each.origin}:{each.counter} is no part of the wave of {publication.origin}:{counter}"
             )
-        _check_barrier(each, roster)
+        # Most publications of a wave follow just the one before them.
+        if each.counter < 2 or each.past != (slot, each.counter - 1):
+            _check_barrier(each, roster)
     keys = PublicationKeys(roster, slot, (slot, counter), (PUB, slot, counter, publication.topic))
     beside["_keys"] = keys
     return keys

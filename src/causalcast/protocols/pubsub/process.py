@@ -93,18 +93,19 @@ class TopicOrdering:
 class TopicProcess(StackProcess):
     """One process of such a stack."""
 
-    __slots__ = ("_taken",)
+    __slots__ = ("_publish", "_taken")
 
     def __init__(self, membership: Membership, dissemination: Dissemination, ordering: Ordering) -> None:
         super().__init__(membership, dissemination, ordering)
         self._taken = self._layer.taken
+        self._publish = self._layer.publish
 
     @property
     def _layer(self) -> TopicLayer:
         return cast("TopicOrdering", self.ordering).topics
 
     def broadcast(self, payload: bytes, topic: str = "") -> Tag:
-        return self._layer.publish(topic, payload)
+        return self._publish(topic, payload)
 
     @property
     def receiver(self) -> Callable[[ProcessId, WireMessage], None]:

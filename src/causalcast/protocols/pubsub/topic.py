@@ -32,6 +32,9 @@ Operation: TypeAlias = "Publication | int"
 RETAINED: Final = 1_024
 """Of the publications to a topic a process keeps the last ones, for subscribers that it learns of late."""
 
+_SHORT_BARRIER: Final = 8
+"""Up to so many entries, a loop over a barrier is cheaper than the indexes that a `Publication` builds on demand."""
+
 
 class Stage(IntEnum):
     """Where a process's own subscription is."""
@@ -162,10 +165,9 @@ class PubSubTopic:
 
     @property
     def intended(self) -> bool:
-        """Whether the application's last word was to subscribe."""
-        for operation in reversed(self.queue):
-            if isinstance(operation, int):
-                return operation == SUB
+        """Whether the application's last word was to subscribe. A publication is queued only while that holds."""
+        if self.queue:
+            return not isinstance(last := self.queue[-1], int) or last == SUB
         return self.stage in {Stage.ASKING_ALL, Stage.COUNTING, Stage.IN}
 
     # ------------------------------------------------------------------ who subscribes
@@ -369,10 +371,14 @@ class PubSubTopic:
 
     def _missing(self, publication: Publication, start: int = 0) -> tuple[int, int] | None:
         """CHECKCB: a publication in the barrier that is not delivered yet. Entries before `start` are known to be."""
-        if not publication.past:
+        past = publication.past
+        last = self.last
+        if len(past) <= 2 * _SHORT_BARRIER:
+            for at in range(2 * start, len(past), 2):
+                if last[past[at]] < past[at + 1]:
+                    return past[at], past[at + 1]
             return None
         first_ones = publication.first_ones
-        last = self.last
         if first_ones & self._begun == first_ones:
             later_ones = publication.later_ones
             if not later_ones:
@@ -424,10 +430,8 @@ class PubSubTopic:
     def _settle(self) -> None:
         barrier = self._barrier
         for tag in self._taken:
-            named = dict(tag.context)
-            for origin in named.keys() & barrier.keys():
-                if barrier[origin] == named[origin]:
-                    del barrier[origin]
+            for origin, _ in barrier.items() & tag.context:
+                del barrier[origin]
             barrier[tag.origin] = tag.counter
         self._taken.clear()
 

@@ -87,6 +87,7 @@ from causalcast.protocols.pubsub import expiry
 from causalcast.protocols.pubsub.expiry import LeftTopic
 from causalcast.protocols.pubsub.messages import (
     ASK,
+    BYTES_PER_PUBLICATION,
     PUB,
     SUB,
     UNS,
@@ -342,16 +343,19 @@ class VCubePS(Dissemination):
         counter = topic.last[membership.slot] + 1
         slots = membership.roster.slots
         barrier = topic.barrier
-        past = tuple(number for origin, last in barrier.items() for number in (slots[origin], last))
-        publication = Publication(membership.name, name, counter, past, payload)
-        tag = publication.message(membership.roster).tag
+        past: list[int] = []
+        for origin, last in barrier.items():
+            past += (slots[origin], last)
+        publication = Publication(membership.name, name, counter, tuple(past), payload)
+        tag = Tag(membership.name, counter, tuple(barrier.items()), (), membership.roster)
         barrier.clear()
         barrier[membership.name] = counter
         topic.reach(membership.slot, counter)
         self.tally.published(len(past) // 2)
         topic.queue.append(publication)
-        self.queued_bytes += publication.memory
-        self._next(topic)
+        self.queued_bytes += BYTES_PER_PUBLICATION + len(payload)
+        if not topic.busy:
+            self._next(topic)
         return tag
 
     # ------------------------------------------------------------------ its own waves (START_MSG_PROPAGATION)
@@ -387,9 +391,10 @@ class VCubePS(Dissemination):
     def _wave_from(self, first: Publication, topic: PubSubTopic) -> Publication:
         """Take the publications that follow `first` off the queue, as far as they fit, and return all as one wave."""
         wave = [first]
-        size = _size_of(first)
+        header = _PUBLICATION_BYTES + len(first.origin.encode()) + len(first.topic.encode(errors="surrogatepass"))
+        size = header + _NUMBER_BYTES * len(first.past) + len(first.payload)
         while topic.queue and len(wave) < WAVE_PUBLICATIONS and isinstance(following := topic.queue[0], Publication):
-            size += _size_of(following)
+            size += header + _NUMBER_BYTES * len(following.past) + len(following.payload)
             if size > self.wave_bytes:
                 break
             wave.append(following)
@@ -884,12 +889,6 @@ class VCubePS(Dissemination):
 
     def _send(self, slot: int, message: Handover | Since | Aware | Missed) -> None:
         self._port.send((self._membership.roster.names[slot],), message)
-
-
-def _size_of(publication: Publication) -> int:
-    """Return at least the bytes of `publication` in a message."""
-    names = len(publication.origin.encode()) + len(publication.topic.encode(errors="surrogatepass"))
-    return _PUBLICATION_BYTES + names + _NUMBER_BYTES * len(publication.past) + len(publication.payload)
 
 
 def _gather(found: dict[int, int], ack: Ack) -> None:
