@@ -16,11 +16,21 @@ from tests.effort import examples
 from tests.protocols.tree.routed_runs import ROUTED, Run, trial
 
 
+class ChecksRecipients(RoutedLoCaMu):
+    """Fails if a remembered decision on who gets a row is not the one that it would make now."""
+
+    def _take(self, copy):
+        for row, remembered in self._recipients.items():
+            assert remembered == self._find_recipients(row)
+            assert all(link is self.log.links[peer] for peer, link, _ in remembered)
+        return super()._take(copy)
+
+
 @pytest.mark.sampled(2)
 @pytest.mark.parametrize("moving", ["", "leaves", "inner", "root"])
 def test_random_trees_keep_the_promise_under_crashes_suspicions_and_replacements(moving):
     for seed in range(examples(gate=5, full=500)):
-        assert trial(ROUTED, seed, moving) == set(), seed
+        assert trial(replace(ROUTED, dissemination=ChecksRecipients), seed, moving) == set(), seed
 
 
 def test_the_order_between_topics_holds_while_no_node_is_routed_around_and_no_subscription_changes():

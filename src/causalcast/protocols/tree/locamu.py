@@ -97,6 +97,17 @@ class TreeLog(msgspec.Struct, array_like=True):
     timing: bool = False
 
 
+class Recipients(dict[Row, list[tuple[str, NearLink, bool]]]):
+    """By row, the nodes that are served at once and carry it: each with its link, and whether that is unsure.
+
+    It spares each message of a burst the same decisions. Whatever changes the near nodes or a route must clear it, and
+    so does each timer, which bounds its size. It follows from the rest of the state, so it pickles as empty.
+    """
+
+    def __reduce__(self) -> tuple[type[Recipients], tuple[()]]:
+        return Recipients, ()
+
+
 class LoCaMu(Dissemination):
     """The dissemination layer of one node.
 
@@ -113,6 +124,7 @@ class LoCaMu(Dissemination):
         self.log = TreeLog({peer: NearLink({}, {}) for peer in neighbourhood.view.near})
         self._direct: list[ProcessId] = []
         """The near nodes that are served at once."""
+        self._recipients = Recipients()
 
     def start(self) -> None:
         self.reroute()
@@ -120,7 +132,7 @@ class LoCaMu(Dissemination):
     def restore(self, log: TreeLog) -> None:
         """Go on from a snapshot, instead of `start`."""
         self.log = log
-        self._direct = self._first_live()
+        self._choose_direct()
         if log.timing:
             self._port.set_timer(REPORT_NS, "report")
 
@@ -193,21 +205,34 @@ class LoCaMu(Dissemination):
         if row not in log.positions:
             log.positions[row] = []
             self._note(row)
-        log.seen[row] = copy.counter
+        counter = copy.counter
+        log.seen[row] = counter
         log.kept[log.end] = copy
         log.positions[row].append(log.end)
         log.end += 1
-        self._count(copy, 1)
+        self._count(copy.origin, BYTES_PER_COPY + len(copy.payload))
         for peer in self._direct:
             log.links[peer].served = log.end
-        if lacking := [peer for peer in self._direct if self._lacks(peer, copy)]:
+        recipients = self._recipients.get(row)
+        if recipients is None:
+            recipients = self._find_recipients(row)
+            self._recipients[row] = recipients
+        lacking = []
+        for peer, link, is_unsure in recipients:
+            if is_unsure or not link.told or link.told.get(row, UNKNOWN)[0] < counter:
+                lacking.append(peer)
+        if lacking:
             self._send(lacking, copy)
-        self._wake()
+        if not log.timing:
+            self._wake()
         return copy
 
-    def _count(self, copy: Copy, change: int) -> None:
-        size = change * (BYTES_PER_COPY + len(copy.payload))
-        if copy.origin == self._port.name:
+    def _find_recipients(self, row: Row) -> list[tuple[ProcessId, NearLink, bool]]:
+        carriers = (peer for peer in self._direct if self._carries(peer, row))
+        return [(peer, self.log.links[peer], self._is_unsure(peer, row[1])) for peer in carriers]
+
+    def _count(self, origin: ProcessId, size: int) -> None:
+        if origin == self._port.name:
             self.log.own_bytes += size
         else:
             self.log.foreign_bytes += size
@@ -242,6 +267,10 @@ class LoCaMu(Dissemination):
         # The margin around a scope keeps the order between topics where a detour leaves the scope.
         return not topic or hops_to_scope(self._around.view.near[peer].path, topic) <= self._around.reach
 
+    def _is_unsure(self, peer: ProcessId, topic: str) -> bool:
+        """Whether the reports of `peer` say nothing about `topic`."""
+        return False
+
     def _has(self, peer: ProcessId, row: Row) -> int:
         told = self.log.links[peer].told
         return told.get(row, UNKNOWN)[0] if told else 0
@@ -252,10 +281,11 @@ class LoCaMu(Dissemination):
 
     def _send(self, peers: list[ProcessId], copy: Copy) -> None:
         self._port.send(peers, copy)
+        row = copy.row
         for peer in peers:
             shown = self.log.links[peer].shown
             assert shown is not None
-            shown[copy.row] = (copy.counter, True)
+            shown[row] = (copy.counter, True)
 
     def _due(self, peer: ProcessId) -> list[int]:
         """The positions of the messages that `peer` may lack and was not sent."""
@@ -299,9 +329,13 @@ class LoCaMu(Dissemination):
                 first.append(peer)
         return first
 
+    def _choose_direct(self) -> None:
+        self._direct = self._first_live()
+        self._recipients.clear()
+
     def reroute(self) -> None:
         """The near nodes or the suspects have changed: serve the nodes that have become this one's task."""
-        self._direct = self._first_live()
+        self._choose_direct()
         for peer in self._direct:
             self.serve(peer)
         self._wake()
@@ -326,6 +360,7 @@ class LoCaMu(Dissemination):
     def timer(self, timer: Timer) -> None:
         log = self.log
         log.timing = False
+        self._recipients.clear()
         if self._around.view.contact:
             # A joiner learns only behind its parent's messages for whom it keeps them.
             return
@@ -417,8 +452,9 @@ class LoCaMu(Dissemination):
         log = self.log
         positions = log.positions.get(row, [])
         count = self._count_up_to(row, counter)
-        for position in positions[:count]:
-            self._count(log.kept.pop(position), -1)
+        if count:
+            dropped = [*map(log.kept.pop, positions[:count])]
+            self._count(dropped[0].origin, -sum([BYTES_PER_COPY + len(copy.payload) for copy in dropped]))
         del positions[:count]
         if not positions:
             log.positions.pop(row, None)
@@ -504,11 +540,10 @@ class LoCaMu(Dissemination):
         first = oldest.first if type(oldest) is Shed else oldest.counter
         marker = Shed(oldest.origin, oldest.topic, log.kept[last].counter, b"", first, row[0])
         end = bisect_right(positions, last)
+        self._count(oldest.origin, BYTES_PER_COPY - self._bytes_at(positions[:end]))
         for position in positions[1:end]:
-            self._count(log.kept.pop(position), -1)
+            del log.kept[position]
         del positions[1:end]
-        self._count(oldest, -1)
-        self._count(marker, 1)
         log.kept[head] = marker
         for link in log.links.values():
             if head < link.served <= last:
@@ -526,9 +561,11 @@ class LoCaMu(Dissemination):
 
     def neighbour_up(self, peer: ProcessId) -> None:
         self.log.links[peer] = NearLink()
+        self._recipients.clear()
 
     def neighbour_down(self, peer: ProcessId) -> None:
         del self.log.links[peer]
+        self._recipients.clear()
 
     def position_emptied(self, peer: ProcessId, path: str) -> None:
         """Called after `neighbour_down`, with the path that `peer` had."""

@@ -230,7 +230,6 @@ class RoutedLoCaMu(LoCaMu):
         return peer in route.unopened
 
     def _is_unsure(self, peer: ProcessId, topic: str) -> bool:
-        """Whether the reports of `peer` say nothing about `topic`."""
         if not is_routed(topic):
             return False
         route = self._route(topic)
@@ -276,13 +275,16 @@ class RoutedLoCaMu(LoCaMu):
             self.routes.topics[message.topic] = Route("carrier", term=message.term)
             self.routes.admitted = message.term
         elif self._around.hears(sender):
+            self._recipients.clear()
             self._control(sender, message)
+            self._recipients.clear()  # it may have taken messages before it changed a route
             self._wake()
         if view.phase == "leaving" or view.applicants:
             self._around.changed()
 
     def _copy(self, sender: ProcessId, link: NearLink, copy: Copy) -> None:
-        is_ignored = self._is_fenced(sender, self._route(copy.topic)) or not self._is_mine(copy.row)
+        route = self._route(copy.topic)
+        is_ignored = self._is_fenced(sender, route) or not (route.phase == "carrier" or self._is_mine(copy.row))
         if is_ignored and link.told is not None:
             link.told[copy.row] = (copy.counter, True)
             self._note(copy.row)
@@ -412,6 +414,7 @@ class RoutedLoCaMu(LoCaMu):
 
     def _settle(self, topic: str) -> None:
         """Take the step that the route of `topic` now allows: admit, complete, ask, drain or quit."""
+        self._recipients.clear()
         route = self.routes.topics[topic]
         if self._is_carrier(route):
             while route.waiting:
@@ -469,6 +472,7 @@ class RoutedLoCaMu(LoCaMu):
         self.inherit(rows)
 
     def _greet(self, peers: list[ProcessId], topic: str, route: Route) -> None:
+        self._recipients.clear()
         for peer in peers:
             route.unopened[peer] = route.unopened.get(peer, 0) + 1
             self._report_topic(peer, topic)
@@ -530,7 +534,7 @@ class RoutedLoCaMu(LoCaMu):
         routes.overdue = {each: term for each, term in overdue if each != peer and parent(near[each].path) != path}
         if path == parent(self._path):
             self._announce(self._in_exchange())
-        self._direct = self._first_live()
+        self._choose_direct()
         for topic, route in [*routes.topics.items()]:
             has_carried = peer in route.carriers or peer in route.named
             route.carriers.pop(peer, None)
@@ -575,6 +579,7 @@ class RoutedLoCaMu(LoCaMu):
 
     def hand_down(self, child: ProcessId) -> tuple[tuple[str, str, int], ...]:
         """A node that replaces an inner one carries, from its first step, all that this node carries."""
+        self._recipients.clear()
         routes = self.routes
         near = self._around.view.near
         path = near[child].path
