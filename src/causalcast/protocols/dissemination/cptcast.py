@@ -255,8 +255,13 @@ class CPTCast(PRC):
     def receive(self, sender: ProcessId, message: WireMessage) -> None:
         """Handle an acknowledgement, announcement, GRAFT or PRUNE; leave all else to `PRC`."""
         if type(message) is Ack:
-            self._has(sender, (message.origin, message.counter))
-            super().receive(sender, message)
+            name = (message.origin, message.counter)
+            if sender in self._waiting:
+                self._has(sender, name)
+            if sender in self._in:
+                self._came(sender, name)
+        elif type(message) is PathMessage and message.counter > 0:
+            self._arrived(sender, message)
         elif type(message) is Announce:
             if sender in self._in:
                 if message.counts:

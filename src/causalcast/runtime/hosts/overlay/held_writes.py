@@ -1,0 +1,64 @@
+"""In a quiet group, the announcements and acknowledgements of CPTCast wait for other frames to share a write with.
+
+Each would otherwise cost a write at its sender and a wake-up at its receiver, and together they outnumber the payloads
+three to one. Payloads travel along the tree, and never wait. Only the repair of a broken tree takes up to `HOLD_S`
+longer for each hop. Held frames keep their place in their session, so the order on a link stays, as does the wire.
+
+An announcement blocks its link until it is answered. In a busy group the wait would let the queue behind it outgrow its
+bound, and writes are shared there anyway. So beyond `HELD_FRAMES` in a period, nothing waits until that period ends.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from typing import TYPE_CHECKING
+
+from causalcast.runtime.limits import HELD_FRAMES, HOLD_S
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from causalcast.runtime.hosts.overlay.session import Session
+
+
+class HeldWrites:
+    """The sessions of one member whose frames wait. Periods last `HOLD_S`, and an idle member has no timer."""
+
+    def __init__(self, flush_soon: Callable[[], None]) -> None:
+        self._flush_soon = flush_soon
+        self._sessions: set[Session] = set()
+        self._frames = 0
+        self._timer: asyncio.TimerHandle | None = None
+
+    def hold(self, session: Session, frames: int) -> bool:
+        """Return whether `session` may wait with so many more `frames`. If so, it is written by the period's end."""
+        if self._timer is None:
+            loop = asyncio.get_running_loop()
+            # Waking a process costs more than a write, so the members of one machine end their periods together.
+            self._timer = loop.call_at((loop.time() // HOLD_S + 1) * HOLD_S, self._end_period)
+        self._frames += frames
+        if self._frames > HELD_FRAMES:
+            self._release()
+            return False
+        if not session.connected or (session.unsent and not session.is_held):
+            return False
+        self._sessions.add(session)
+        return True
+
+    def stop(self) -> None:
+        """End the present period now."""
+        if self._timer is not None:
+            self._timer.cancel()
+            self._end_period()
+
+    def _end_period(self) -> None:
+        self._timer = None
+        self._frames = 0
+        self._release()
+
+    def _release(self) -> None:
+        while self._sessions:
+            session = self._sessions.pop()
+            if session.is_held:
+                session.is_held = False
+                self._flush_soon()
