@@ -1,4 +1,4 @@
-"""The delivery bench: process CPU time per remote delivery, beside bare asyncio meshes and NATS in the same run.
+"""The delivery bench: what TCB's journal and options add to the CPU time of a delivery, beside NATS in the same run.
 
 Every member is an operating-system process on loopback. Each broadcasts messages of 64 bytes as fast as its host lets
 it, and takes everything that comes. `delivery_peers` has what a group is compared with; the CPU time of NATS includes
@@ -32,7 +32,7 @@ from statistics import median
 from typing import TYPE_CHECKING, NamedTuple, cast
 
 import causalcast
-from benchmarks.delivery_peers import PAYLOAD, Load, await_start, nats_server, run_bare, run_nats
+from benchmarks.delivery_peers import PAYLOAD, Load, await_start, nats_server, run_nats
 from benchmarks.report import Case, write
 from causalcast import Delivered, Stable
 
@@ -44,8 +44,6 @@ if TYPE_CHECKING:
     from causalcast import Group
     from causalcast.runtime.journal.journal import Durability
 
-BARE = "bare"
-BATCHING = "batching"
 NATS = "nats"
 DYNAMIC = "tcb-dynamic"
 DYNAMIC_JOURNAL = "tcb-dynamic, journal"
@@ -55,8 +53,6 @@ KEYS = [f"key {number}" for number in range(1_000)]
 BASES = {DYNAMIC: "none", DYNAMIC_JOURNAL: "interval", DONE: DYNAMIC_JOURNAL, STATE: DYNAMIC_JOURNAL}
 """The kind that each of these replaces or extends."""
 KINDS = {
-    BARE: "bare mesh, a write for each message",
-    BATCHING: "bare mesh, batched writes",
     NATS: "nats-py with its server",
     "none": "tcb",
     DYNAMIC: DYNAMIC,
@@ -66,7 +62,7 @@ KINDS = {
     STATE: "tcb-dynamic, journal, interval, state",
     "every-message": "tcb, journal, every-message",
 }
-"""What is measured, and what it is called: the peers, `tcb` by durability, `tcb-dynamic` without and with one."""
+"""What is measured, and what it is called: NATS, `tcb` by durability, `tcb-dynamic` without and with one."""
 TABLES = ("bursts", "one-a-turn", "stopped")
 PROCESSES = multiprocessing.get_context("forkserver")
 PROCESSES.set_forkserver_preload(["benchmarks.delivery_peers", "benchmarks.report", "causalcast.runtime.api.opening"])
@@ -162,7 +158,7 @@ async def run_causalcast(index: int, load: Load, control: Connection, kind: str)
         async def broadcast() -> None:
             for _ in range(load.messages if speaks else 0):
                 await group.broadcast(PAYLOAD)
-                if load.burst == 1:
+                if load.one_a_turn:
                     await asyncio.sleep(0)
 
         sending = asyncio.create_task(broadcast())
@@ -176,25 +172,18 @@ async def run_causalcast(index: int, load: Load, control: Connection, kind: str)
 
 
 def member(kind: str, index: int, load: Load, control: Connection) -> None:
-    if kind in (BARE, BATCHING):
-        asyncio.run(run_bare(index, load, control, batches=kind == BATCHING))
-    elif kind == NATS:
+    if kind == NATS:
         asyncio.run(run_nats(load, control))
     else:
         asyncio.run(run_causalcast(index, load, control, kind))
 
 
-def introduce(kind: str, load: Load, controls: Sequence[Connection]) -> None:
-    """Tell the members of a mesh or a group where the others listen."""
-    if kind in (BARE, BATCHING):
-        ports = [control.recv() for control in controls]
-        for control in controls:
-            control.send(ports)
-    else:
-        known: list[int] = []
-        for control in reversed(controls):
-            control.send(known)
-            known = [control.recv(), *known]
+def introduce(controls: Sequence[Connection]) -> None:
+    """Tell the members of a group where the others listen."""
+    known: list[int] = []
+    for control in reversed(controls):
+        control.send(known)
+        known = [control.recv(), *known]
 
 
 def measure(kind: str, load: Load) -> Spent:
@@ -213,7 +202,7 @@ def measure(kind: str, load: Load) -> Spent:
             controls.append(mine)
             processes.append(process)
         if server is None:
-            introduce(kind, load, controls)
+            introduce(controls)
         else:
             for control in controls:
                 control.send(server.url)
@@ -247,7 +236,7 @@ def costs(load: Load, rounds: int, kinds: Sequence[str] = tuple(KINDS)) -> list[
     cases = []
     for kind, values in spent.items():
         figures = {"members": load.members, "messages": total, "us_per_delivery": median(values)}
-        compared = {"ratio_to_batching_mesh": BATCHING, "ratio_to_nats": NATS, "ratio_to_base": BASES.get(kind)}
+        compared = {"ratio_to_nats": NATS, "ratio_to_base": BASES.get(kind)}
         for column, other in compared.items():
             if other in spent:
                 figures[column] = median(map(truediv, values, spent[other]))
@@ -291,12 +280,12 @@ def main() -> None:
     rounds: int = 1 if options.quick else options.rounds
     if "bursts" in options.tables:
         in_bursts = costs(Load(4, 2_000), rounds)
-        in_bursts += costs(Load(8, 2_000), rounds, (BATCHING, NATS, DYNAMIC))
+        in_bursts += costs(Load(8, 2_000), rounds, (NATS, DYNAMIC))
         if not options.quick:
-            in_bursts += costs(Load(4, 25_000), rounds, (BATCHING, NATS, DYNAMIC))
+            in_bursts += costs(Load(4, 25_000), rounds, (NATS, DYNAMIC))
         write("delivery", in_bursts)
     if "one-a-turn" in options.tables:
-        write("delivery_one_a_turn", costs(Load(4, 2_000, burst=1), rounds, (BARE, NATS, DYNAMIC, DYNAMIC_JOURNAL)))
+        write("delivery_one_a_turn", costs(Load(4, 2_000, one_a_turn=True), rounds, (NATS, DYNAMIC, DYNAMIC_JOURNAL)))
     if "stopped" in options.tables:
         stopped = [beside_a_stopped_member(kind, 5_000, rounds) for kind in ("none", DYNAMIC)]
         write("delivery_beside_a_stopped_member", stopped)

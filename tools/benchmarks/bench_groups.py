@@ -1,4 +1,4 @@
-"""Groups of 5, 50 and 300 members on loopback sockets: idle CPU, throughput, latency, connections and memory.
+"""Groups of 50 and 300 members on loopback sockets: idle CPU, throughput, latency, connections and memory.
 
 The members of a group are spread over two processes, and up to ten of them send payloads of 100 bytes.
 
@@ -47,7 +47,7 @@ MESHES = (
 LARGEST_MESH = 100
 """Members of these stacks list all others, and most connect to all: 300 would need 44,850 connections."""
 SPARSE = ("pc", "prc", "cptcast", "locamu")
-SIZES = (5, 50, 300)
+SIZES = (50, 300)
 PROCESSES = 2
 SENDERS = 10
 FAN_OUT = 4

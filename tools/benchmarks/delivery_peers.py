@@ -1,6 +1,6 @@
-"""What `bench_delivery` compares a group with: bare asyncio meshes, and nats-py with its server.
+"""What `bench_delivery` compares a group with: nats-py with its server.
 
-None of them orders messages across senders, acknowledges them or repeats them after a broken connection.
+That neither orders messages across senders, nor acknowledges them, nor repeats them after a broken connection.
 """
 
 from __future__ import annotations
@@ -8,11 +8,10 @@ from __future__ import annotations
 import asyncio
 import gc
 import shutil
-import struct
 import subprocess
 import time
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, NamedTuple, cast
+from typing import TYPE_CHECKING, NamedTuple
 
 import nats
 
@@ -24,9 +23,6 @@ if TYPE_CHECKING:
     from multiprocessing.connection import Connection
 
 PAYLOAD = bytes(64)
-BURST = 64
-"""Messages a bare mesh writes before the event loop gets a turn. A `Group` and nats-py give way by themselves."""
-LENGTH = struct.Struct("!I")
 SUBJECT = "bench"
 
 
@@ -36,7 +32,8 @@ class Load(NamedTuple):
     members: int
     messages: int
     """Of each of them."""
-    burst: int = BURST
+    one_a_turn: bool = False
+    """Each gives way to the event loop after each message."""
     stopped: bool = False
     """The first member is silent, and stopped until the others have done."""
     until_stable: bool = True
@@ -56,76 +53,6 @@ async def await_start(control: Connection) -> Callable[[], None]:
     began = time.monotonic()
     cpu_before = time.process_time()
     return lambda: control.send((time.process_time() - cpu_before, time.monotonic() - began))
-
-
-class BareMember:
-    """Counts what comes, writes to everyone."""
-
-    def __init__(self, expected: int) -> None:
-        self.peers: list[BareProtocol] = []
-        self.received = 0
-        self.expected = expected
-        self.complete = asyncio.Event()
-
-
-class BareProtocol(asyncio.Protocol):
-    def __init__(self, member: BareMember) -> None:
-        self.member = member
-        self.buffer = b""
-        self.writable = asyncio.Event()
-        self.writable.set()
-
-    def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        self.transport = cast("asyncio.Transport", transport)
-        self.member.peers.append(self)
-
-    def pause_writing(self) -> None:
-        self.writable.clear()
-
-    def resume_writing(self) -> None:
-        self.writable.set()
-
-    def data_received(self, data: bytes) -> None:
-        data = self.buffer + data
-        position = 0
-        payloads = []
-        while position + 4 <= len(data):
-            (length,) = LENGTH.unpack_from(data, position)
-            end = position + 4 + length
-            if end > len(data):
-                break
-            payloads.append(data[position + 4 : end])
-            position = end
-        self.buffer = data[position:]
-        self.member.received += len(payloads)
-        if self.member.received == self.member.expected:
-            self.member.complete.set()
-
-
-async def run_bare(index: int, load: Load, control: Connection, *, batches: bool) -> None:
-    """Be one member of a bare mesh. One that `batches` writes once for each burst and peer, not for each message."""
-    loop = asyncio.get_running_loop()
-    member = BareMember((load.members - 1) * load.messages)
-    server = await loop.create_server(lambda: BareProtocol(member), HOST, 0)
-    control.send(server.sockets[0].getsockname()[1])
-    ports = await asyncio.to_thread(control.recv)
-    for port in ports[index + 1 :]:
-        await loop.create_connection(lambda: BareProtocol(member), HOST, port)
-    while len(member.peers) < load.members - 1:
-        await asyncio.sleep(0.01)
-    report = await await_start(control)
-    for sent in range(0, load.messages, load.burst):
-        frames = [LENGTH.pack(len(PAYLOAD)) + PAYLOAD for _ in range(min(load.burst, load.messages - sent))]
-        for data in [b"".join(frames)] if batches else frames:
-            for peer in member.peers:
-                peer.transport.write(data)
-        await asyncio.sleep(0)
-        for peer in member.peers:
-            await peer.writable.wait()
-    await member.complete.wait()
-    report()
-    await asyncio.to_thread(control.recv)
-    server.close()
 
 
 class NatsServer(NamedTuple):
@@ -169,7 +96,7 @@ async def run_nats(load: Load, control: Connection) -> None:
     report = await await_start(control)
     for _ in range(load.messages):
         await client.publish(SUBJECT, PAYLOAD)
-        if load.burst == 1:
+        if load.one_a_turn:
             await asyncio.sleep(0)
     await complete.wait()
     report()

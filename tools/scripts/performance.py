@@ -35,8 +35,13 @@ HEADINGS = {
     # Delivery and groups
     "us_per_delivery": "CPU for a delivery (µs)",
     "cpu_us_a_delivery": "CPU for a delivery (µs)",
-    "ratio_to_batching_mesh": "Times the batching mesh",
     "ratio_to_nats": "Times NATS",
+    "burst_cpu_us": "In bursts (µs)",
+    "burst_times_the_peer": "Times the peer",
+    "steady_cpu_us": "At 20 a second (µs)",
+    "steady_times_the_peer": "Times the peer",
+    "steady_median_ms": "Median latency (ms)",
+    "steady_bytes": "Bytes",
     "idle_%_of_a_core": "Idle CPU (% of a core)",
     "messages_a_second": "Messages a second",
     "median_ms": "Median latency (ms)",
@@ -150,12 +155,11 @@ SIMULATOR_DETAILS = ("events", "peak_bytes", "cpu_seconds")
 
 EXCERPTS = {
     "demo": Excerpt(heading="System"),
-    "delivery": Excerpt(
-        FOUR_MEMBERS + "(.*batched.*|nats.*|tcb|tcb-dynamic.*)", ("members", "messages", "ratio_to_base")
-    ),
+    "peers": Excerpt(without=("burst_median_ms", "burst_bytes", "burst_lost", "steady_lost"), heading="System"),
+    "delivery": Excerpt(FOUR_MEMBERS + "(nats.*|tcb|tcb-dynamic.*)", ("members", "messages", "ratio_to_base")),
     "delivery_one_a_turn": Excerpt(FOUR_MEMBERS + "(.*)", ("members", "messages")),
     "quiet": Excerpt(without=("ratio_to_last_release", "writes_per_delivery")),
-    "groups": Excerpt(rf"\d+ members, {FIVE_SYSTEMS}", ("connections",)),
+    "groups": Excerpt(rf"\d+ members, {FIVE_SYSTEMS}", ("connections", "cpu_us_a_delivery")),
     "absence": Excerpt(without=("longest_wait_ms",)),
     "join": Excerpt(without=("contact_pause_cpu_ms", "other_pause_cpu_ms")),
     "datatypes": Excerpt("(?!remove-wins|a new counter).*"),

@@ -1,0 +1,15 @@
+"""The programs that `bench_peers` measures: `member.py`, and the drivers in `memberlist` and `tcb`.
+
+All three have the arguments `FIRST LAST SENDERS ADDRESS ...`. A process runs the members `FIRST` to `LAST`, and the
+first `SENDERS` members of the group send in turn. It answers each line of its input with one line:
+
+| Input | What it does | Answer |
+|---|---|---|
+| none | starts its members | `started` |
+| any | waits for connections and subscriptions | `ready` |
+| `NUMBER BURST ROUNDS PAUSE START EXPECTED` | sends its share, and waits for `EXPECTED` deliveries | `done` |
+| any | forgets its deliveries | `MEMBER NUMBER LATENCY` for each of them |
+
+The last two steps repeat. Messages are numbered from `NUMBER`, and a burst begins every `PAUSE` from `START` on. Times
+are nanoseconds of the time of day. A payload has 100 bytes, and begins with the time of sending and the number.
+"""

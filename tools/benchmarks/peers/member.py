@@ -1,0 +1,160 @@
+"""Members of causalcast, and clients of NATS and Mosquitto. The name of the system precedes the other arguments."""
+
+from __future__ import annotations
+
+import asyncio
+import gc
+import logging
+import struct
+import sys
+import time
+from typing import TYPE_CHECKING, Any, Final, TypeAlias
+
+import causalcast
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable
+
+Send: TypeAlias = "Callable[[bytes], Awaitable[object]]"
+
+PAYLOAD: Final = struct.Struct("!QQ84x")
+TOPIC: Final = "t"
+
+
+class Members:
+    """The members of one process. On a system with topics, the last member of the group is a hub without interests."""
+
+    def __init__(self, system: str, senders: int, addresses: list[str]) -> None:
+        self._system = system
+        self._senders = senders
+        self._addresses = addresses
+        self._topic = TOPIC if system.startswith(("vcube-ps", "locamu")) else ""
+        self._loop = asyncio.get_running_loop()
+        self._send: dict[int, Send] = {}
+        self._groups: dict[int, causalcast.Group] = {}
+        self._readers: list[asyncio.Task[None]] = []
+        self._deliveries: list[tuple[int, bytes, int]] = []
+        self._expected = 0
+        self._complete = asyncio.Event()
+
+    async def start(self, place: int) -> None:
+        """Start one member. All that follow it in the group have started."""
+        opening = {"nats": self._open_nats, "mosquitto": self._open_mosquitto}.get(self._system, self._open_group)
+        self._send[place] = await opening(place)
+
+    def _arrived(self, place: int, payload: bytes) -> None:
+        self._deliveries.append((place, payload, time.time_ns()))
+        if len(self._deliveries) == self._expected:
+            self._loop.call_soon_threadsafe(self._complete.set)  # paho has a thread of its own
+
+    async def _open_nats(self, place: int) -> Send:
+        import nats  # noqa: PLC0415 - only this peer needs it
+
+        async def take(message: Any) -> None:
+            self._arrived(place, message.data)
+
+        client = await nats.connect(f"nats://{self._addresses[-1]}", connect_timeout=60)
+        if place >= self._senders:
+            await client.subscribe(TOPIC, cb=take)
+        await client.flush()
+        return lambda payload: client.publish(TOPIC, payload)
+
+    async def _open_mosquitto(self, place: int) -> Send:
+        from paho.mqtt.client import Client  # noqa: PLC0415 - only this peer needs it
+        from paho.mqtt.enums import CallbackAPIVersion  # noqa: PLC0415 - only this peer needs it
+
+        async def send(payload: bytes) -> None:
+            client.publish(TOPIC, payload)
+
+        def on_subscribe(*_: object) -> None:
+            self._loop.call_soon_threadsafe(subscribed.set)
+
+        subscribed = asyncio.Event()
+        client = Client(CallbackAPIVersion.VERSION2)
+        client.on_message = lambda _, __, message: self._arrived(place, bytes(message.payload))
+        client.on_subscribe = on_subscribe
+        host, _, port = self._addresses[-1].partition(":")
+        client.connect(host, int(port))
+        client.loop_start()
+        if place >= self._senders:
+            client.subscribe(TOPIC)
+            await subscribed.wait()
+        return send
+
+    async def _open_group(self, place: int) -> Send:
+        addresses = self._addresses
+        names = [f"m{each:02}" for each in range(len(addresses))]
+        if self._system.startswith("locamu"):
+            names = [*(f"hub.{name}" for name in names[:-1]), "hub"]
+        way: dict[str, Any] = {"join": addresses[-1:] if place < len(addresses) - 1 else []}
+        if self._system == "vcube-ps":
+            way = {"peers": {name: at for name, at in zip(names, addresses, strict=True) if name != names[place]}}
+        group = causalcast.open(names[place], listen=addresses[place], stack=self._system, compression="never", **way)
+        self._groups[place] = await group.__aenter__()
+        self._readers.append(asyncio.create_task(self._read(place, group)))
+        return lambda payload: group.broadcast(payload, self._topic)
+
+    async def _read(self, place: int, group: causalcast.Group) -> None:
+        async for event in group:
+            if type(event) is causalcast.Delivered:
+                self._arrived(place, event.message.payload)
+            elif type(event) is causalcast.Subscribed:
+                self._complete.set()
+
+    async def get_ready(self) -> None:
+        """Wait until the members can get every message."""
+        for place, group in self._groups.items():
+            while self._system in ("tcb-dynamic", "vcube-ps") and len(group.connected()) < len(self._addresses) - 1:
+                await asyncio.sleep(0.1)
+            # In VCube-PS only subscribers may publish.
+            is_interested = place >= self._senders or self._system == "vcube-ps"
+            if self._topic and is_interested and place < len(self._addresses) - 1:
+                self._complete.clear()
+                group.subscribe(self._topic)
+                await self._complete.wait()
+
+    async def run(self, line: str) -> None:
+        """Send this process's share of a load, and wait for its deliveries."""
+        first, burst, rounds, pause, start, self._expected = map(int, line.split())
+        self._complete.clear()
+        for turn in range(rounds):
+            numbers = range(first + turn * burst, first + (turn + 1) * burst)
+            if own := [number for number in numbers if number % self._senders in self._send]:
+                await asyncio.sleep((start + turn * pause - time.time_ns()) / 1e9)
+            for number in own:
+                await self._send[number % self._senders](PAYLOAD.pack(time.time_ns(), number))
+        if len(self._deliveries) < self._expected:
+            await self._complete.wait()
+
+    def report(self) -> str:
+        """Return the deliveries as a line, and forget them."""
+        words = []
+        for place, payload, arrived in self._deliveries:
+            sent, number = PAYLOAD.unpack(payload)
+            words.append(f"{place} {number} {arrived - sent}")
+        self._deliveries.clear()
+        return " ".join(words)
+
+
+async def main(system: str, first: str, last: str, senders: str, *addresses: str) -> None:
+    """Answer the lines of the input until it ends."""
+    members = Members(system, int(senders), list(addresses))
+    for place in range(int(last), int(first) - 1, -1):
+        await members.start(place)
+    print("started", flush=True)
+    await asyncio.to_thread(sys.stdin.readline)
+    await members.get_ready()
+    # Otherwise one of the loads would pay for a collection of all that was imported.
+    gc.collect()
+    gc.freeze()
+    print("ready", flush=True)
+    while line := await asyncio.to_thread(sys.stdin.readline):
+        await members.run(line)
+        print("done", flush=True)
+        await asyncio.to_thread(sys.stdin.readline)
+        print(members.report(), flush=True)
+
+
+if __name__ == "__main__":
+    logging.getLogger("causalcast").setLevel(logging.ERROR)
+    asyncio.run(main(*sys.argv[1:]))
