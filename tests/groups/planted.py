@@ -9,11 +9,14 @@ from causalcast.runtime.hosts.durable import DurableHost
 from chaos.forking import run_forked
 from chaos.groups.plan import Fault, Plan
 from chaos.groups.run import shrink, simulate
+from chaos.groups.state import StateKeeper
 
 NAMES = ("m0", "m1", "m2")
 OVERLAY = Plan(1, "pc", NAMES, seeds=NAMES[:1])
 KILL = Fault("kill", 8, 40, ("m2",))
 CUBE = Plan(1, "vcube-ps", NAMES, (Fault("reset", 5, 1, ("m0",)), KILL, Fault("stuck", 9, 1, ("m1",))), NAMES)
+WITH_STATE = Plan(1, "pc", NAMES, (Fault("partition", 5, 60, ("m2",)),), (), NAMES[:1], kept_messages=4, has_state=True)
+callbacks = StateKeeper.callbacks.fget
 deliver = BaseHost.deliver
 held = {}
 
@@ -37,6 +40,10 @@ def swap(host, message):
         deliver(host, late)
 
 
+def emptying_rows(keeper):
+    return callbacks(keeper) | {"merge": lambda *_: b""}
+
+
 def call_all_up():
     patch.object(DurableHost, "is_connected", lambda *_: True).start()
     patch("causalcast.runtime.hosts.fixed.FixedHost.suspects", {}).start()
@@ -48,6 +55,7 @@ PLANTED = {
     "lost": (OVERLAY, patch.object(BaseHost, "deliver", drop).start),
     "order": (OVERLAY, patch.object(BaseHost, "deliver", swap).start),
     "memory": (OVERLAY, patch.object(Ledger, "age", lambda *_: False).start),
+    "state": (WITH_STATE, patch.object(StateKeeper, "callbacks", property(emptying_rows)).start),
     "status": (CUBE, call_all_up),
 }
 
