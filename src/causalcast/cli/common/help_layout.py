@@ -116,6 +116,10 @@ _NODE: Final = Form(
         "Absent members": "--grace-period --evict-after --backlog-limit",
         "Disk": "--journal --durability --pin-address",
         "As a replica of the data types": "--replica --hold --followers --load --export",
+        "As an MQTT broker": (
+            "--mqtt --mqtt-password-file --mqtt-allow-anonymous --client-tls-certificate --client-tls-key "
+            "--client-tls-authority"
+        ),
         "Security": "--secret-file --tls-certificate --tls-key --tls-authority",
         "Settings and monitoring": "--config --control --metrics --health --log-level --trace --link-trace",
     },
@@ -125,7 +129,7 @@ _SIMULATE: Final = Form(
     usage="[OPTIONS]",
     groups={
         "The run": "--stack --f --nodes --seed --until --replay",
-        "Workload": "--messages --senders --interval --workload",
+        "Workload": "--messages --senders --interval --workload --after-joins",
         "Network and faults": "--delay --reorder --network --matrix --regions --overlay --faults",
         "Results": "--check --properties --trace --save-overlay --json",
     },
