@@ -8,6 +8,7 @@ import secrets
 import pytest
 
 from causalcast.store.data.operations import Place
+from causalcast.store.engine.coordination.sentinel import NOTICING_S
 from causalcast.store.engine.places.ciphers import KEY_BYTES, Opener, Sealer
 from causalcast.store.engine.places.sealing import PRIVATE_KEY_ROW, Sealing
 from tests import clock
@@ -109,6 +110,9 @@ def test_a_strict_place_reaches_no_third_site_and_a_holder_says_whom_it_waits_fo
         assert len(sites.network.heard["tokyo"]) - before < 50_000
         await clock.until(lambda: "london applies no writes of other sites, since it lacks one of paris" in caplog.text)
         assert [behind(sites, name) for name in THREE] == [(0, ""), (len(places), "paris"), (0, "")]
+        # london is unfit by now, and closes its clients twice.
+        await asyncio.sleep(NOTICING_S)
+        london = await sites.dial("london")
         assert await london("GET effect") is None
         sites.network.heal(HOLDERS)
         await london.until("GET effect", "1")
