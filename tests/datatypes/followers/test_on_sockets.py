@@ -1,17 +1,17 @@
 """Followers on real sockets: how they prove themselves, and blocking followers with threads and forks."""
 
 import asyncio
-import ctypes
 import multiprocessing
 import os
-import signal
 from concurrent.futures import ThreadPoolExecutor
+from unittest import mock
 
 import pytest
 import trustme
 
 from causalcast import datatypes
 from causalcast.datatypes import SyncReplica
+from causalcast.datatypes.threads import replica_thread
 from causalcast.runtime import JoinError
 from tests.runtime.transport.certificates import issue
 from tests.waiting import PATIENCE_S, wait_until
@@ -98,22 +98,17 @@ def test_parent_and_children_follow_after_a_fork(member):
 
 
 def test_after_a_fork_without_hooks_each_call_says_what_to_do(member):
-    """By default uWSGI forks in C, and runs none of Python's hooks."""
+    """By default uWSGI forks in C, and runs none of Python's hooks, so only the process id tells of the fork.
+
+    A real fork of that kind can hang beside running threads, since the child inherits their requests for the GIL.
+    """
     with SyncReplica(datatypes.follow(member.group.address)) as data:
         data["flag"] = 1
-        if not (child := ctypes.PyDLL(None).fork()):
-            status = 1
-            try:
-                signal.signal(signal.SIGALRM, signal.SIG_DFL)
-                signal.alarm(int(PATIENCE_S))
-                for each in (data, member):
-                    for call in (lambda it: it.get("flag"), lambda it: it.batch().__enter__(), SyncReplica.start):
-                        with pytest.raises(RuntimeError, match="--lazy-apps"):
-                            call(each)
-                    each.close()
-                status = 0
-            finally:
-                os._exit(status)
-        assert os.waitpid(child, 0)[1] == 0
+        with mock.patch.object(replica_thread, "os", mock.Mock(wraps=os, getpid=lambda: 0)):
+            for each in (data, member):
+                for call in (lambda it: it.get("flag"), lambda it: it.batch().__enter__(), SyncReplica.start):
+                    with pytest.raises(RuntimeError, match="--lazy-apps"):
+                        call(each)
+                each.close()
         data["flag"] = 2
         assert member["flag"] == 2
