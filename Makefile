@@ -90,7 +90,7 @@ test-beside:
 	CAUSALCAST_PURE=1 $(BIN)/pytest -p no:cacheprovider $(TWINS)
 
 test-outside: $(VENV)/.has-dev $(VENV)/.has-java compile ## Optional: the tests on other people's files, for those who have them (tests/outside.py)
-	$(BIN)/pytest --outside tests/audit tests/compat tests/trace
+	$(BIN)/pytest --outside tests/audit tests/compat tests/lab tests/trace
 
 test-pure: $(VENV)/.has-dev $(VENV)/.has-programs ## The store's tests with its core as plain Python
 	CAUSALCAST_PURE=1 $(BIN)/pytest -p no:cacheprovider tests/store
