@@ -123,4 +123,4 @@ class LastHolderError(CausalcastError, RuntimeError):
 
 
 class SnapshotError(CausalcastError, ValueError):
-    """Bytes that no process of the stack wrote down; nothing can be recovered from them."""
+    """The bytes are not a valid snapshot of this stack."""

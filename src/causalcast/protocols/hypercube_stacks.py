@@ -136,13 +136,13 @@ HYPERCUBE_STACKS: Final = (
     ),
     _causal(
         name="causal-aggregation-off",
-        summary="the same without aggregation: every message goes on at once",
+        summary="causal-aggregation without aggregation: messages are forwarded at once",
         dissemination=VCubeTree,
         message_cost="2 numbers per entry changed; n-1 sends",
     ),
     _causal(
         name="causal-aggregation-single-tree",
-        summary="the same over one tree for all sources",
+        summary="causal-aggregation over one tree for all sources",
         dissemination=AggregatingSingleTree,
         message_cost="2 numbers per entry changed; at most n packets",
     ),
@@ -186,12 +186,12 @@ HYPERCUBE_STACKS: Final = (
     ),
     _single_rooted(
         name="srpt-b-few",
-        summary="the same with a broker for 127 others",
+        summary="srpt-b with one broker for 127 other processes",
         dissemination=FewBrokersSRPT,
     ),
     _single_rooted(
         name="srpt-b-many",
-        summary="the same with a broker for each other process",
+        summary="srpt-b with one broker for each other process",
         dissemination=ManyBrokersSRPT,
     ),
 )

@@ -39,7 +39,7 @@ QUARANTINED_SHOWN: Final = 5
 EngineOption = Annotated[
     Literal["spark", "local"] | None,
     typer.Option(
-        help="local judges in this process, without Java: quicker for traces that fit this machine's memory. "
+        help="`local` needs no Java, and is quicker for traces that fit this machine's memory. "
         "Default: spark if it is installed."
     ),
 ]
@@ -57,7 +57,9 @@ MappingOption = Annotated[
 ]
 ThroughoutOption = Annotated[
     bool,
-    typer.Option("--members-throughout", help="All were members, and subscribers of their topics, from start to end."),
+    typer.Option(
+        "--members-throughout", help="Assume that every process was a member, and subscribed, for the whole run."
+    ),
 ]
 GraceOption = Annotated[
     float | None,
@@ -69,7 +71,7 @@ GraceOption = Annotated[
 ]
 AcrossOption = Annotated[
     bool | None,
-    typer.Option("--across-topics/--no-across-topics", help="Judge causal order between topics too."),
+    typer.Option("--across-topics/--no-across-topics", help="Check causal order between topics too."),
 ]
 WildcardsOption = Annotated[
     Literal["auto", "nats", "mqtt", "amqp", "glob", "none"],
@@ -101,15 +103,19 @@ def audit(  # noqa: PLR0913, PLR0917 - the options of the command
     ] = None,
     processes: ProcessesOption = None,
     gaps: Annotated[
-        bool, typer.Option("--gaps", help="Imported logs with clocks hold only some events: judge the order of these.")
+        bool,
+        typer.Option("--gaps", help="Imported logs with clocks are incomplete: check the order of the logged events."),
     ] = False,
     engine: EngineOption = None,
     stack_name: Annotated[
-        str | None, typer.Option("--stack", help="Judge what this stack promises; your own is module:NAME.")
+        str | None, typer.Option("--stack", help="Check what this stack promises. Name your own as module:NAME.")
     ] = None,
     properties: Annotated[
         str,
-        typer.Option(metavar="P,...", help="Judge these: P1 to P6, fifo, total-order, across-topics, module:function."),
+        typer.Option(
+            metavar="P,...",
+            help="The properties to check: P1 to P6, fifo, total-order, across-topics, module:function.",
+        ),
     ] = "",
     members_throughout: ThroughoutOption = False,
     grace: GraceOption = None,
@@ -122,7 +128,7 @@ def audit(  # noqa: PLR0913, PLR0917 - the options of the command
     ] = False,
     topic: Annotated[
         str | None,
-        typer.Option(metavar="URL", help="For a queue: kafka://HOST:PORT/TOPIC tells what was published."),
+        typer.Option(metavar="URL", help="For a queue: read what was published from kafka://HOST:PORT/TOPIC."),
     ] = None,
     group: Annotated[
         str | None, typer.Option(metavar="NAME", help="The consumer group of --topic, whose commits are read.")
@@ -130,7 +136,9 @@ def audit(  # noqa: PLR0913, PLR0917 - the options of the command
     kafka_option: KafkaOption = None,
     message_id: Annotated[
         str | None,
-        typer.Option("--id", metavar="ID", help="Guess from one message: show its lines in all logs, and map these."),
+        typer.Option(
+            "--id", metavar="ID", help="Show the lines with this message id, and guess the mapping from them."
+        ),
     ] = None,
 ) -> None:
     """Check the logs of a queue or a broadcast for lost, repeated and misordered messages, and measure them.

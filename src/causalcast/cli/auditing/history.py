@@ -32,11 +32,11 @@ class HistoryFormat(StrEnum):
 
 
 def history(
-    files: Annotated[list[Path], typer.Argument(metavar="FILE...", help="Histories, each judged by itself.")],
+    files: Annotated[list[Path], typer.Argument(metavar="FILE...", help="Histories, each checked separately.")],
     form: Annotated[
         HistoryFormat | None,
         typer.Option(
-            "--format", help="By default the file's ending decides: .edn, .json, .log (Jepsen), .txt (AWDIT, Jepsen)."
+            "--format", help="By default the file extension decides: .edn, .json, .log (Jepsen), .txt (AWDIT, Jepsen)."
         ),
     ] = None,
     json: Annotated[bool, typer.Option("--json", help="Print only one JSON object for each history.")] = False,
@@ -56,7 +56,7 @@ def history(
     Exit status: 0 every guarantee holds, 1 at least one is violated, 2 the input cannot be used or leaves the verdict
     undecided (values that are not unique or that nobody wrote, operations that cannot be read), 3 Spark is needed
     and cannot run.
-    Of several histories the worst counts: 1 before 2 before 0.
+    With several histories, a violation (1) takes precedence over an undecided verdict (2).
 
     Examples:
 

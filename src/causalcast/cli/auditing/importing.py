@@ -41,7 +41,7 @@ def import_(  # noqa: PLR0913, PLR0917 - one argument an option
         str | None, typer.Option(metavar="REGEX", help="shiviz: matches an event; needs `(?<host>)` and `(?<clock>)`.")
     ] = None,
     delimiter: Annotated[
-        str | None, typer.Option(metavar="REGEX", help="shiviz: stands between executions; `(?<trace>)` names them.")
+        str | None, typer.Option(metavar="REGEX", help="shiviz: separates executions; `(?<trace>)` names them.")
     ] = None,
     broadcast: Annotated[
         str | None, typer.Option(metavar="REGEX", help="shiviz: events that broadcast the `(?<message>)`.")
@@ -57,12 +57,12 @@ def import_(  # noqa: PLR0913, PLR0917 - one argument an option
         typer.Option(metavar="NAME=PLACE", help="tla: where a line has its clock, as clock=pkt.vc. Repeatable."),
     ] = None,
     gaps: Annotated[
-        bool, typer.Option("--gaps", help="The logs hold only some events: judge the order of these.")
+        bool, typer.Option("--gaps", help="The logs are incomplete: check the order of the logged events.")
     ] = False,
 ) -> None:
-    """Turn logs of other systems into a folder that `causalcast audit` judges.
+    """Turn logs of other systems into a folder that `causalcast audit` can read.
 
-    Rows that cannot be used are set aside and named; an audit of the folder then fails, since what they held is
+    Unusable rows are skipped and reported. An audit of the folder then fails, because their events are
     unknown. Exit status: 0 imported, 2 nothing could be imported.
 
     Examples:

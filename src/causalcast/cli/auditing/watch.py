@@ -56,7 +56,7 @@ def watch(  # noqa: PLR0913, PLR0917 - the options of the command
     ],
     until_quiet: Annotated[
         float | None,
-        typer.Option(metavar="SECONDS", min=1.0, help="End when no line has come for so long. Default: at Ctrl-C."),
+        typer.Option(metavar="SECONDS", min=1.0, help="Exit after this long without a new line. Default: at Ctrl-C."),
     ] = None,
     state: Annotated[
         Path | None, typer.Option(metavar="DIR", help="Where to keep the state. Default: in the folder itself.")
@@ -75,7 +75,7 @@ def watch(  # noqa: PLR0913, PLR0917 - the options of the command
     mapping: MappingOption = None,
     lateness: Annotated[
         float | None,
-        typer.Option(metavar="SECONDS", help="For a queue: how late a new pod's log may begin. Default: the grace."),
+        typer.Option(metavar="SECONDS", help="For a queue: how late a new pod's log may begin. Default: --grace."),
     ] = None,
     silence: Annotated[
         float | None,
@@ -92,10 +92,10 @@ def watch(  # noqa: PLR0913, PLR0917 - the options of the command
     ] = None,
     kafka_option: KafkaOption = None,
 ) -> None:
-    """Judge the traces of running members, or the logs of a queue, line by line as they come.
+    """Audit the traces of running members, or the logs of a queue, while they are written.
 
-    Findings are shown within seconds. Ctrl-C ends it, or --until-quiet; then comes the verdict, which is the one that
-    `causalcast audit` gives. Started again, it goes on where it was.
+    Findings are shown within seconds. On Ctrl-C or --until-quiet, it prints the same verdict as `causalcast audit`
+    and exits. After a restart, it resumes where it stopped.
 
     The exit status is that of `causalcast audit`.
 

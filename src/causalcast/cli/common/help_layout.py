@@ -19,7 +19,7 @@ COMMAND_GROUPS: Final = {
         "get": "Print a replicated value, and its changes.",
         "members": "List the members that a running node knows.",
         "found": "Bootstrap a group although some addresses do not answer.",
-        "evict": "Have a group go on without a crashed member.",
+        "evict": "Remove a crashed member from its group.",
         "resync": "Resynchronize a node from another member, after a conflict.",
         "leave": "Have a node leave its group for good.",
         "moved": "Confirm that a member has moved to a new address.",
@@ -27,7 +27,7 @@ COMMAND_GROUPS: Final = {
     "A Redis at several sites": {
         "store": "Run a site, or import and export its data.",
         "check-store": "Check all sites, and name each problem with its remedy.",
-        "recover": "Bring back what a site has set aside when it resynchronized.",
+        "recover": "Recover the writes that a site lost when it resynchronized.",
     },
     "An audit of your own logs": {
         "audit": "Find lost, repeated and misordered messages in logs.",

@@ -65,7 +65,9 @@ def read_status(answer: dict[str, Any]) -> Status:
 
 
 def found(
-    control: Annotated[Path, typer.Option(metavar="PATH", help="The control socket of a node that waits.")],
+    control: Annotated[
+        Path, typer.Option(metavar="PATH", help="The control socket of a node that is waiting to join.")
+    ],
 ) -> None:
     """Bootstrap a group although some addresses of the `--join` list do not answer.
 
@@ -106,7 +108,9 @@ def evict(
 
 def moved(
     control: Annotated[Path | None, typer.Option(metavar="PATH", help="The control socket of the node.")] = None,
-    journal: Annotated[Path | None, typer.Option(metavar="FILE", help="Instead: a journal that is not in use.")] = None,
+    journal: Annotated[
+        Path | None, typer.Option(metavar="FILE", help="The journal of a stopped member, instead of --control.")
+    ] = None,
 ) -> None:
     """Confirm that a member with `--pin-address` has moved to a new address, so that it goes back to its group.
 

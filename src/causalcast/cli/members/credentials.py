@@ -11,7 +11,9 @@ from causalcast.cli.common.errors import CommandError
 from causalcast.runtime import Tls
 
 SecretFile = Annotated[Path | None, typer.Option(metavar="FILE", help="The group's secret.")]
-TlsCertificate = Annotated[Path | None, typer.Option(metavar="PEM", help="A certificate of the group's authority.")]
+TlsCertificate = Annotated[
+    Path | None, typer.Option(metavar="PEM", help="A certificate signed by the group's authority.")
+]
 TlsKey = Annotated[Path | None, typer.Option(metavar="PEM", help="The certificate's key.")]
 TlsAuthority = Annotated[
     Path | None, typer.Option(metavar="PEM", help="The authority that signs members' certificates.")

@@ -24,7 +24,7 @@ def get(
     name: Annotated[str, typer.Argument(metavar="NAME", help="A top-level name of the replicated data.")],
     *,
     watch: Annotated[
-        bool, typer.Option("--watch", help="Go on, and print the value again whenever it changes.")
+        bool, typer.Option("--watch", help="Keep running, and print the value again whenever it changes.")
     ] = False,
     timeout: Annotated[float, typer.Option(metavar="SECONDS", min=0, help="How long the first copy may take.")] = 20,
     secret_file: SecretFile = None,
@@ -36,7 +36,8 @@ def get(
 
     Sets are sorted lists. Types that JSON lacks are tagged as in an export. With `--watch`, a missing value is `null`.
 
-    Exits with 1 if there is no such value, and with 2 if no member serves. A warning says if the value may be old.
+    Exits with 1 if there is no such value, and with 2 if no member serves followers. It warns if the value may be
+    stale.
 
     Examples:
 

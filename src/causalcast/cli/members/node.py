@@ -102,7 +102,8 @@ def node(  # noqa: PLR0913, PLR0917 - the options of the command
         float,
         typer.Option(
             metavar="SECONDS",
-            help="Silence after which a majority evicts a member without journal or --peers; `inf`: never.",
+            help="A majority evicts a member that is silent for this long, unless it has a journal or --peers. "
+            "`inf` turns this off.",
         ),
     ] = GRACE_S,
     backlog_limit: Annotated[
@@ -118,7 +119,7 @@ def node(  # noqa: PLR0913, PLR0917 - the options of the command
     topics: Annotated[
         bool, typer.Option("--topics", help="Lines are `sub TOPIC`, `unsub TOPIC` and `pub TOPIC TEXT`.")
     ] = False,
-    group: Annotated[str, typer.Option(help="Members of different groups do not talk.")] = "default",
+    group: Annotated[str, typer.Option(help="The group's name, which all its members must share.")] = "default",
     trace: Annotated[Path | None, typer.Option(metavar="DIR", help="Write this member's trace there.")] = None,
     link_trace: Annotated[
         Path | None, typer.Option(metavar="DIR", help="Write a row for each frame there, for `causalcast measure`.")
@@ -134,7 +135,7 @@ def node(  # noqa: PLR0913, PLR0917 - the options of the command
         Path | None, typer.Option(metavar="FILE", help="A secret that all members share; others are refused.")
     ] = None,
     compression: Annotated[
-        Literal["auto", "always", "never"], typer.Option(help="`auto` compresses links of 1 ms or more.")
+        Literal["auto", "always", "never"], typer.Option(help="`auto` compresses if the round trip takes 1 ms or more.")
     ] = "auto",
     journal: Annotated[
         Path | None,
@@ -166,26 +167,31 @@ def node(  # noqa: PLR0913, PLR0917 - the options of the command
     *,
     pin_address: Annotated[
         bool,
-        typer.Option("--pin-address", help="At another address, connect to nobody until you run `causalcast moved`."),
+        typer.Option(
+            "--pin-address", help="If the address has changed, stay isolated until you run `causalcast moved`."
+        ),
     ] = False,
     replica: Annotated[
-        bool, typer.Option("--replica", help="Keep the values of a group of replicas, and read and print no lines.")
+        bool, typer.Option("--replica", help="Run as a replica of the data types, without standard input and output.")
     ] = False,
     hold: Annotated[
         list[str] | None,
-        typer.Option(metavar="NAME", help="As a replica, hold this top-level name. It may be given several times."),
+        typer.Option(metavar="NAME", help="As a replica, keep this partially replicated top-level name. Repeatable."),
     ] = None,
     followers: Annotated[
         Literal["read", "write"] | None, typer.Option(help="As a replica, let followers read, or also write.")
     ] = None,
     load: Annotated[
-        Path | None, typer.Option(metavar="FILE", help="As a replica, write the values of an export, and end.")
+        Path | None, typer.Option(metavar="FILE", help="As a replica, load the values of an export, and exit.")
     ] = None,
     export: Annotated[
-        Path | None, typer.Option(metavar="FILE", help="As a replica, save all values with their types, and end.")
+        Path | None, typer.Option(metavar="FILE", help="As a replica, save all values with their types, and exit.")
     ] = None,
     mqtt: Annotated[
-        str, typer.Option(metavar="HOST:PORT", help="On locamu, serve MQTT clients there, and read and print no lines.")
+        str,
+        typer.Option(
+            metavar="HOST:PORT", help="On locamu, serve MQTT clients there, instead of standard input and output."
+        ),
     ] = "",
     mqtt_password_file: Annotated[
         Path | None, typer.Option(metavar="FILE", help="The password of all MQTT clients, with any user name.")
@@ -200,10 +206,10 @@ def node(  # noqa: PLR0913, PLR0917 - the options of the command
         Path | None, typer.Option(metavar="PEM", help="The private key of --client-tls-certificate.")
     ] = None,
     client_tls_authority: Annotated[
-        Path | None, typer.Option(metavar="PEM", help="Demand certificates of this authority from MQTT clients.")
+        Path | None, typer.Option(metavar="PEM", help="Require MQTT client certificates signed by this authority.")
     ] = None,
 ) -> None:
-    """Take part in a group: lines on standard input are broadcast, events leave on standard output as JSON lines.
+    """Run one member of a group. It broadcasts each line of standard input, and prints events as JSON lines.
 
     With `--topics`, and always on `locamu`, `vcube-ps` and `srpt-*`, a line is `sub TOPIC`, `unsub TOPIC` or `pub TOPIC
     TEXT`.

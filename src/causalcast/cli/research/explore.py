@@ -67,8 +67,10 @@ def explore(  # noqa: PLR0913 - one parameter per option
     ] = DEFAULT_STACK,
     f: Tolerance = None,
     nodes: Annotated[int, typer.Option(min=1, max=8, help="How many processes.")] = 3,
-    broadcasts: Annotated[int, typer.Option(min=0, help="How many messages, of all processes together, in turn.")] = 2,
-    anyone: Annotated[bool, typer.Option("--anyone", help="Share the broadcasts out in every way instead.")] = False,
+    broadcasts: Annotated[
+        int, typer.Option(min=0, help="The total number of broadcasts, assigned to the processes round-robin.")
+    ] = 2,
+    anyone: Annotated[bool, typer.Option("--anyone", help="Try every assignment of broadcasts to processes.")] = False,
     faults: Annotated[
         str,
         typer.Option(
@@ -82,39 +84,41 @@ def explore(  # noqa: PLR0913 - one parameter per option
         str,
         typer.Option(
             metavar="SCRIPT",
-            help="What processes do besides, each step at any time: `p2: join p0, leave; p1: suspect p0`. Steps are "
+            help="Further steps, each of which may run at any time: `p2: join p0, leave; p1: suspect p0`. Steps are "
             "`broadcast [TOPIC]`, `join CONTACT`, `leave`, `crash`, `suspect PEER`, `trust PEER`, `subscribe [TOPIC]`, "
             "`unsubscribe [TOPIC]`.",
         ),
     ] = "",
     properties: Annotated[
-        str, typer.Option(metavar="P,...", help="What to check; what the stack promises if not given.")
+        str, typer.Option(metavar="P,...", help="The properties to check. Default: those that the stack promises.")
     ] = "",
     prompt: Annotated[
         str,
         typer.Option(
             metavar="EVENTS",
-            help="Let applications take `stable` or `all` events at once: fewer schedules, larger cases.",
+            help="Applications consume `stable` or `all` events at once, which shortens the search.",
         ),
     ] = "none",
     timers: Annotated[
         int | None,
-        typer.Option(min=0, metavar="N", help="Let each timer of a process come due at most N times: an end for all."),
+        typer.Option(min=0, metavar="N", help="Fire each timer at most N times. Periodic timers need this bound."),
     ] = None,
     slow_timers: Annotated[
-        bool, typer.Option("--slow-timers", help="Let timers come due only while no message is in flight.")
+        bool, typer.Option("--slow-timers", help="Fire timers only while no message is in flight.")
     ] = False,
-    limit: Annotated[int, typer.Option(min=1, help="Give up after so many states, and say so.")] = DEFAULT_LIMIT,
+    limit: Annotated[int, typer.Option(min=1, help="Stop the search after this many states.")] = DEFAULT_LIMIT,
     seed: Annotated[int, typer.Option(help="For random draws that cannot be enumerated, such as real numbers.")] = 0,
     save: Annotated[Path | None, typer.Option(metavar="FILE", help="Write the schedule of a violation there.")] = None,
     json: Annotated[bool, typer.Option("--json", help="Print one JSON object and nothing else.")] = False,
 ) -> None:
     """Try every schedule of a small case: each order of messages, timers, applications and faults.
 
-    Exits with 1 if one of them breaks a property; its schedule, made as small as can be, is shown, and saved for
-    `causalcast simulate --replay`. Links keep order and lose nothing unless `--faults` says otherwise. Processes are
-    called p0, p1, ...; one whose script begins with `join` is absent until then. On an overlay, all join the first.
-    The default case of a listed stack is restricted until its search ends within seconds, and the result says how.
+    Exits with 1 if a schedule violates a property, and prints a minimal counterexample. `--save` writes it to a file
+    for `causalcast simulate --replay`.
+
+    Links are FIFO and lossless unless `--faults` says otherwise. Processes are called p0, p1, and so on. One whose
+    script begins with `join` is absent until then. On an overlay, the others join p0. For a built-in stack, the default
+    case is small enough to end within seconds, and the result lists its restrictions.
 
     Examples:
 

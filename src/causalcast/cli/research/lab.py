@@ -46,7 +46,7 @@ MOST_SEEDS: Final = 10_000
 MOST_CPU_SECONDS: Final = 10**8
 
 lab = typer.Typer(
-    help="""Experiments as data: run them on Spark, and see their results beside what the cited works report.
+    help="""Run experiments on Spark, and compare their results with the published ones.
 
     Start with `causalcast lab list`, then `causalcast lab run NAME --quick`.""",
     no_args_is_help=True,
@@ -65,7 +65,7 @@ Json = Annotated[bool, typer.Option("--json", help="Print one JSON object and no
 
 @lab.command("list")
 def list_(results: Results = None, json: Json = False) -> None:
-    """The experiments that come with causalcast, and what there is of their results.
+    """List the bundled experiments, and which of them have results.
 
     Example:
 
@@ -102,8 +102,10 @@ def list_(results: Results = None, json: Json = False) -> None:
 
 @lab.command("run")
 def run(  # noqa: PLR0913, PLR0917 - the options of the command
-    experiment: Annotated[str, typer.Argument(metavar="NAME|FILE", help="Of `lab list`, or a file (.toml).")],
-    quick: Annotated[bool, typer.Option("--quick", help="The reduced grid; its figures must repeat.")] = False,
+    experiment: Annotated[str, typer.Argument(metavar="NAME|FILE", help="A name from `lab list`, or a .toml file.")],
+    quick: Annotated[
+        bool, typer.Option("--quick", help="Run the reduced grid, and compare it with the saved results.")
+    ] = False,
     seeds: Annotated[
         str | None, typer.Option(metavar="LIST", help="1-5 or 1,2,7, in place of the file's repetitions.")
     ] = None,
@@ -112,35 +114,40 @@ def run(  # noqa: PLR0913, PLR0917 - the options of the command
         typer.Option(metavar="URL", help="A Spark master instead of this machine: spark://HOST:7077, sc://HOST"),
     ] = None,
     out: Annotated[
-        str, typer.Option(metavar="DIR", help="A folder or URI where runs are kept, and found again.")
+        str, typer.Option(metavar="DIR", help="A folder or URI for the runs. A sweep resumes from it.")
     ] = OUT,
     traces: Annotated[bool, typer.Option("--traces", help="Keep the trace of each run, and audit it.")] = False,
     events: Annotated[
         bool, typer.Option("--events", help="Keep each run's events and frames, for `causalcast measure` and Spark.")
     ] = False,
-    save: Annotated[str | None, typer.Option(metavar="DIR", help="Write the summary there too: results")] = None,
+    save: Annotated[str | None, typer.Option(metavar="DIR", help="Also write the summary to this folder.")] = None,
     results: Results = None,
     json: Json = False,
     cpu_limit: Annotated[
-        int, typer.Option(min=0, max=MOST_CPU_SECONDS, metavar="SECONDS", help="A run fails after so long; 0: never.")
+        int,
+        typer.Option(
+            min=0, max=MOST_CPU_SECONDS, metavar="SECONDS", help="Fail a run after this much CPU time; 0 is no limit."
+        ),
     ] = 3600,
     all_probes: Annotated[
         bool | None,
         typer.Option(
             "--all-probes/--named-probes",
-            help="Keep all probes that fit, so naming one later repeats no run. Your own files do, unless you give "
-            "--named-probes.",
+            help="Also run the probes that the experiment does not name, so that naming one later repeats no run. "
+            "This is the default for your own files.",
             show_default=False,
         ),
     ] = None,
     sockets: Annotated[
-        bool, typer.Option("--sockets", help="Run real members on Spark's executors, beside the simulator.")
+        bool, typer.Option("--sockets", help="Run real members on Spark's executors, and compare with the simulator.")
     ] = False,
 ) -> None:
-    """Run an experiment on Spark: one run for each combination of its grid and seed.
+    """Run an experiment on Spark: one run for each combination of parameters and seed.
 
-    A sweep that was stopped goes on where it was. Exit status: 0 done, 1 a run failed, the audit found a violation, or
-    a figure of `--quick` does not repeat, 2 the experiment cannot be used, 3 Spark cannot run here.
+    An interrupted sweep resumes.
+
+    Exit status: 0 done; 1 a run failed, the audit found a violation, or `--quick` differs from the saved results;
+    2 the experiment cannot be used; 3 Spark cannot run here.
 
     Examples:
 
@@ -226,11 +233,11 @@ def _show_beside(experiment: Experiment, rows: Sequence[Beside]) -> None:
 
 @lab.command("show")
 def show(
-    experiment: Annotated[str, typer.Argument(metavar="NAME|FILE", help="Of `lab list`, or a file (.toml).")],
+    experiment: Annotated[str, typer.Argument(metavar="NAME|FILE", help="A name from `lab list`, or a .toml file.")],
     results: Results = None,
     json: Json = False,
 ) -> None:
-    """The figures of one experiment: of each cell of its grid, what was measured, a mean over the seeds.
+    """Print an experiment's measurements for each combination of parameters, as means over the seeds.
 
     Examples:
 
@@ -259,16 +266,18 @@ def show(
 @lab.command("compare")
 def compare(
     experiments: Annotated[
-        list[str] | None, typer.Argument(metavar="[NAME|FILE]...", help="Which experiments' reference values.")
+        list[str] | None, typer.Argument(metavar="[NAME|FILE]...", help="The experiments to compare.")
     ] = None,
-    everything: Annotated[bool, typer.Option("--all", help="All reference values, answered or not.")] = False,
+    everything: Annotated[
+        bool, typer.Option("--all", help="List all published values, even those without an experiment.")
+    ] = False,
     results: Results = None,
     out: Annotated[
         Path | None, typer.Option(metavar="DIR", callback=local_only, help="Write compare.html and compare.csv there.")
     ] = None,
     json: Json = False,
 ) -> None:
-    """Reference values of the cited works beside ours: expected, measured with its interval, tolerance, verdict.
+    """Compare our measurements with the published values, and print a verdict for each.
 
     Exit status 0, whatever the verdicts; 2 if an experiment or a summary cannot be used.
 
@@ -314,11 +323,11 @@ def compare(
 
 @lab.command("export")
 def export(
-    experiment: Annotated[str, typer.Argument(metavar="NAME|FILE", help="Of `lab list`, or a file (.toml).")],
+    experiment: Annotated[str, typer.Argument(metavar="NAME|FILE", help="A name from `lab list`, or a .toml file.")],
     out: Annotated[Path, typer.Option(metavar="DIR", callback=local_only, help="Where to write.")],
     results: Results = None,
 ) -> None:
-    """Results for a paper: CSV, Parquet and LaTeX tables, SVG and PDF figures, and a manifest of what made them.
+    """Export results for a paper: CSV, Parquet and LaTeX tables, SVG and PDF figures, and a manifest.
 
     Exit status 2 if there are no results, if runs failed, or if the experiment or its protocol has changed since.
 

@@ -36,7 +36,9 @@ def measure(
     ],
     by: Annotated[
         str | None,
-        typer.Option(metavar="COLUMN,...", help="Group by these. Default: the parameters of a sweep that vary."),
+        typer.Option(
+            metavar="COLUMN,...", help="Group by these columns. Default: the parameters of a sweep that vary."
+        ),
     ] = None,
     out: Annotated[str, typer.Option(metavar="DIR", help="A folder or URI for the tables and measure.html.")] = OUT,
     master: Annotated[
@@ -47,8 +49,9 @@ def measure(
 ) -> None:
     """Measure latency, reach, redundancy, load, metadata, and the waits for causes and for stability, on Spark.
 
-    It writes a CSV file for each metric, and a page with charts. Of a sweep it also draws the experiment's figures. A
-    metric whose rows are missing is named, with the option that writes them. It judges nothing: `audit` does that.
+    It writes a CSV file for each metric, and a page with charts. For a sweep it also draws the experiment's figures.
+    If the input lacks the rows for a metric, it names the option that writes them. To check correctness, use `audit`.
+
     Exit status: 0 measured, 2 the input would give wrong figures, 3 Spark cannot run here.
 
     Examples:

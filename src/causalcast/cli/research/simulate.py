@@ -54,17 +54,18 @@ def simulate(  # noqa: PLR0913, PLR0917 - the options of the command
         int | None, typer.Option(min=0, help="How many of the processes broadcast.", show_default="all")
     ] = None,
     interval: Annotated[
-        str | None, typer.Option(metavar="TIME", help="Between two broadcasts.", show_default="uniform:5:15")
+        str | None,
+        typer.Option(metavar="TIME", help="The time between a sender's broadcasts.", show_default="uniform:5:15"),
     ] = None,
     delay: Annotated[
-        str | None, typer.Option(metavar="TIME", help="From sender to receiver.", show_default="uniform:5:15")
+        str | None, typer.Option(metavar="TIME", help="The one-way network delay.", show_default="uniform:5:15")
     ] = None,
     reorder: Annotated[bool, typer.Option("--reorder", help="Messages may overtake others of their link.")] = False,
     network: Annotated[
         Path | None, typer.Option(metavar="FILE", help="A network as JSON; --delay and --reorder change it.")
     ] = None,
     matrix: Annotated[
-        Path | None, typer.Option(metavar="FILE", help="A row of latencies for each sender: microseconds and commas.")
+        Path | None, typer.Option(metavar="FILE", help="Latencies in microseconds, as CSV with a row for each sender.")
     ] = None,
     workload: Annotated[
         Path | None, typer.Option(metavar="FILE", help="A workload as JSON, in place of --messages and the like.")
@@ -73,34 +74,35 @@ def simulate(  # noqa: PLR0913, PLR0917 - the options of the command
         str | None,
         typer.Option(
             metavar="FILE|random:N:MS",
-            help="Faults as JSON, a churn trace (.csv), or N drawn from the seed in the first MS ms.",
+            help="Faults as JSON, a churn trace (.csv), or N random faults in the first MS milliseconds.",
         ),
     ] = None,
     seed: Annotated[int, typer.Option(help="The same seed gives the same run and the same trace, to the byte.")] = 0,
     trace: Annotated[Path | None, typer.Option(metavar="DIR", help=f"Write {TRACE_FILE} there.")] = None,
     check: Annotated[
         Path | None,
-        typer.Option(metavar="FILE", help="Judge the small run; if it breaks a property, write a schedule there."),
+        typer.Option(metavar="FILE", help="Check a small run. If it violates a property, write the schedule there."),
     ] = None,
     properties: Annotated[
-        str, typer.Option(metavar="P,...", help="What --check checks; what the stack promises if not given.")
+        str, typer.Option(metavar="P,...", help="The properties for --check. Default: those that the stack promises.")
     ] = "",
     json: Annotated[bool, typer.Option("--json", help="Print one JSON object and nothing else.")] = False,
     replay: Annotated[
         Path | None,
-        typer.Option(metavar="FILE", help="Replay a schedule that --check or `causalcast explore` wrote, instead."),
+        typer.Option(metavar="FILE", help="Replay a schedule that --check or `causalcast explore` wrote."),
     ] = None,
     until: Annotated[
         float | None, typer.Option(min=0, metavar="SECONDS", help="End the run at this virtual time.")
     ] = None,
     regions: Annotated[
-        Path | None, typer.Option(metavar="FILE", help="Milliseconds between named regions, as CSV.")
+        Path | None,
+        typer.Option(metavar="FILE", help="One-way latencies between named regions, in milliseconds, as CSV."),
     ] = None,
     overlay: Annotated[
         str | None, typer.Option(metavar="FILE|random:DEGREE", help="Begin with this overlay instead of joins.")
     ] = None,
     save_overlay: Annotated[
-        Path | None, typer.Option(metavar="FILE", help="Write the overlay of the end there, for --overlay.")
+        Path | None, typer.Option(metavar="FILE", help="Write the final overlay there, for --overlay.")
     ] = None,
     after_joins: Annotated[
         bool, typer.Option("--after-joins", help="Start the workload once all processes have joined the overlay.")
@@ -108,10 +110,11 @@ def simulate(  # noqa: PLR0913, PLR0917 - the options of the command
 ) -> None:
     """Run a stack in virtual time: the same protocol code as `causalcast node`, without sockets.
 
-    Runs to quiescence, to `--until`, or until applications have seen nothing for ten virtual minutes of messages.
+    The run ends when nothing is left to happen, or at `--until`. If the protocol never stops sending, it ends once no
+    application has had an event for ten virtual minutes.
 
-    A TIME is drawn anew each time, in milliseconds: `constant:10`, `uniform:5:15`, `normal:MEAN:DEVIATION`,
-    `weibull:BASELINE`, `exponential:MEAN` (a Poisson process). The page "Simulation" shows the files.
+    A TIME is a distribution, in milliseconds: `constant:10`, `uniform:5:15`, `normal:MEAN:DEVIATION`,
+    `weibull:BASELINE`, `exponential:MEAN` (a Poisson process). The manual's page "Simulation" has the file formats.
 
     Examples:
 

@@ -22,9 +22,10 @@ def check_store(
 ) -> None:
     """Check every site of a store. Print `ok`, or each problem with its remedy.
 
-    One site is enough, since it names the others. Give a URL for each site that has another address or password from
-    here. For TLS, write rediss://HOST:PORT?ssl_ca_certs=FILE. Exit status: 0 ok, 1 a problem or a site that could not
-    be checked, 2 a mistake in the command.
+    One site is enough, since it names the others. Add a URL for each site that you must reach at another address or
+    with another password. For TLS, write rediss://HOST:PORT?ssl_ca_certs=FILE.
+
+    Exit status: 0 ok, 1 a problem or a site that could not be checked, 2 a mistake in the command.
 
     Examples:
 

@@ -54,12 +54,12 @@ def store(  # noqa: PLR0913, PLR0917 - the options of the command
     unixsocket: Annotated[Path | None, _option("FILE", "Serve clients at this Unix socket too.")] = None,
     unixsocketperm: Annotated[str, _option("MODE", "The socket's mode, such as 660; 0 leaves it to the umask.")] = "0",
     sentinel_port: Annotated[
-        int, typer.Option(min=0, max=65535, help="A second port, where the site calls itself a Sentinel; 0 is none.")
+        int, typer.Option(min=0, max=65535, help="A second port, where the site acts as a Sentinel; 0 turns it off.")
     ] = 0,
     listen: Annotated[str, _option("HOST:PORT", "Where the other sites reach this one.")] = "127.0.0.1:0",
     join: Annotated[str, _option("HOST:PORT,...", "Where other sites listen. All sites can share one list.")] = "",
     advertise: Annotated[str, _option("HOST:PORT", "Where others reach this site if not at --listen.")] = "",
-    group: Annotated[str, typer.Option(help="Sites of different groups do not talk.")] = "store",
+    group: Annotated[str, typer.Option(help="The group's name, which all sites must share.")] = "store",
     journal: Annotated[
         Path | None, _option("FILE", "Keep the data in this file, so that it survives a restart.")
     ] = None,
@@ -77,7 +77,8 @@ def store(  # noqa: PLR0913, PLR0917 - the options of the command
     home: Annotated[
         list[str] | None,
         _option(
-            "PATTERN=SITE,...", "Run writes to these keys at one site, their leader; a list fails over. Repeatable."
+            "PATTERN=SITE,...",
+            "Run writes to these keys at one leader, which fails over among these sites. Repeatable.",
         ),
     ] = None,
     home_for: Annotated[
@@ -85,16 +86,17 @@ def store(  # noqa: PLR0913, PLR0917 - the options of the command
     ] = None,
     place: Annotated[
         list[str] | None,
-        _option("PATTERN=SITE,...", "Keep these keys only at these sites; others forward. Repeatable."),
+        _option("PATTERN=SITE,...", "Keep these keys only at these sites. Others forward commands. Repeatable."),
     ] = None,
     strict_place: Annotated[
-        list[str] | None, _option("PATTERN=SITE,...", "As --place, but the other sites refuse. Repeatable.")
+        list[str] | None,
+        _option("PATTERN=SITE,...", "As --place, but other sites refuse commands on these keys. Repeatable."),
     ] = None,
     backlog: Annotated[str, _option("BYTES", "Disk space for the writes that absent sites lack.")] = "4gb",
     backlog_policy: Annotated[
         Literal["refuse", "evict"], typer.Option(help="At a full backlog: refuse writes, or evict the absent site.")
     ] = "refuse",
-    maxmemory: Annotated[str, _option("BYTES", "The bound on the data, such as `2gb`; 0 is none.")] = "0",
+    maxmemory: Annotated[str, _option("BYTES", "The memory limit for data, such as `2gb`; 0 is no limit.")] = "0",
     maxmemory_policy: Annotated[
         str, _option("POLICY", "Which keys are evicted at --maxmemory, as in Redis.")
     ] = "noeviction",
@@ -103,7 +105,8 @@ def store(  # noqa: PLR0913, PLR0917 - the options of the command
     acl_file: Annotated[Path | None, _option("FILE", "Users, as in Redis's `aclfile`.")] = None,
     secret_file: Annotated[Path | None, _option("FILE", "A secret that all sites share; others are refused.")] = None,
     compression: Annotated[
-        Literal["auto", "always", "never"], typer.Option(help="Between sites: `auto` compresses links of 1 ms or more.")
+        Literal["auto", "always", "never"],
+        typer.Option(help="Between sites: `auto` compresses if the round trip takes 1 ms or more."),
     ] = "auto",
     tls_certificate: Annotated[
         Path | None,
@@ -119,16 +122,16 @@ def store(  # noqa: PLR0913, PLR0917 - the options of the command
     ] = None,
     client_tls_key: Annotated[Path | None, _option("PEM", "The private key of --client-tls-certificate.")] = None,
     client_tls_authority: Annotated[
-        Path | None, _option("PEM", "Demand client certificates of this authority.")
+        Path | None, _option("PEM", "Require client certificates signed by this authority.")
     ] = None,
-    metrics: Annotated[str, _option("HOST:PORT", "Serve a page, /metrics, /livez and /readyz there.")] = "",
+    metrics: Annotated[str, _option("HOST:PORT", "Serve a status page, /metrics, /livez and /readyz there.")] = "",
     site: Annotated[str, _option("URL", "For `import` and `export`: the site, if not on loopback at --port.")] = "",
     restore: Annotated[
         list[Path] | None,
         _option("FILE", "Start a new store from this RDB file or journal. Repeat it for the files of other places."),
     ] = None,
     from_journal: Annotated[Path | None, _option("FILE", "For `export`: read this journal, not a site.")] = None,
-    match: Annotated[list[str] | None, _option("PATTERN", "Copy or restore only such keys. Repeatable.")] = None,
+    match: Annotated[list[str] | None, _option("PATTERN", "Copy or restore only matching keys. Repeatable.")] = None,
     db: Annotated[int | None, typer.Option(min=0, metavar="N", help="Copy or restore only this database.")] = None,
     config_file: Annotated[
         Path | None, settings.option("A TOML file with any of these options, or a `redis.conf`.", redis_conf.load)
@@ -145,12 +148,13 @@ def store(  # noqa: PLR0913, PLR0917 - the options of the command
     ] = False,
     unixsocket_only: Annotated[bool, typer.Option("--unixsocket-only", help="Open no TCP port for clients.")] = False,
     pin_address: Annotated[
-        bool, typer.Option("--pin-address", help="At another address, connect to no site until you run CAUSAL MOVED.")
+        bool,
+        typer.Option("--pin-address", help="If the address has changed, stay isolated until you run CAUSAL MOVED."),
     ] = False,
 ) -> None:
     """Serve Redis clients as one of several sites that all take writes, or copy keys to and from a site.
 
-    Serve, each site in a terminal of its own. A site that cannot start ends with status 2.
+    Start each site in its own terminal. A site that cannot start ends with status 2.
 
     - `causalcast store paris --port 6379 --listen 127.0.0.1:7401 --journal paris.journal`
 

@@ -20,9 +20,7 @@ def recover(
     port: Port = DEFAULT_PORT,
     password_file: PasswordFile = None,
     *,
-    apply: Annotated[
-        bool, typer.Option("--apply", help="Write to the store. Without it, only show what would.")
-    ] = False,
+    apply: Annotated[bool, typer.Option("--apply", help="Write to the store. Without it, this is a dry run.")] = False,
 ) -> None:
     """Bring back the writes and keys that a site has set aside when it resynchronized.
 
@@ -52,7 +50,7 @@ def recover(
     and stream entries get new IDs. Deliveries to stream consumers are not replayed, so they happen again. The site
     whose name sorts first runs all replays, and must be reachable; for a place, that is the first of its holders.
 
-    Exit status: 0 nothing is left to do, 1 something is, 2 it could not run.
+    Exit status: 0 nothing is left to recover, 1 something is left, 2 the command could not run.
 
     Examples:
 

@@ -29,7 +29,7 @@ class Traffic(Probe):
 
     metrics: ClassVar = (
         Metric("sends", "messages", "messages between processes"),
-        Metric("sends.*", "messages", "of the type named: `sends.TaggedMessage`"),
+        Metric("sends.*", "messages", "messages of one type, as in `sends.TaggedMessage`"),
         Metric(
             "sent_bytes",
             "B",
@@ -38,7 +38,7 @@ class Traffic(Probe):
         ),
         Metric("broadcasts", "messages", "messages that applications broadcast"),
         Metric("delivery_bytes", "B", "bytes on the wire for each message taken by an application other than its own"),
-        Metric("busiest_bytes", "B", "bytes that the process which sends most sends for each message broadcast"),
+        Metric("busiest_bytes", "B", "bytes that the busiest process sends for each broadcast"),
     )
     tallies = ("_sends", "_bytes", "_by_sender", "_broadcasts", "_taken")
 
@@ -89,7 +89,7 @@ class Latency(Probe):
     """From a broadcast to what comes of it at the applications of the others, and of all, in virtual time."""
 
     metrics: ClassVar = (
-        Metric("latency_ns", "ns", "from a broadcast to its being taken by each other application", distribution=True),
+        Metric("latency_ns", "ns", "from a broadcast until each other application consumes it", distribution=True),
         Metric(
             "stability_delay_ns",
             "ns",

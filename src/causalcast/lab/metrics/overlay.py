@@ -117,7 +117,7 @@ class Links(Probe):
         Metric("neighbours", "links", "neighbours of a process"),
         Metric("arcs", "arcs", "arcs in the view of a process, where views are made of arcs"),
         Metric("links", "links", "links of a process"),
-        Metric("unsafe_links", "links", "those of them that it does not take for safe yet"),
+        Metric("unsafe_links", "links", "links of a process that are not safe yet"),
         Metric("buffered", "messages", "messages that a process keeps for links that are not safe yet"),
         Metric("tree_links", "links", "links over which both ends send payloads, each counted once"),
         Metric("path_hops", "hops", "shortest paths over all links"),
@@ -185,7 +185,7 @@ class Tables(Probe):
     """How much the tables of each process hold at the end of the run, by name (see `Process.tables`)."""
 
     metrics: ClassVar = (
-        Metric("table.*", "entries", "of the table named, at each process: `table.expected`", distribution=True),
+        Metric("table.*", "entries", "size of a table at each process, as in `table.expected`", distribution=True),
     )
     _simulator: Simulator
     tallies = ()
@@ -235,7 +235,7 @@ class Comings(Probe):
     """This probe measures the joins and departures of processes."""
 
     metrics: ClassVar = (
-        Metric("joins", "processes", "processes that joined; on overlays also those of the start but the first"),
+        Metric("joins", "processes", "processes that joined; on overlays also all initial ones but the first"),
         Metric("leaves", "processes", "processes that left"),
         Metric("members_at_end", "processes", "processes that are members at the end"),
     )
@@ -268,9 +268,9 @@ class Openings(Probe):
     """
 
     metrics: ClassVar = (
-        Metric("ways_tried", "attempts", "control messages sent over a way of safe links"),
-        Metric("ways_broken", "attempts", "those of them whose way another process found interrupted"),
-        Metric("asked", "attempts", "times that the other side was asked what it has"),
+        Metric("ways_tried", "attempts", "control messages sent along a route of safe links"),
+        Metric("ways_broken", "attempts", "control messages whose route was broken"),
+        Metric("asked", "attempts", "requests to a new neighbour for its message counts"),
         Metric("most_buffered", "messages", "most messages kept at once by one process for links that are not safe"),
     )
     tallies = ("_ways", "_broken", "_asked", "_most")

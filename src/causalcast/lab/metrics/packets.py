@@ -261,7 +261,10 @@ class Dependencies(_OfTrees):
         Metric("dependencies", "entries", "messages of others that a broadcast message names", distribution=True),
         Metric("carried_entries", "entries", "the same, and the message's own entry", distribution=True),
         Metric(
-            "indirect_dependencies", "entries", "those of a message that another one of them follows", distribution=True
+            "indirect_dependencies",
+            "entries",
+            "dependencies that another dependency already implies",
+            distribution=True,
         ),
     )
     tallies = ("_named", "_beyond")

@@ -65,7 +65,7 @@ class PublicationProbe(_OfTopics):
         Metric(
             "publication_latency_ns",
             "ns",
-            "from a publication to its being taken by each other application, or with `reception` to its arrival",
+            "from a publication until each other application consumes it, or with `reception` until it arrives",
             distribution=True,
         ),
         Metric("publications", "messages", "publications"),
@@ -148,14 +148,14 @@ class Trees(_OfTopics):
         Metric(
             "hops",
             "hops",
-            "between a publisher and each who takes the publication, the hand-over among them",
+            "hops from a publisher to each subscriber, including the hand-over to the root",
             distribution=True,
         ),
-        Metric("levels", "hops", "of the longest way from the root of a tree"),
+        Metric("levels", "hops", "hops on the longest path from the root of a tree"),
         Metric(
             "relays",
             "processes",
-            "of each publication: who get it, take it not, and have not published it",
+            "processes that only relay a publication",
             distribution=True,
         ),
     )
@@ -248,7 +248,7 @@ class Queues(_Queued):
         Metric(
             "queue_length",
             "messages",
-            "of each process, the mean length; 0 where it sends no PUB in a tree",
+            "mean length of each process's send queue; 0 if it sends no PUB in a tree",
             distribution=True,
         ),
         Metric("longest_queue", "messages", "the greatest length found"),
@@ -286,7 +286,7 @@ class Ways(_Queued):
         Metric(
             "queue_wait_ns",
             "ns",
-            "in the queues of all who send a PUB on, from its publisher to where it arrives",
+            "total time of a PUB in send queues, from its publisher to each receiver",
             distribution=True,
         ),
     )
@@ -358,10 +358,10 @@ class Brokers(_OfTopics):
 
     metrics: ClassVar = (
         Metric(
-            "tree_ns", "ns", "from a publication to its broker's sending it on, for each subscriber", distribution=True
+            "tree_ns", "ns", "from a publication until its broker forwards it, for each subscriber", distribution=True
         ),
-        Metric("broker_ns", "ns", "from there to its being taken by the subscriber: B-S", distribution=True),
-        Metric("served", "subscribers", "of each broker that has sent anybody anything", distribution=True),
+        Metric("broker_ns", "ns", "from then until the subscriber consumes it (B-S)", distribution=True),
+        Metric("served", "subscribers", "subscribers served by each active broker", distribution=True),
     )
     tallies = ("_served", "_tree", "_last")
 

@@ -89,7 +89,7 @@ class Operations(_Work):
         Metric(
             "released_operations",
             "operations",
-            "the same, of what waited for it: non-causal delivery latency",
+            "the same, for messages that had waited: non-causal delivery latency",
             distribution=True,
         ),
         Metric("stability_operations", "operations", "from a receive to each dot it makes stable", distribution=True),
@@ -116,7 +116,7 @@ class Cpu(_Work):
         Metric(
             "released_cpu_ns",
             "ns",
-            "the same, of what waited for it: non-causal delivery latency",
+            "the same, for messages that had waited: non-causal delivery latency",
             repeats=False,
             distribution=True,
         ),
