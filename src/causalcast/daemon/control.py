@@ -19,6 +19,7 @@ from causalcast.daemon.errors import ControlError, ListenError
 from causalcast.model import CausalcastError
 from causalcast.protocols import stack
 from causalcast.runtime.api.internals import GroupInternals
+from causalcast.runtime.hosts.status import status_from_wire, status_to_wire
 from causalcast.runtime.transport.identity import member_name
 from causalcast.waiting import block_until, poll_until
 
@@ -122,11 +123,11 @@ def _handler(group: Group, leave: asyncio.Event) -> Any:
 async def _answer(group: Group, leave: asyncio.Event, question: str) -> ControlAnswer:
     word, _, name = question.partition(" ")
     if question == "status":
-        return ControlAnswer(status=msgspec.to_builtins(group.status()))
+        return ControlAnswer(status=status_to_wire(group.status()))
     if question == "found":
         group.found()
         await _soon(lambda: group.status().phase != "joining")
-        return ControlAnswer(status=msgspec.to_builtins(group.status()))
+        return ControlAnswer(status=status_to_wire(group.status()))
     if question == "moved":
         return ControlAnswer(moved=await group.confirm_move())
     if word == "evict" and name:
@@ -170,7 +171,7 @@ def confirm_move(path: Path) -> bool:
 
 def ask_status(path: Path) -> dict[str, Any]:
     """Return the status of the node whose control socket is `path`. Raises `ControlError`."""
-    return _ask(path, "status").status or {}
+    return status_from_wire(_ask(path, "status").status or {})
 
 
 def ask_to_evict(path: Path, name: str) -> bool:

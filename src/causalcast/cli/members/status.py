@@ -25,6 +25,7 @@ from causalcast.printable import printable
 from causalcast.runtime import Status
 from causalcast.runtime.api.opening import dialable
 from causalcast.runtime.hosts.peers import DOWN
+from causalcast.runtime.hosts.status import status_from_wire
 from causalcast.runtime.limits import GOODBYE_S, SILENCE_S
 from causalcast.runtime.links.clients import STATUS, ClientDialler
 from causalcast.runtime.transport.frames import PARTED, LinkError
@@ -58,8 +59,8 @@ def status(  # noqa: PLR0913 - the options of the command
 ) -> None:
     """Show how a member or worker is doing, with one row for each other member: what it lacks, and why.
 
-    Exits with 2 if nobody answers. At an address, it exits with 1 if the member is not ready, cannot reach another
-    member, or reports a conflict or a difference.
+    Exits with 2 if nobody answers. Given HOST:PORT, it exits with 1 if the member is not ready, cannot reach another
+    member, or reports a split brain or diverged data.
 
     Examples:
 
@@ -93,7 +94,7 @@ def _ask_port(address: Address, tls: Tls | None, secret_file: Path | None, *, wi
             await dialler.close(PARTED, GOODBYE_S)
 
     try:
-        answer = asyncio.run(ask())
+        answer = status_from_wire(asyncio.run(ask()))
     except (LinkError, TimeoutError) as error:
         raise CommandError(f"no status from {address}: {str(error) or 'it does not answer'}", EXIT_NO_NODE) from None
     return answer if with_tables else answer | {"tables": {}}

@@ -122,3 +122,22 @@ class Status(msgspec.Struct, frozen=True):
     def resend_bytes(self) -> int:
         """Bytes kept for peers until they acknowledge them, or can be written."""
         return sum(link.resend_bytes for link in self.links)
+
+
+def status_to_wire(status: Status) -> dict[str, Any]:
+    """Return a status as plain data for the command line of any release.
+
+    A link's unknown `lag` is left out, because releases up to 0.4.0 refuse a status in which it is no number.
+    """
+    answer: dict[str, Any] = msgspec.to_builtins(status)
+    for link in answer["links"]:
+        if link["lag"] is None:
+            del link["lag"]
+    return answer
+
+
+def status_from_wire(answer: dict[str, Any]) -> dict[str, Any]:
+    """Return a member's answer with the fields that `status_to_wire` has left out, which readers of `--json` expect."""
+    for link in answer.get("links", ()):
+        link.setdefault("lag", None)
+    return answer

@@ -58,7 +58,7 @@ CLIENT: Final = "a client"
 """What a client calls itself. No member can have this name."""
 
 
-def message_frame(message: msgspec.Struct) -> bytes:
+def message_frame(message: msgspec.Struct | dict[str, Any]) -> bytes:
     """Return the frame of a message, for `ClientLink.send`."""
     return data_frame(0, msgspec.msgpack.encode(message))
 
@@ -116,7 +116,7 @@ class ClientLink:
             self.connection.write_output()
             self._was_congested = bool(self._unsent)
 
-    def answer(self, message: msgspec.Struct) -> None:
+    def answer(self, message: msgspec.Struct | dict[str, Any]) -> None:
         """Serve a new link with one message. The client has nothing to say, and is dropped if it does not hang up."""
         self.on_message = lambda _: self.end(f"{self.service} takes no messages")
         self.send(message_frame(message))
