@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import time
 from contextlib import asynccontextmanager
 from itertools import pairwise
 from types import SimpleNamespace
@@ -304,6 +305,35 @@ def test_the_event_loop_gets_its_turn_while_events_are_taken_and_messages_sent(
     run(main())
     assert max(after - before for before, after in pairwise(at_turns)) == most
     assert len(at_turns) >= 2_000 // most
+
+
+@pytest.mark.parametrize("call", ["broadcast", "multicast"])
+def test_the_event_loop_gets_its_turn_between_large_payloads(monkeypatch, call):
+    """A sender that did not answer its peers during dozens of them was reported as silent."""
+    sent = 0
+    at_turns = set()
+
+    async def turns():
+        while True:
+            at_turns.add(sent)
+            await asyncio.sleep(0)
+
+    async def main():
+        nonlocal sent
+        async with causalcast.open("a", listen="127.0.0.1:0") as group:
+            options = {"to": ["a"]} if call == "multicast" else {}
+            began = time.monotonic()
+            clock = SimpleNamespace(monotonic=lambda: began + 2 * sent * TURN_S)
+            monkeypatch.setattr("causalcast.runtime.api.group.time", clock)
+            watching = asyncio.create_task(turns())
+            for _ in range(5):
+                await getattr(group, call)(bytes(2**20), **options)
+                sent += 1
+            watching.cancel()
+            await asyncio.wait([watching])
+
+    run(main())
+    assert at_turns >= {1, 2, 3, 4}
 
 
 # ---------------------------------------------------------------- life and death of a group
