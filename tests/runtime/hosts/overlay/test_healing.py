@@ -138,18 +138,39 @@ def test_unconfirmed_messages_take_room_and_a_broadcast_waits_only_so_long(stack
 
 
 @both
-@pytest.mark.parametrize("other", ["never there", "has left", "was killed"])
+@pytest.mark.parametrize("other", ["never there", "has left"])
 def test_the_last_member_of_a_group_sends_and_leaves_freely(stack, other, limits):
     limits(UNCONFIRMED_BYTES=1000)
 
     async def story(fleet):
         seed, *others = await fleet.begin(*[] if other == "never there" else ["a"])
         for peer in others:
-            fleet.kill(peer) if other == "was killed" else await peer.do(peer.group.close())
+            await peer.do(peer.group.close())
         for _ in range(50):
             await seed.do(seed.group.broadcast(bytes(100)))
         await seed.do(seed.group.leave())
         assert seed.group.status().broadcasts == 50
+
+    play(story, stack)
+
+
+@both
+@pytest.mark.parametrize("size", [100, 2000])
+def test_a_member_whose_peers_refuse_connections_sends_freely_but_leaves_only_once_it_is_heard(stack, size, limits):
+    """A firewall that rejects connections looks like a killed peer."""
+    limits(UNCONFIRMED_BYTES=1000)
+
+    async def story(fleet):
+        seed, a = await fleet.begin("a")
+        fleet.kill(a)
+        for _ in range(50):
+            await seed.do(seed.group.broadcast(bytes(size)))
+        for pause in (0, 1000):
+            await sleep(pause)
+            with pytest.raises(LastHolderError, match="stays a member"):
+                await seed.do(seed.group.leave())
+        await fleet.start("b")
+        await seed.do(seed.group.leave())
 
     play(story, stack)
 

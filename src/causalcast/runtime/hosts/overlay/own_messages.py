@@ -7,6 +7,10 @@ or the member leaves. So it costs a busy member next to nothing, and an idle mem
 
 In three cases there is no such answer. A neighbour of release 0.4 is taken to have what was sent, and so is any
 neighbour on a stack that counts no messages. And the last member of a group owes nobody anything.
+
+A member cannot know that it is the last if others have gone silent and their ports refuse connections: a firewall or a
+broken tunnel looks the same as a dead process. It sends without backpressure, so that a survivor keeps working. But its
+latest message stays unconfirmed, so `leave` reports no success.
 """
 
 from __future__ import annotations
@@ -47,6 +51,7 @@ class OwnMessages:
         layer: SafeLinks | None,
         say: Callable[[Sequence[ProcessId], WireMessage], None],
         changed: Callable[[], None],
+        may_be_cut_off: Callable[[], bool],
     ) -> None:
         """`say` sends a message of the host's own. `changed` wakes those who wait for room or for a confirmation."""
         self.has_room = True
@@ -58,6 +63,7 @@ class OwnMessages:
         self._layer = layer
         self._say = say
         self._changed = changed
+        self._may_be_cut_off = may_be_cut_off
         self._confirmed = 0
         self._sizes: deque[int] = deque()
         """The size of each unconfirmed payload."""
@@ -90,7 +96,7 @@ class OwnMessages:
         if neighbours != answering:
             self._confirm(self.written)
         elif not neighbours and not any(sessions.book.living()):
-            self._confirm(self._confirmed + len(self._sizes))
+            self._release()
         self._is_hurried = bool(self._sizes and self.leavers) or self._reaches(1 / 2)
         if self._sizes:
             self._timer = asyncio.get_running_loop().call_later(
@@ -120,6 +126,14 @@ class OwnMessages:
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
+
+    def _release(self) -> None:
+        """Free all room, because no other member seems to be alive."""
+        is_last_kept = bool(self._sizes) and self._may_be_cut_off()
+        if is_last_kept:
+            self._bytes -= self._sizes[-1]
+            self._sizes[-1] = 0
+        self._confirm(self._confirmed + len(self._sizes) - is_last_kept)
 
     def _reaches(self, share: float) -> bool:
         return self._bytes >= UNCONFIRMED_BYTES * share or len(self._sizes) >= UNSTABLE_MESSAGES * share
