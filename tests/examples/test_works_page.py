@@ -27,4 +27,11 @@ def test_the_program_of_a_system_delivers_on_sockets(page, stack, capsys):
     program = re.search(r"```python\n(.*?)```", text, re.DOTALL)[1].replace('"cptcast"', f'"{stack}"')
     ports = dict(zip(("7401", "7402"), free_ports(2), strict=True))
     exec(re.sub("740[12]", lambda found: str(ports[found[0]]), program), {})
-    assert capsys.readouterr().out == ("b'hello' True\n" if stack == "tcb-dynamic" else "b'hello'\n")
+    assert capsys.readouterr().out == ("b'hello'\nTrue False\nTrue\n" if stack == "tcb-dynamic" else "b'hello'\n")
+
+
+def test_the_program_with_a_state_counts_its_own_message(capsys):
+    text = (DOCS / "research/overlays.md").read_text(encoding="utf-8")
+    program = re.findall(r"```python\n(.*?)```", text, re.DOTALL)[1]
+    exec(program.replace("7401", "0"), {})
+    assert "b'1'" in capsys.readouterr().out.splitlines()
