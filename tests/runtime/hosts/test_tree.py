@@ -151,7 +151,7 @@ def test_a_new_identity_is_recovered_from_a_journal_without_a_snapshot(play, tmp
 @pytest.mark.sampled(2)
 @pytest.mark.parametrize("lost", ["r", "r.a"])
 @pytest.mark.parametrize("end", ["close", "leave"])
-def test_an_inner_node_without_its_disk_is_replaced_and_leaves_join_below_it(play, tmp_path, lost, end):
+def test_an_inner_node_without_its_disk_is_replaced_and_leaves_join_below_it(play, tmp_path, caplog, lost, end):
     async def scene(tree):
         await tree.start("r", "r.a", "r.b", "r.a.b", "r.a.b.c", "r.b.c")
         through = {"join": tree.nodes["r.b"].address} if lost == "r" else {}
@@ -159,6 +159,7 @@ def test_an_inner_node_without_its_disk_is_replaced_and_leaves_join_below_it(pla
         assert await heard(tree.nodes["r.a.b.c"], 1) == await heard(tree.nodes["r.b.c"], 1) == [b"former"]
         with pytest.raises(causalcast.JoinError, match="is running"):
             await tree.start(lost, journal=None, **through)
+        assert "reaches no node above it" not in caplog.text
         await getattr(tree.nodes[lost], end)()
         [new] = await tree.start(lost, journal=tmp_path / "new", **through)
         assert new.identity != lost
