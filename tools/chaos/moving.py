@@ -218,7 +218,9 @@ class Crowd:
                     await asyncio.to_thread(ask_to_evict, self._socket(member.name), name)
                     return
             await asyncio.sleep(POLL_SECONDS)
-            if not any(name in _names(status) for status in (await self._statuses()).values()):
+            # While all are restarting, nobody answers, which does not show that `name` is out.
+            known = [_names(status) for status in (await self._statuses()).values() if status["phase"] == "member"]
+            if known and not any(name in names for names in known):
                 return
         raise RunError(f"nobody could evict {name} within {EVICT_SECONDS:.0f} s")
 
