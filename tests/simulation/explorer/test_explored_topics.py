@@ -35,7 +35,7 @@ def case(script: str, nodes: int = 4, made: Stack = PS) -> Case:
     [
         ("p0: broadcast; p2: unsubscribe; p3: crash", 3_089),
         ("p0: broadcast; p2: unsubscribe, subscribe", 2_902),
-        ("p0: subscribe a, broadcast a; p1: subscribe a", 2_855),
+        ("p0: subscribe a, broadcast a; p1: subscribe a", 3_262),
         ("p0: broadcast; p1: unsubscribe; p2: suspect p3", 1_211),
     ],
 )
