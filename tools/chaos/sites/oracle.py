@@ -24,7 +24,7 @@ from chaos.sites.commands import FAR_S, Commands
 from chaos.sites.connection import Connection, Error, NoReplyError, as_dict, encoded, parse
 from chaos.sites.contents import READS
 from chaos.sites.ledger import WrongAnswer
-from chaos.sites.plan import CHANGING, ORDINARY, PLACED, STRICT, VOTED
+from chaos.sites.plan import CHANGING, ORDINARY, PLACED, SINGLE, STRICT, VOTED
 from harness.store_sites import redis_server
 
 if TYPE_CHECKING:
@@ -157,6 +157,11 @@ class JudgedClient:
         return self._prefix == VOTED and "exact" in self._ledger.plan.features
 
     @property
+    def _may_wait_for_home(self) -> bool:
+        """Whether a blocking pop may time out beside a full queue, because its home is away or its site stops."""
+        return self._prefix in (SINGLE, VOTED) and not (self._is_exact or self._is_healed)
+
+    @property
     def _stem(self) -> str:
         return f"{self._prefix}:judged:{self._number}:{self._rounds}"
 
@@ -253,6 +258,8 @@ class JudgedClient:
         ledger = self._ledger
         ledger.answers_at.append((ledger.now(), self._is_healed))
         if in_substance(request, ours) != in_substance(request, theirs):
+            if ours is None and request[0] in _BLOCKING and self._may_wait_for_home:
+                raise _RoundEndedError
             story = f"{request!r:.200} gives {ours!r:.200}, and {theirs!r:.200} at Redis"
             ledger.say(f"{self._connection.site}: {story}")
             story += f", after {'; '.join(self._told_story())}"
