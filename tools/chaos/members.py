@@ -77,6 +77,11 @@ class Member(Node):
         return bool(self.trace_files())
 
     @property
+    def identity(self) -> str:
+        """The identity under which it last was a member."""
+        return max(self.trace_files(), key=lambda path: path.stat().st_mtime_ns).stem
+
+    @property
     def orphaned(self) -> bool:
         """Whether it has ended because the group evicted its contact and never got its join."""
         return self.status == EXIT_EVICTED and "before the group knew" in self.log.read_text(errors="replace")

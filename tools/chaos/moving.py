@@ -136,7 +136,8 @@ class Crowd:
             survivors = self._draw.sample(self.present(), len(self._present))
             torn = await crash_amid_broadcast(member, survivors, self._network)
             self.faults["torn broadcast"] += torn
-        await self._evict(member.name)
+        # The plain name may be the identity of an earlier attempt to join, which the group still lists.
+        await self._evict(member.identity)
         if kind in ("loss", "crash"):
             return
         if kind == "absence":
@@ -208,7 +209,7 @@ class Crowd:
         self._note(f"{name} is in" if member.opened else f"{name} is not let in: {member.last_word}")
 
     async def _evict(self, name: str) -> None:
-        """Have any member that answers and knows `name` evict it."""
+        """Have any member that answers and knows the identity `name` evict it."""
         deadline = time.monotonic() + EVICT_SECONDS
         while time.monotonic() < deadline:
             for member in self._draw.sample(self.present(), len(self._present)):
@@ -219,7 +220,7 @@ class Crowd:
                     return
             await asyncio.sleep(POLL_SECONDS)
             # While all are restarting, nobody answers, which does not show that `name` is out.
-            known = [_names(status) for status in (await self._statuses()).values() if status["phase"] == "member"]
+            known = [each["members"] for each in (await self._statuses()).values() if each["phase"] == "member"]
             if known and not any(name in names for names in known):
                 return
         raise RunError(f"nobody could evict {name} within {EVICT_SECONDS:.0f} s")

@@ -89,8 +89,7 @@ class Overlay:
             if kind == "deploy" and member is not self._stays_older:
                 member.environment = None
             if kind == "kill":
-                present_trace = max(member.trace_files(), key=lambda path: path.stat().st_mtime_ns)
-                self.crashed.append(present_trace.stem)
+                self.crashed.append(member.identity)
             await member.restart(fault.lasts, gently=kind == "deploy")
             await self._heard([member])
             self._replacing = False
