@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from typing import TYPE_CHECKING, Final
 
+from chaos.sites.connection import NoReplyError, ask
 from chaos.sites.drills.stage import PAUSE_S
 from chaos.sites.merges import isolated
 from chaos.sites.plan import ORDINARY, VOTED
@@ -35,7 +36,13 @@ async def read_without_a_quorum(stage: Stage) -> None:
 
     async def require_refusal(turn: int, commands: list[Command]) -> None:
         await asyncio.sleep(turn * PAUSE_S / 10)  # so that each needs a barrier of its own
-        *_, refusal, afterwards = await stage.send(site, *commands, ("exists", free_key))
+        try:
+            *_, refusal, afterwards = await stage.send(site, *commands, ("exists", free_key))
+        except NoReplyError as error:
+            # The site may become unfit just before a refusal is due, and then closes all its clients.
+            if "EOFError" in str(error) and "unfit:quorum" in await ask(stage.world, site, "info", "causal"):
+                return
+            raise
         stage.expect("unlike Redis", f"{commands} at {site}", [str(refusal).split()[0], afterwards], ["LOADING", 0])
 
     await stage.require("does not serve", site, "set", key, 1)
