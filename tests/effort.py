@@ -1,6 +1,6 @@
 """The one switch for the tests' effort: `CAUSALCAST_THOROUGH=1`, which `make test-thorough` sets.
 
-A test that repeats asks `examples` how often. A test or a case that is too expensive for the gate has the mark `thorough`.
+A test that repeats asks `examples` how often. What is too expensive for the gate has the mark `thorough`.
 Of a test with the mark `sampled(n)`, the gate runs n cases.
 """
 
