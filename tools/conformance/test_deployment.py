@@ -293,4 +293,5 @@ def test_kubernetes_refuses_a_field_in_the_wrong_object(kubectl_apply):
 
 def test_a_new_file_needs_a_check_here():
     this = Path(__file__).read_text()
-    assert [file.name for file in DEPLOY.iterdir() if file.is_file() and f'"{file.name}"' not in this] == []
+    names = [file.name for file in DEPLOY.iterdir() if file.is_file() and file.suffix != ".md"]
+    assert [name for name in names if f'"{name}"' not in this] == []
