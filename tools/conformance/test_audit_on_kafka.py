@@ -79,8 +79,19 @@ class Broker:
         return [TopicPartition(topic, at.partition, answer.result().offset) for at, answer in asked.items()]
 
     def commits(self, group):
+        found = []
+
+        def is_answered():
+            try:
+                found.extend(reader.committed([TopicPartition(group, each) for each in range(2)], PATIENCE_S))
+            except KafkaException as error:
+                # A new broker has no coordinator until it has loaded its topic of offsets.
+                if "COORDINATOR" not in error.args[0].name():
+                    raise
+            return bool(found)
+
         with contextlib.closing(Consumer(self.settings | {"group.id": group})) as reader:
-            found = reader.committed([TopicPartition(group, each) for each in range(2)], PATIENCE_S)
+            until(is_answered)
         return {each.partition: each.offset for each in found}
 
     def records(self, topic, partitions=1):
