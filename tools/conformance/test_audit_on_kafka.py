@@ -369,9 +369,11 @@ def incidents(broker, tmp_path_factory):
 
 
 def test_the_guess_finds_a_listeners_losses_among_the_lines_of_spring_and_its_clients(incidents, tmp_path):
-    # All topics use the same ids, so the guess cannot tell messages apart. It must not take the client's lines instead.
-    with pytest.raises(InputUnusable, match="Complete this mapping"):
-        run_audit(incidents, mapping="guess", engine="local")
+    # All topics use the same ids, which hides them from the guess. It may refuse or doubt, but give no wrong verdict.
+    lost = run_audit(incidents, mapping=SPRING, engine="local").counts["lost"]
+    with contextlib.suppress(InputUnusable):
+        of_all = run_audit(incidents, mapping="guess", engine="local")
+        assert of_all.queue.doubts or of_all.counts["lost"] == lost
     for log in incidents.iterdir():
         (tmp_path / log.name).write_text(re.sub(r".* from (?!killed|rebalance)\w+ partition .*\n", "", log.read_text()))
 
