@@ -544,6 +544,17 @@ def test_a_clients_lines_alone_get_no_proposal(tmp_path, life, number: int) -> N
     assert not guess_for([str(logs(tmp_path, life, number))]).is_complete
 
 
+def test_a_consumer_whose_topics_share_their_ids_is_found_among_its_clients_lines(tmp_path) -> None:
+    def life(n):
+        own = [("w", f"{verb} a-{n} from {topic}") for topic in ("orders", "refunds") for verb in ("Billing", "Billed")]
+        return own + 3 * rebalancing(n)
+
+    guess = guess_for([str(logs(tmp_path, life))])
+
+    assert "Billed {id}" in str(tomllib.loads(guess.text)["patterns"]["acknowledged"])
+    assert guess.doubts
+
+
 @pytest.mark.parametrize("has_times", [True, False])
 @pytest.mark.parametrize(("below", "process"), [("", "{$folder}/{$file}"), ("logs", "{$parent}/{$file}")])
 def test_logs_of_one_name_in_two_folders_are_of_two_processes(tmp_path, below: str, process: str, has_times) -> None:

@@ -114,8 +114,9 @@ def _shows_a_consumer(reading: Reading, sample: Sequence[SampleLine]) -> bool:
     share = len(reading.lines(*QUEUE_EVENTS)) / len(sample)
     if len(events) == 1 and not events[0].kind.verb and share < _FREQUENT:
         return False
-    ends = Counter(message for message, _ in reading.lines(*ENDINGS))
-    once = sum(number == 1 for number in ends.values())
+    # Each kind of line counts by itself, since two topics may use the same ids.
+    ends = [len(lines) for step in reading.of(*ENDINGS) for lines in step.lines.values()]
+    once = ends.count(1)
     return 2 * share > 1 or (once >= ENOUGH_IDS and 2 * once > len(ends))
 
 
