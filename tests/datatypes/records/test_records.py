@@ -6,6 +6,7 @@ import sys
 from collections import Counter
 from datetime import UTC, datetime
 from decimal import Decimal
+from itertools import permutations
 from pathlib import Path
 from typing import Annotated
 from uuid import UUID
@@ -385,3 +386,49 @@ def test_edits_of_concurrent_defaults_all_count(cluster):
             task.tags.add(str(number))
     cluster.settle()
     assert both[0]["1"] == EMPTY_TASK.model_copy(update={"votes": 2, "tags": {"0", "1"}})
+
+
+def edit_twice_after_concurrent_assignments(cluster, first, second):
+    """Make two edits at a follower, of which the second does not see the first. Return the record and the errors."""
+    names = "paris", "tokyo", "lima"
+    *both, third = (cluster.replica(name, followers="write").records("tasks", TASKS["pydantic"]) for name in names)
+    web = cluster.follower("web", of="paris")
+    tasks = web.records("tasks", TASKS["pydantic"])
+    for link in permutations(names, 2):
+        cluster.cut(*link)
+    both[1]["1"] = full_task("loser", 9)
+    cluster.advance(0.5)
+    both[0]["1"] = full_task("winner", 5)
+    cluster.advance(0.5)
+    third.setdefault("1", full_task("default", 3))  # the last seed of a counter counts, so it needs a repair too
+    cluster.heal()
+    cluster.advance(20)
+
+    async def edit(fields):
+        async with web.batch():
+            with tasks.edit("1") as task:
+                for name, value in fields.items():
+                    setattr(task, name, value)
+
+    async def edit_both():
+        return await asyncio.gather(edit(first), edit(second), return_exceptions=True)
+
+    errors = [error for error in cluster.run(edit_both()) if error]
+    cluster.settle()
+    assert tasks["1"] == both[0]["1"] == both[1]["1"]
+    return tasks["1"], errors
+
+
+@pytest.mark.parametrize("first", [{"votes": 7}, {"tags": {"both", "new"}}, {"notes": "by winner, edited"}], ids=str)
+def test_a_followers_edit_after_concurrent_assignments_keeps_an_edit_that_it_has_not_seen(cluster, first):
+    task, errors = edit_twice_after_concurrent_assignments(cluster, first, {"votes": 15})
+    assert not errors
+    assert task == full_task("winner", 5).model_copy(update=first | {"votes": first.get("votes", 5) + 10})
+
+
+@pytest.mark.parametrize("notes", ["winner", "by the winner"])
+def test_a_followers_edit_of_a_text_that_has_just_been_replaced_by_the_winners_is_refused(cluster, notes):
+    task, (error,) = edit_twice_after_concurrent_assignments(cluster, {"votes": 7}, {"notes": notes, "votes": 15})
+    assert not error.delivered
+    assert "repeat the edit" in str(error)
+    assert task == full_task("winner", 7)

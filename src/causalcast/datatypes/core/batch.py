@@ -7,7 +7,7 @@ travels on a batch without operations, so it has a tag and arrives in causal ord
 from __future__ import annotations
 
 import struct
-from typing import Annotated, Any
+from typing import TYPE_CHECKING, Annotated, Any, cast
 from zlib import crc32
 
 import msgspec
@@ -17,6 +17,9 @@ from causalcast.datatypes.core.errors import FormatError, VersionError
 from causalcast.datatypes.core.shared import Path
 from causalcast.datatypes.core.timeline import MAX_CLOCK, MAX_EPOCH
 from causalcast.datatypes.core.values import MAX_DEPTH
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
 
 ANCHOR = b"\xc1A"
 """The note of an empty batch that a token may name. No later batch replaces it in the log."""
@@ -56,10 +59,23 @@ class Batch(msgspec.Struct, array_like=True, omit_defaults=True, gc=False):
         return _header(_MARKER, version, crc32(body)) + body
 
 
+class FollowerBatch(Batch):
+    """A batch that a follower asks a member to make. It is never stored."""
+
+    repairs: tuple[tuple[Path, int, int], ...] = ()
+    """Records, each with the range of `steps` that store the winner of its concurrent assignments."""
+
+
 _decode = msgspec.msgpack.Decoder(Batch).decode
+_decode_request = msgspec.msgpack.Decoder(FollowerBatch).decode
 
 
-def parse(payload: bytes) -> Batch:
+def parse_request(payload: bytes) -> FollowerBatch:
+    """Return the batch in a follower's request. Raises `FormatError`."""
+    return cast("FollowerBatch", parse(payload, _decode_request))
+
+
+def parse(payload: bytes, decode: Callable[[bytes], Batch] = _decode) -> Batch:
     """Return the batch in a message. Raises `FormatError`."""
     if len(payload) <= VERSION_AT or not payload.startswith(_MARKER):
         raise FormatError(f"the message {payload[:20]!r} is not a batch; only replicas may send in this group")
@@ -70,6 +86,6 @@ def parse(payload: bytes) -> Batch:
     if payload[:_BODY_AT] != _header(_MARKER, version, crc32(body)):
         raise FormatError(f"a batch of {len(payload):,} bytes is cut short or damaged; check the member that sent it")
     try:
-        return _decode(body)
+        return decode(body)
     except (ValueError, RecursionError, msgspec.DecodeError) as error:
         raise FormatError(f"a batch is malformed ({error}); check the member that sent it") from None

@@ -90,6 +90,9 @@ class DocumentPort(Protocol):
     def mark_expired(self, path: Path) -> None:
         """Say that the caller's batch removes the value at a path because its deadline has passed."""
 
+    def repairing(self, path: Path) -> AbstractContextManager[None]:
+        """Say that the block stores the winner of the concurrent assignments of the record at a path."""
+
     def close_steps(self) -> None:
         """Say that an operation may have removed values that the caller's batch has opened."""
 

@@ -10,7 +10,7 @@ undoes the batch first.
 from __future__ import annotations
 
 import warnings
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from contextvars import ContextVar
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Protocol, TypeVarTuple
@@ -285,6 +285,13 @@ class Document:
         """Say that the caller's batch removes the value at a path because its deadline has passed."""
         assert self._draft is not None
         self._draft.expired.append(path)
+
+    def repairing(self, path: Path) -> AbstractContextManager[None]:
+        """Say that the block, within a batch, stores the winner of the concurrent assignments of a record.
+
+        Only a follower must note that, since the removals of a member take nothing that it has not seen.
+        """
+        return nullcontext()
 
     def mark_migration(self) -> None:
         """Say that the caller's batch is a migration."""

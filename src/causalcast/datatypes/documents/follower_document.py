@@ -19,9 +19,9 @@ from contextlib import contextmanager
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple, NoReturn, cast
 
-from msgspec.structs import replace
+from msgspec.structs import asdict, replace
 
-from causalcast.datatypes.core.batch import VERSION_AT, Batch, parse
+from causalcast.datatypes.core.batch import VERSION_AT, Batch, FollowerBatch, parse
 from causalcast.datatypes.core.errors import FormatError, UnsupportedByFollowerError
 from causalcast.datatypes.core.timeline import context_of
 from causalcast.datatypes.crdts.items import ItemSequence
@@ -92,6 +92,8 @@ class FollowerDocument(Document):
         self._request: Request | None = None
         self._portable: dict[int, Any] = {}
         """By the `id` of an edit of the open batch, the form in which a member gets it."""
+        self._repairs: list[tuple[Path, int, int]] = []
+        """`FollowerBatch.repairs` of the open batch."""
         timeline.seen |= position.counts
         timeline.written |= position.written
         timeline.reach(position.epoch)
@@ -267,6 +269,18 @@ class FollowerDocument(Document):
             self.close_steps()
             self._draft.batch.steps.append((path[:-1], [(path[-1], TYPES[path[-1][0]]().observed())]))
 
+    @contextmanager
+    def repairing(self, path: Path) -> Iterator[None]:
+        """Note the steps of the block, so that a member that has the repair already can leave them out."""
+        assert self._draft is not None
+        batch = self._draft.batch
+        self.close_steps()
+        start = len(batch.steps)
+        yield
+        self.close_steps()
+        if len(batch.steps) > start:
+            self._repairs.append((path, start, len(batch.steps)))
+
     def take_request(self) -> Request | None:
         """Return the batch that has just ended, once, unless it has written nothing."""
         request = self._request
@@ -280,11 +294,13 @@ class FollowerDocument(Document):
             steps = [(path, [self._portable.get(id(each), each) for each in step]) for path, step in draft.batch.steps]
             defaults = tuple(self._standing_defaults(draft))
             batch = replace(draft.batch, steps=steps, defaults=defaults, expired=tuple(draft.expired))
+            batch = FollowerBatch(**asdict(batch), repairs=tuple(self._repairs))
             self._undo(draft)
             self._request = Request(self, batch.payload(draft.version), top_keys(batch))
 
     def _undo(self, draft: _Draft) -> None:
         self._portable = {}
+        self._repairs = []
         super()._undo(draft)
 
 

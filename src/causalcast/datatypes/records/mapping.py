@@ -347,9 +347,10 @@ class Records(MutableMapping[str, _R]):
             resolved = Snapshot(state.read()).resolved if sum(notes.values()) > 1 else {}
             marks = fields.set(MARKS)
             marks.add(EDITED if ADDED in had else ADDED)
-            for path, value in resolved.items():
-                *outer, name = path[1:].split("/")
-                writer.replace(reduce(SharedMap.map, outer, fields), name, value, path)
+            with self._map._document.repairing(fields._path):
+                for path, value in resolved.items():
+                    *outer, name = path[1:].split("/")
+                    writer.replace(reduce(SharedMap.map, outer, fields), name, value, path)
             for name in filter(notes.get, notes):
                 fields.multi_value_register(name).clear()
             yield writer

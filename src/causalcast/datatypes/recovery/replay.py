@@ -11,24 +11,25 @@ from __future__ import annotations
 from collections import ChainMap
 from typing import TYPE_CHECKING, Any, Final
 
-from causalcast.datatypes.core.batch import parse
-from causalcast.datatypes.core.errors import NotHeldError
+from causalcast.datatypes.core.batch import parse, parse_request
+from causalcast.datatypes.core.errors import BatchError, NotHeldError
 from causalcast.datatypes.core.shared import names
 from causalcast.datatypes.crdts.counter import Counter
 from causalcast.datatypes.crdts.expiring import ExpiringMap
 from causalcast.datatypes.crdts.items import SharedSequence
 from causalcast.datatypes.crdts.map import TYPES, Map, SharedMap
 from causalcast.datatypes.crdts.register import Register
-from causalcast.datatypes.crdts.sequence import SharedElements, element_at, position_of
+from causalcast.datatypes.crdts.sequence import SharedElements, Text, element_at, position_of
 from causalcast.datatypes.crdts.text import SharedText
 from causalcast.datatypes.documents.follower_document import ORIGIN
 from causalcast.datatypes.documents.storage import top_keys
+from causalcast.datatypes.records.marks import Snapshot
 from causalcast.datatypes.recovery.handles import HANDLES
 from causalcast.datatypes.recovery.lost import lost_steps
 from causalcast.model import CausalcastError
 
 if TYPE_CHECKING:
-    from causalcast.datatypes.core.batch import Batch
+    from causalcast.datatypes.core.batch import Batch, FollowerBatch
     from causalcast.datatypes.core.shared import Path
     from causalcast.datatypes.crdts.sequence import Identifier
     from causalcast.datatypes.documents.document import Document
@@ -151,10 +152,11 @@ class FollowerBatchReplayer(LostBatchReplayer):
     def make(self, payload: bytes) -> set[str]:
         """Make all writes of the batch, and return the top-level keys that it writes. If it raises, none was made."""
         document = self._document
-        batch = parse(payload)
+        batch = parse_request(payload)
         keys = top_keys(batch)
         if held := sorted({key[1:] for key in keys} & document.storage.reserved):
             raise NotHeldError(f"{held[0]!r:.80} is kept only by its holders, and followers cannot write it")
+        self._drop_outdated_repairs(batch)
         steps = lost_steps(batch)
         with document.batch():
             kept = self._renewed(batch, {write.path for _, _, write in steps if write.method != "clear"})
@@ -167,6 +169,20 @@ class FollowerBatchReplayer(LostBatchReplayer):
                         document.mark_expired(removed)
                     document.reset(removed)
         return keys
+
+    def _drop_outdated_repairs(self, batch: FollowerBatch) -> None:
+        """Remove the steps that store the winner of a record's concurrent assignments, if another edit has done that.
+
+        For example, two followers each set `votes` to the winner's 5, and add 1. The second reset would remove the
+        first vote. Raises `BatchError` if the batch goes on to edit a text that the removed steps would have inserted.
+        """
+        for record, start, stop in reversed(batch.repairs):
+            if Snapshot(self._document.read(record).read()).resolved:
+                continue
+            texts = {path for path, _ in batch.steps[start:stop] if path[-1][0] == Text.code}
+            if any(path in texts for path, _ in batch.steps[stop:]):
+                raise BatchError(f"a text of the record {names(record)[-1]!r:.80} was just replaced; repeat the edit")
+            del batch.steps[start:stop]
 
     def _renewed(self, batch: Batch, written: set[tuple[str, ...]]) -> set[Path]:
         """Return what must not be removed of the expired entries that the batch begins anew, since somebody else has.
