@@ -121,8 +121,9 @@ def test_no_stack_takes_a_member_behind_a_full_link_for_dead(stack, monkeypatch)
                 await asyncio.sleep(1)
                 await groups[0].broadcast(b"", **topic)
             await asyncio.sleep(5)
+            # The burst goes out in one turn of the loop. Over several, `tcb-plumtree` fetches some payloads again.
             for _ in range(10):
-                await groups[0].broadcast(noise(100_000), **topic)
+                groups[0].send(noise(100_000), **topic)
             await asyncio.sleep(400)
             assert not changes
             assert [len(got[name]) for name in names[1:]] == [30] * 4
