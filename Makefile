@@ -141,13 +141,15 @@ docs: $(VENV)/.has-docs ## Build the documentation site in site/
 NEWEST_PYTHON = $(firstword $(foreach minor,19 18 17 16 15 14 13 12 11,$(shell python3.$(minor) -c 'import sys; print(sys.executable)' 2>/dev/null)))
 # A member that a test kills within its own process leaves files open, so ResourceWarning is no error.
 # Nor is the exception that asyncio raises when it collects such a connection of a server that has closed.
-UNCLOSED := -W ignore::ResourceWarning -W 'ignore:Exception ignored while calling deallocator <function _SelectorTransport'
+# Its wording depends on the version, so the filters go into `filterwarnings`, which takes patterns where -W does not.
+UNCLOSED := ignore::ResourceWarning 'ignore:Exception ignored .* <function _SelectorTransport'
 # Hypothesis warns about its own generator on Python 3.15.
-OF_HYPOTHESIS := -W 'ignore:It looks like `register_random` was passed'
+OF_HYPOTHESIS := 'ignore:It looks like `register_random` was passed'
 test-newest: ## The quick tests on the newest Python on the PATH and the newest libraries, with warnings as errors
-	$(NEWEST_PYTHON) -m venv --upgrade build/newest
-	@LUPA_WITH_LUA_DLOPEN=true build/newest/bin/python -m pip install --quiet --disable-pip-version-check --upgrade -e '.[dev,speed]'
-	build/newest/bin/python -m pytest --quick -W error $(UNCLOSED) $(OF_HYPOTHESIS) -n auto --dist worksteal $(TESTS)
+	$(NEWEST_PYTHON) -m venv --clear build/newest
+	@LUPA_WITH_LUA_DLOPEN=true build/newest/bin/python -m pip install --quiet --disable-pip-version-check -e '.[dev,speed]'
+	build/newest/bin/python -m pytest --quick -n auto --dist worksteal $(TESTS) \
+		-o "filterwarnings=$$(printf '%s\n' error $(UNCLOSED) $(OF_HYPOTHESIS))"
 
 dist: $(VENV)/.has-dev $(VENV)/.has-redis $(VENV)/.has-java ## Build the sdist and a compiled, repaired wheel in dist/; try the README's three installs and the demonstration outside the clone
 	@$(BIN)/python -m tests.compat.distribution
