@@ -22,7 +22,8 @@ the arcs of joiners all lead back to the seeds.
 
 Spray also assumes that whoever leaves has lived long enough to own a whole view. A short job brings a view's worth of
 arcs and takes one away, so each such job would make the overlay denser. With `seeds=True`, a lost arc is therefore
-replaced only in a view of fewer than `ENOUGH_ARCS`.
+replaced only in a view of fewer than `ENOUGH_ARCS`. Short jobs still fill smaller views up to that size, which gives
+a member about twice as many links as `ENOUGH_ARCS`.
 """
 
 from __future__ import annotations
