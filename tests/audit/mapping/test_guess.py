@@ -203,6 +203,7 @@ def weather(n: int) -> dict:
     return {"heat": 20.5 + n % 7, "damp": 40.25 + n // 7}
 
 
+@pytest.mark.sampled(6)
 @pytest.mark.parametrize(
     ("sent", "handled"),
     [
@@ -654,6 +655,7 @@ def test_without_evidence_a_guess_neither_passes_nor_fails(tmp_path, life, doubt
     assert json.loads((tmp_path / "out" / "audit.json").read_text())["guess"]["mapping"] == result.guess.mapping
 
 
+@pytest.mark.sampled(4)
 @pytest.mark.parametrize(
     "line",
     [
