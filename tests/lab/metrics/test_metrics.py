@@ -149,6 +149,17 @@ def test_a_probe_looks_only_where_it_is_told() -> None:
     assert work.count == 10 * 4
 
 
+@pytest.mark.parametrize("probe", [b"cpu = {}", b'replay = { stack = "vv-stable" }'])
+def test_short_cpu_times_are_measured_under_the_cpu_limit_of_a_sweep(probe) -> None:
+    without_probes = ALL[: ALL.index(b"cpu =")].replace(b', "cbcast"', b"")
+    [run] = runs(parse(without_probes + probe, "timed"), "timed")
+    rows = [row for batch in execute(run, Wishes()) for row in batch.to_pylist()]
+    times = [records.measured_of(row) for row in rows if row["metric"].endswith("_cpu_ns")]
+    assert len(times) == 3
+    for each in times:
+        assert each.counts.get(0, 0) < each.count / 2
+
+
 def test_what_was_measured_comes_back_from_its_rows_as_it_was() -> None:
     measured = {"a": Histogram(Counter({1: 3, 5: 2})), "b": 2.5, "c": "{A2,C1}", "d": None, "e": Histogram({})}
     rows = records.probe_rows("key", records.RunReceipt(), {"": measured}).to_pylist()

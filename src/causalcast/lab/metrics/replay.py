@@ -144,7 +144,7 @@ class _ReplayedMember:
 
     def _receive(self, message: BroadcastMessage, samples: Mapping[str, Counter[float]]) -> None:
         operations = self._ordering.operations
-        cpu_ns = time.process_time_ns()
+        cpu_ns = time.thread_time_ns()  # see `work.Cpu` for the choice of clock
         self._ordering.receive(message)
         # The first delivery is of the message itself; the later ones had waited for it.
         delivery_kinds: tuple[str, ...] = ("delivery",)
@@ -157,10 +157,10 @@ class _ReplayedMember:
                 delivery_kinds = ("delivery", "released")
 
     def deliver(self, message: Message) -> None:
-        self._queue.append(_MeteredEvent(Delivered(message), self._ordering.operations, time.process_time_ns()))
+        self._queue.append(_MeteredEvent(Delivered(message), self._ordering.operations, time.thread_time_ns()))
 
     def stable(self, tag: Tag, topic: str = "") -> None:
-        self._queue.append(_MeteredEvent(Stable(tag, topic), self._ordering.operations, time.process_time_ns()))
+        self._queue.append(_MeteredEvent(Stable(tag, topic), self._ordering.operations, time.thread_time_ns()))
 
     def send(self, destinations: Sequence[ProcessId], message: WireMessage) -> None:
         """The history already has what the others did with this member's messages."""

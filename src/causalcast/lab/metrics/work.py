@@ -106,7 +106,11 @@ class Operations(_Work):
 
 
 class Cpu(_Work):
-    """CPU time between a receive and what it brings about."""
+    """CPU time between a receive and what it brings about.
+
+    It is read from the thread's clock. While the timer of `--cpu-limit` runs, Linux advances the process's clock only
+    every few milliseconds, so most times would be 0.
+    """
 
     unit = "cpu_ns"
     metrics: ClassVar = (
@@ -127,7 +131,7 @@ class Cpu(_Work):
     _began: int
 
     def _start(self, process: ProcessId) -> None:
-        self._began = time.process_time_ns()
+        self._began = time.thread_time_ns()
 
     def _spent(self) -> int:
-        return time.process_time_ns() - self._began
+        return time.thread_time_ns() - self._began
