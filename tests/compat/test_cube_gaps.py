@@ -6,6 +6,8 @@ import sys
 
 from causalcast import Delivered
 from harness.processes import ROOT
+from harness.releases import GAPLESS_RELEASE
+from tests.conftest import environment_or_skip
 from tests.runtime.topics import play
 
 OLD_GROUP = """
@@ -34,9 +36,10 @@ play(scene, "vcube-ps", pathlib.Path(sys.argv[1]))
 """
 
 
-def test_the_journals_of_a_killed_group_that_has_skipped_a_publication(last_release, tmp_path):
+def test_the_journals_of_a_killed_group_that_has_skipped_a_publication(tmp_path):
+    release = environment_or_skip(GAPLESS_RELEASE)
     line = [sys.executable, "-c", OLD_GROUP, tmp_path, ROOT / "tests" / "runtime"]
-    assert subprocess.run(line, env=last_release, check=True, stdout=subprocess.PIPE, text=True).stdout == "2\n"
+    assert subprocess.run(line, env=release, check=True, stdout=subprocess.PIPE, text=True).stdout == "2\n"
 
     async def scene(members):
         members.disks = {name: tmp_path / f"{name}+" for name in members.names}

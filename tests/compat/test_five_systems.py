@@ -1,4 +1,4 @@
-"""A group of the last release is upgraded one node at a time, on each of the five systems, while all nodes send."""
+"""A group of an earlier release is upgraded one node at a time, on each of the five systems, while all nodes send."""
 
 import asyncio
 import contextlib
@@ -14,6 +14,8 @@ from causalcast.protocols.tree.shape import parent
 from harness.node import COMMAND, Node
 from harness.ports import free_port
 from harness.processes import SyncChild
+from harness.releases import GAPLESS_RELEASE, LAST_RELEASE
+from tests.conftest import environment_or_skip
 from tests.waiting import PATIENCE_S
 
 NAMES = ("r", "r.g", "r.g.a", "r.g.b")
@@ -110,21 +112,23 @@ def status(where, release):
         return json.loads(child.communicate(timeout=PATIENCE_S)[0])
 
 
-@pytest.mark.sampled(1)
+@pytest.mark.sampled(2)
+@pytest.mark.parametrize("version", [GAPLESS_RELEASE, LAST_RELEASE])
 @pytest.mark.parametrize("stack", ["tcb-dynamic", *OVERLAYS, *WITH_TOPICS])
-def test_an_upgrade_under_load_loses_repeats_and_reorders_nothing(stack, last_release, tmp_path):
+def test_an_upgrade_under_load_loses_repeats_and_reorders_nothing(stack, version, tmp_path):
+    release = environment_or_skip(version)
     group = Deployment(stack, tmp_path)
 
     async def main():
         async with contextlib.AsyncExitStack() as exits:
-            await group.start(exits, last_release)
+            await group.start(exits, release)
             sending = asyncio.create_task(group.keep_sending())
             await group.hear_each_other()
             for name in ("r.g.a", "r", "r.g", "r.g.b"):
                 await group.upgrade(name)
             sending.cancel()
             for where in (group.nodes["r"].address, tmp_path / "r.sock"):
-                assert status(where, last_release)["version"] == __version__
+                assert status(where, release)["version"] == __version__
                 assert all("lag" in link for link in status(where, None)["links"])
             await group.hear_each_other()
             if stack == "tcb-dynamic":

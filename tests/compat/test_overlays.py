@@ -1,4 +1,4 @@
-"""A running overlay of the last release is upgraded one member at a time, and shows the same names throughout."""
+"""A running overlay of release 0.4.0 is upgraded one member at a time, and shows the same names throughout."""
 
 import asyncio
 import contextlib
@@ -9,7 +9,7 @@ import pytest
 
 from harness.ports import free_ports
 from harness.processes import Child
-from harness.releases import LAST_RELEASE, environment_of
+from harness.releases import GAPLESS_RELEASE, environment_of
 
 PROGRAM = str(Path(__file__).with_name("overlay_member.py"))
 
@@ -24,7 +24,7 @@ def test_each_member_gets_each_message_under_its_senders_identity(stack, tmp_pat
     async def start(exits, name, *, is_old):
         join = f"{addresses['a']},{addresses['b']}" if members else ""
         child = Child(name, [sys.executable, PROGRAM, name, stack, addresses[name], join], tmp_path)
-        child.environment = environment_of(LAST_RELEASE) if is_old else None
+        child.environment = environment_of(GAPLESS_RELEASE) if is_old else None
         members[name] = await exits.enter_async_context(child)
         identities[name] = (await child.read_line()).split()[1].decode()
         for each in members.values():

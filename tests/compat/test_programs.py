@@ -97,7 +97,7 @@ def test_every_released_stack_experiment_and_probe_is_known_by_its_name(release)
     assert set(released("calculation ")) <= set(metrics.CALCULATIONS)
 
 
-@pytest.mark.parametrize("release", ["0.1.1", "0.1.2", "0.2.0", "0.3.0", "0.4.0"], indirect=True)
+@pytest.mark.parametrize("release", ["0.1.1", "0.1.2", "0.2.0", "0.3.0", "0.4.0", "0.5.0"], indirect=True)
 def test_the_store_has_every_released_command_setting_and_field(release):
     site = SiteProcess("paris", release, ["--journal=paris.journal"])
     site.start()

@@ -20,6 +20,7 @@ COMMITS: Final = {
     "0.2.0": "e711585",
     "0.3.0": "a55f3f6",
     "0.4.0": "b6badd6",
+    "0.5.0": "9077ac4",
 }
 """The commit of each earlier release. A test holds the table in `docs/operate/upgrading.md` to this one."""
 FORMAT_1_RELEASE: Final = "0.1.1"
@@ -30,7 +31,9 @@ FORMAT_3_RELEASE: Final = "0.2.0"
 """The last that cannot read format 4 of the store. It knows no collector, and no waves of `vcube-ps`."""
 CLIENTLESS_RELEASE: Final = "0.3.0"
 """The last whose members serve no clients, and whose workers hold no lock on their identity."""
-LAST_RELEASE: Final = "0.4.0"
+GAPLESS_RELEASE: Final = "0.4.0"
+"""The last whose cubes and trees report no gaps, and whose trees have links between siblings."""
+LAST_RELEASE: Final = "0.5.0"
 
 
 def environment_of(release: str) -> dict[str, str]:
