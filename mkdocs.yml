@@ -26,13 +26,13 @@ nav:
       - Concepts: start/concepts.md
       - Choosing: start/choosing.md
   - The five systems:
-      - Overview: research/works.md
-      - TCB: library/members.md
-      - PC-broadcast and CPTCast: research/overlays.md
-      - VCube-PS: research/vcube-ps.md
-      - LoCaMu: research/locamu.md
-      - Groups and messages: library/library.md
-      - Testing an application: library/testing.md
+      - Overview: systems/works.md
+      - TCB: systems/tcb.md
+      - PC-broadcast and CPTCast: systems/overlays.md
+      - VCube-PS: systems/vcube-ps.md
+      - LoCaMu: systems/locamu.md
+      - Groups and messages: systems/groups.md
+      - Testing an application: systems/testing.md
   - Operate:
       - Run a group: operate/index.md
       - When something fails: operate/troubleshooting.md
@@ -42,15 +42,15 @@ nav:
       - The journal: operate/journal.md
       - Upgrading: operate/upgrading.md
   - Experiments:
-      - Your own protocol: research/tutorial.md
-      - Layers of your own protocol: research/layers.md
-      - Simulation: research/simulation.md
-      - The explorer: research/explorer.md
       - The laboratory: research/lab.md
       - Measuring on Spark: research/measuring.md
-      - From a protocol to a paper's figure: research/paper.md
       - Stacks side by side: research/comparisons.md
       - Reproduction: research/reproduction.md
+      - Simulation: research/simulation.md
+      - The explorer: research/explorer.md
+      - Your own protocol: research/tutorial.md
+      - Layers of your own protocol: research/layers.md
+      - From a protocol to a paper's figure: research/paper.md
       - Errata: research/errata.md
       - References: research/references.md
   - Replicated data:
@@ -93,7 +93,7 @@ nav:
       - The audit's reference: audit/reference.md
   - Internals:
       - How it works: internals/index.md
-      - Design: design.md
+      - Design: internals/design.md
       - One broadcast through the code: internals/broadcast.md
       - Links and backpressure: internals/runtime.md
       - The tcb-dynamic protocol: internals/tcb-dynamic.md
@@ -109,7 +109,7 @@ nav:
       - Limits: reference/limits.md
       - Probes: reference/probes.md
       - Performance: reference/performance.md
-      - Glossary: start/glossary.md
+      - Glossary: reference/glossary.md
 
 markdown_extensions:
   - admonition

@@ -13,7 +13,7 @@ A page runs in a folder that has only `examples`, and its ports are replaced by 
   something has printed its lines. `<!-- file: PATH -->` marks an example that the page or another test runs.
 - `<!-- type at NAME: TEXT -->` gives a line to a member, and `<!-- stop NAME -->`, `<!-- kill NAME -->` and
   `<!-- stop all -->` end members.
-- A `bash` block is not run. It shows a command for files or servers that only the reader has.
+- A `bash` or `py` block is not run. It shows a command or code for files or servers that only the reader has.
 - `make` and the commands that install are not run: their targets and extras must exist.
 - A reader has the extra `audit-local`. The tests also have Spark, so their audits get `--engine local`.
 """

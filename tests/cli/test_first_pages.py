@@ -14,12 +14,7 @@ from tests.cli.reader import carry_out
 
 ROOT = Path(__file__).resolve().parents[2]
 NAVIGATION = re.findall(r"(?m): (\w+/\S+\.md)$", (ROOT / "mkdocs.yml").read_text(encoding="utf-8"))
-OF_THE_SYSTEMS = NAVIGATION[NAVIGATION.index("research/works.md") : NAVIGATION.index("operate/index.md")]
-"""The section on the five systems, whose pages lie in several folders. Their programs have tests of their own."""
-FIRST = {page.partition("/")[0]: page for page in reversed(NAVIGATION) if page not in OF_THE_SYSTEMS}
-ELSEWHERE = {
-    "research/tutorial.md",  # tests/examples/test_tutorial.py runs it
-}
+FIRST = {page.partition("/")[0]: page for page in reversed(NAVIGATION)}
 GUIDES = {
     "audit/audit.md",
     "audit/histories.md",
@@ -28,7 +23,7 @@ GUIDES = {
     "audit/queues.md",
     "library/migrations.md",
 }
-PAGES = ["README.md", *(f"docs/{page}" for page in sorted({*FIRST.values(), *GUIDES} - ELSEWHERE))]
+PAGES = ["README.md", *(f"docs/{page}" for page in sorted({*FIRST.values(), *GUIDES}))]
 
 
 def test_every_folder_is_in_the_navigation_and_begins_with_its_index() -> None:

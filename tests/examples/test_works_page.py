@@ -15,11 +15,11 @@ DOCS = Path(__file__).resolve().parents[2] / "docs"
 @pytest.mark.parametrize(
     ("page", "stack"),
     [
-        ("library/members.md", "tcb-dynamic"),
-        ("research/overlays.md", "pc"),
-        ("research/overlays.md", "cptcast"),
-        ("research/vcube-ps.md", "vcube-ps"),
-        ("research/locamu.md", "locamu"),
+        ("systems/tcb.md", "tcb-dynamic"),
+        ("systems/overlays.md", "pc"),
+        ("systems/overlays.md", "cptcast"),
+        ("systems/vcube-ps.md", "vcube-ps"),
+        ("systems/locamu.md", "locamu"),
     ],
 )
 def test_the_program_of_a_system_delivers_on_sockets(page, stack, capsys):
@@ -31,7 +31,7 @@ def test_the_program_of_a_system_delivers_on_sockets(page, stack, capsys):
 
 
 def test_the_program_with_a_state_counts_its_own_message(capsys):
-    text = (DOCS / "research/overlays.md").read_text(encoding="utf-8")
+    text = (DOCS / "systems/overlays.md").read_text(encoding="utf-8")
     program = re.findall(r"```python\n(.*?)```", text, re.DOTALL)[1]
     exec(program.replace("7401", "0"), {})
     assert "b'1'" in capsys.readouterr().out.splitlines()
