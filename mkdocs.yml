@@ -125,7 +125,6 @@ markdown_extensions:
 
 hooks:
   - tools/scripts/api_reference.py
-  - tools/scripts/option_reference.py
   - tools/scripts/source_links.py
 
 plugins:

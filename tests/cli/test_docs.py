@@ -23,6 +23,7 @@ from causalcast.cli.app import app
 from causalcast.protocols import STACKS
 from causalcast.testing import Cluster
 from causalcast.trace import EVENTS, TraceEvent
+from tests.compat import surface
 
 ROOT = Path(__file__).resolve().parents[2]
 PAGES = sorted([*(ROOT / "docs").rglob("*.md"), *ROOT.glob("*.md")])
@@ -74,12 +75,11 @@ def test_every_command_is_described_and_its_help_has_no_emoji() -> None:
         assert max(CliRunner().invoke(app, [*name.split(), "--help"]).stdout) < "\u2600", name
 
 
-def test_the_built_page_of_options_has_the_help_of_every_option(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.syspath_prepend(ROOT / "tools/scripts")
-    built = importlib.import_module("option_reference").on_page_markdown(page("reference/options.md"))
+def test_the_page_of_options_has_the_help_of_every_option() -> None:
+    options = page("reference/options.md")
     helps = [each.help for command in commands().values() for each in command.params if each.help]
     assert len(helps) > 100
-    assert [text for text in helps if " ".join(text.split()) not in built] == []
+    assert [text for text in helps if " ".join(text.split()) not in options] == []
 
 
 def test_every_command_line_in_the_pages_has_only_options_that_exist() -> None:
@@ -166,6 +166,19 @@ def test_no_link_of_the_built_site_leaves_the_manual(monkeypatch: pytest.MonkeyP
             text = importlib.import_module(name).on_page_markdown(text)
         targets = [(path.parent / file).resolve() for file in re.findall(r"\]\((\.\./[^)#]+)", text)]
         assert [each for each in targets if not each.is_relative_to(ROOT / "docs")] == [], path.name
+
+
+def test_the_built_site_links_to_the_repository_if_it_has_an_address(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.syspath_prepend(ROOT / "tools/scripts")
+    monkeypatch.setenv("CAUSALCAST_REPOSITORY", "https://git.example/a/b.git")
+    built = importlib.import_module("source_links").on_page_markdown("[x](../../tests/README.md#audit) [y](../y.md)")
+    assert built == "[x](https://git.example/a/b/blob/main/tests/README.md#audit) [y](../y.md)"
+
+
+def test_the_manual_lists_the_modules_whose_surface_is_recorded() -> None:
+    rows = re.findall(r"(?m)^\| `(causalcast[\w.]*)` \|(.*)", page("operate/upgrading.md"))
+    listed = {f"{package}.{name}" for package, names in rows for name in re.findall(r"`(.+?)`", names)}
+    assert {"causalcast", *listed} == set(surface.MODULES)
 
 
 def test_every_test_named_for_a_situation_or_an_erratum_is_there() -> None:

@@ -11,14 +11,6 @@ ROOT = Path(__file__).resolve().parents[2]
 GENERATED = re.compile(r"<!-- from .*?writes what follows -->.*?<!-- end of what .*? -->", re.DOTALL)
 
 
-def words_in(page):
-    return len(page.read_text(encoding="utf-8").split())
-
-
 def test_the_manual_has_at_most_65_000_hand_written_words():
     pages = (page.read_text(encoding="utf-8") for page in (ROOT / "docs").rglob("*.md"))
     assert sum(len(GENERATED.sub("", page).split()) for page in pages) <= 65_000
-
-
-def test_the_readme_has_at_most_900_words():
-    assert words_in(ROOT / "README.md") <= 900

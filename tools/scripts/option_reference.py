@@ -1,8 +1,4 @@
-"""The page of options. `reference_tables.py` writes its index, which has the names of each command's arguments.
-
-This module is also a hook of MkDocs: in the site that `make docs` builds, each command gets a table with the defaults
-and the texts of `--help` in place of those names.
-"""
+"""The page of options, which `reference_tables.py` writes: each command's defaults and texts of `--help`."""
 
 from __future__ import annotations
 
@@ -14,7 +10,7 @@ from causalcast.cli.app import app
 from marked import table
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
+    from collections.abc import Iterator
 
 
 def commands(group: Any, prefix: str) -> Iterator[tuple[str, Any]]:
@@ -41,11 +37,6 @@ def default(argument: Any) -> str:
     return "" if is_unset else f"`{argument.default}`"
 
 
-def names(command: Any) -> str:
-    """Return a line with the names of a command's arguments."""
-    return ", ".join(f"`{usage(each).split()[0]}`" for each in command.params) + "\n"
-
-
 def meanings(command: Any) -> str:
     """Return a table of a command's arguments."""
     rows = []
@@ -56,17 +47,7 @@ def meanings(command: Any) -> str:
     return table(("Argument", "Default", "Meaning"), rows)
 
 
-def sections(describe: Callable[[Any], str]) -> str:
-    """Return a section for each command, with what `describe` says about it."""
+def sections() -> str:
+    """Return a section for each command, with the table of its arguments."""
     found = commands(typer.main.get_command(app), "causalcast")
-    return "\n".join(f"## `{name}`\n\n{describe(command)}" for name, command in found)
-
-
-def index() -> str:
-    """Return the sections as the repository keeps them."""
-    return sections(names)
-
-
-def on_page_markdown(markdown: str, **_: object) -> str:
-    """Return a page with the tables in place of the index. MkDocs calls this function for each page."""
-    return markdown.replace(index(), sections(meanings)) if markdown.startswith("# Options\n") else markdown
+    return "\n".join(f"## `{name}`\n\n{meanings(command)}" for name, command in found)

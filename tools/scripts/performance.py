@@ -222,8 +222,8 @@ class Headline(NamedTuple):
 HEADLINES = (
     Headline(
         "Among four members that send in bursts, a causal delivery costs {} times the CPU of nats-py with its server, "
-        "and {} times with a journal. Among fifty members without journals, at one message a second for each sender, "
-        "it costs {} times.",
+        "and {} times with a journal in the mode `interval`, which is not the default. Among fifty members without "
+        "journals, at one message a second for each sender, it costs {} times the CPU of NATS.",
         (
             Figure("delivery", "ratio_to_nats", FOUR_MEMBERS + "tcb-dynamic"),
             Figure("delivery", "ratio_to_nats", FOUR_MEMBERS + "tcb-dynamic, journal, interval"),

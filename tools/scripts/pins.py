@@ -13,7 +13,7 @@ import tomllib
 from install import BUILD_TOOLS, JAVA, OLDEST, PINS, ROOT
 
 DEVELOPERS_EXTRAS = ("dev", "docs")
-HEADER = "# Written by `make pins`; see CONTRIBUTING.md.\n"
+HEADER = "# Written by `make pins`; see RELEASING.md.\n"
 
 
 def requirements(*, for_developers: bool) -> list[str]:

@@ -213,7 +213,7 @@ def sections() -> Iterator[tuple[str, str, str]]:
     yield "research/references.md", "the works", works()
     yield "research/simulation.md", "the faults", variants(Fault, "fault")
     yield "research/simulation.md", "the workloads", variants(AnyWorkload, "workload")
-    yield "reference/options.md", "the commands", option_reference.index()
+    yield "reference/options.md", "the commands", option_reference.sections()
     yield "audit/trace.md", "the fields", fields("trace.TraceEvent", "Field")
     yield "audit/mapping.md", "the options", fields("audit.mapping.file.MappingOptions", "Key")
     yield "reference/limits.md", "the limits", bounds()

@@ -107,8 +107,9 @@ app = typer.Typer(
     name="causalcast",
     cls=_Program,
     help="""Causal broadcast by five published systems: TCB, PC-broadcast, CPTCast, VCube-PS and LoCaMu. Their
-    experiments run on Spark. Built on them are replicated data types for Python (`from causalcast import datatypes`), a
-    Redis-compatible store that takes writes at several sites, and an audit of any system's logs.""",
+    experiments run on Spark. Built on them are an MQTT broker (`node --mqtt`), replicated data types for Python
+    (`from causalcast import datatypes`), a Redis-compatible store that takes writes at several sites, and an audit of
+    any system's logs.""",
     add_completion=False,
     pretty_exceptions_enable=False,
     rich_markup_mode=None,

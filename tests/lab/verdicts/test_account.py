@@ -51,7 +51,8 @@ def test_formulas_are_counted_apart_from_measurements() -> None:
     answers = [ExperimentAnswer(name, (size(tolerance=limit),)) for name, limit in limits.items()]
     found = compare({"made": experiment(*answers)}, {"made": results(a_4=[1.0])}, everything=True)
     assert found.agreement == (
-        "Measurements that agree: 1 of 2, 1 from a single run. Formulas and worked examples: 1 of 1."
+        "We match 1 of 2 published measurements. For 1 of these matches we made only one run. "
+        "We match 1 of 1 formulas and worked examples."
     )
 
 
@@ -91,7 +92,7 @@ def test_a_run_that_is_not_comparable_counts_neither_way(limit: str) -> None:
     assert [(row.outcome, row.measured, row.account) for row in compared.rows] == [
         ("not comparable", 1.0, "Too short.")
     ] * 2
-    assert "agree: 0 of 0" in compared.agreement
+    assert "0 of 0 published measurements" in compared.agreement
     assert [claim.verdict for claim in claims(compared)] == ["not comparable"]
 
 

@@ -8,7 +8,7 @@ COMMAND_GROUPS: Final = {
     "Causal broadcast: the five systems": {
         "demo": "Run one conversation on all five, and compare them.",
         "stacks": "List the protocol stacks, or describe one.",
-        "node": "Run one member of a group, or a replica that keeps its data.",
+        "node": "Run one member of a group, a replica, or an MQTT broker.",
         "simulate": "Run a protocol stack in virtual time.",
         "explore": "Model-check every schedule of a small case.",
         "lab": "Run experiments, and compare them with published results.",

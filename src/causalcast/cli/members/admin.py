@@ -71,7 +71,8 @@ def found(
 ) -> None:
     """Bootstrap a group although some addresses of the `--join` list do not answer.
 
-    Run it for one node only, and only if the missing ones are in no group: two groups are never merged.
+    Run it for one node only. On TCB the missing ones must be in no group, because two groups of TCB never merge.
+    Two overlays merge when they meet.
 
     Exits with 2 if no node answers there, or it is a member already.
 

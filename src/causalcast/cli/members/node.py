@@ -144,7 +144,8 @@ def node(  # noqa: PLR0913, PLR0917 - the options of the command
     durability: Annotated[
         str,
         typer.Option(
-            help="`every-message`: sync for each message; `interval`: sync less often, which delays messages; "
+            help="`every-message`: sync at once, with one sync for all messages that wait; "
+            "`interval`: sync less often, which delays messages; "
             "`none`: no journal, even with --journal (the store's `none` keeps one)."
         ),
     ] = "every-message",

@@ -128,7 +128,7 @@ def simulate(  # noqa: PLR0913, PLR0917 - the options of the command
 
     - `causalcast simulate --stack unordered --messages 5 --delay uniform:1:99 --properties P3 --check p3.schedule`
 
-    - `causalcast simulate --replay build/p3.schedule`
+    - `causalcast simulate --replay p3.schedule`
     """
     if check is not None and replay is not None:
         raise CommandError("--replay judges its schedule as it is: leave out --check", 2)

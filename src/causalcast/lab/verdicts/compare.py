@@ -133,13 +133,19 @@ class PaperComparison(msgspec.Struct, frozen=True):
         formulas = [row.outcome for row in self.rows if row.is_judged and row.kind == FORMULA]
         agreeing = [row for row in simulated if row.outcome == "agree"]
         of_one_run = sum(row.repetitions == 1 for row in agreeing)
-        sentences = [f"Measurements that agree: {len(agreeing)} of {len(simulated)}, {of_one_run} from a single run."]
+        sentences = [
+            f"We match {len(agreeing)} of {len(simulated)} published measurements.",
+            f"For {of_one_run} of these matches we made only one run.",
+        ]
         if any(row.base_outcome for row in simulated):
             on_base = sum((row.base_outcome or row.outcome) == "agree" for row in simulated)
-            sentences.append(f"With the works' stated settings alone: {on_base}.")
+            sentences.append(f"Using only the settings that the works state, we match {on_base}.")
         if timed:
-            sentences.append(f"CPU times, Python against Erlang: {timed.count('agree')} of {len(timed)}.")
-        sentences.append(f"Formulas and worked examples: {formulas.count('agree')} of {len(formulas)}.")
+            sentences.append(
+                f"We match {timed.count('agree')} of {len(timed)} comparisons of CPU time, "
+                "ours in Python and theirs in Erlang."
+            )
+        sentences.append(f"We match {formulas.count('agree')} of {len(formulas)} formulas and worked examples.")
         return " ".join(sentences)
 
 

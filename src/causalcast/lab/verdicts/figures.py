@@ -96,15 +96,15 @@ def figures(comparison: PaperComparison) -> list[PrintedFigure]:
 
 
 def count(printed: Iterable[PrintedFigure]) -> str:
-    """Return a sentence that counts the figures in which all checks of a question agree."""
+    """Return two sentences that count the figures in which all checks of a question agree."""
     answers = [each.answers for each in printed if each.is_measured]
     counts = []
     for position in range(len(QUESTIONS)):
         words = [each[position].word for each in answers if each[position].asked]
         counts.append(f"{words.count('yes')} of {len(words)}")
     return (
-        f"Of the measured figures and tables that state them, {counts[0]} have the same winners throughout, "
-        f"{counts[1]} the same ratios, and {counts[2]} the same values."
+        f"The same system wins in {counts[0]} published figures and tables. "
+        f"The ratios match in {counts[1]}, and the values in {counts[2]}."
     )
 
 
