@@ -354,6 +354,17 @@ class Replica(ReplicaBase):
             problem = f"after {timeout} s the writes of {self.group.name} are not at {quorum}"
             raise TimeoutError(problem + (self._reached_machines() if machines else "")) from None
 
+    async def flush(self, timeout: float | None = None) -> None:
+        """Wait until as many members as are connected now have caught up with this member's writes.
+
+        Unlike `replicated`, this also counts members that do not hold the last name written. Raises `TimeoutError`.
+        """
+        self._require_no_batch("flush")
+        async with asyncio.timeout(timeout):
+            await self.wait_for_room()
+            self._host.send_anchor()  # it goes to all, whereas the last write may have few holders
+            await self.replicated(1 + self.status().connected)
+
     async def wait_for_room(self) -> None:
         """Wait until backpressure has ended. Await this method between the batches of a bulk load."""
         self._require_no_batch("wait_for_room")
@@ -429,6 +440,16 @@ class Replica(ReplicaBase):
         self._catch_up.stop()
         await self._host.stop(timeout, leave=False)
 
+    async def wait_closed(self) -> None:
+        """Wait until the replica has ended. If a failure has ended it, raise that, such as `EvictedError`."""
+        self._require_no_batch("wait_closed")
+        await self._host.finished.wait()
+        self._host.check_read()
+
+    async def prepare_leave(self, timeout: float | None = None) -> None:
+        """Hand all writes and held names over as `leave` does, but stay open. Raises `LastHolderError` likewise."""
+        await self._host.prepare_leave(timeout)
+
     async def leave(self, timeout: float | None = None, *, force: bool = False) -> None:
         """Leave the group for good, and close. Without `force`, first call `drop` for each held name.
 
@@ -436,7 +457,7 @@ class Replica(ReplicaBase):
         held name over, the replica stays and raises `LastHolderError`.
         """
         if not force:
-            await self._host.prepare_leave(timeout)
+            await self.prepare_leave(timeout)
         await self._leave(timeout, force=force)
 
     async def _leave(self, timeout: float | None, *, force: bool) -> None:

@@ -25,6 +25,11 @@ def test_a_value_is_printed_as_json(member):
     assert_one_line(run("get", member.group.address, "flag"), 1, "no value 'flag'", "'flags'")
 
 
+def test_a_held_name_is_refused(member):
+    member.hold("eu")
+    assert_one_line(run("get", member.group.address, "eu"), 2, "only by its holders")
+
+
 def test_changes_are_printed_as_they_come(member):
     with running([COMMAND, "get", member.group.address, "count", "--watch"], stdout=subprocess.PIPE) as process:
         assert process.stdout.readline() == b"null\n"

@@ -243,6 +243,21 @@ def test_a_threaded_service_has_every_method_of_an_async_one_with_the_same_param
         assert inspect.signature(blocking).parameters == inspect.signature(awaited).parameters
 
 
+def test_a_replica_hands_its_writes_over_and_stays_open_until_it_is_closed() -> None:
+    with ThreadPoolExecutor(1) as pool, SyncReplica(datatypes.open("a", listen=ANY_PORT)) as a:
+        with SyncReplica(datatypes.open("b", listen=ANY_PORT, join=a.group.address)) as b:
+            waiting = pool.submit(b.wait_closed)
+            b.hold("eu")
+            a.hold("eu")
+            b["eu"] = 1
+            b.flush(PATIENCE_S)
+            assert a["eu"] == 1
+            b.prepare_leave()
+            assert not b.held
+            assert not waiting.done()
+        assert waiting.result(PATIENCE_S) is None
+
+
 def test_a_threaded_service_follows_changes_migrates_and_evicts(tmp_path) -> None:
     first, second = (f"127.0.0.1:{free_range(2)[0]}" for _ in range(2))
     with ThreadPoolExecutor(1) as reader, SyncReplica(datatypes.worker(tmp_path / "1", listen=first)) as replica:

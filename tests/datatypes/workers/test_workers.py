@@ -221,6 +221,25 @@ def test_lost_edits_of_texts_and_sequences_find_their_places(cluster, start) -> 
     assert not b.lost
 
 
+@pytest.mark.parametrize("is_back", [True, False])
+def test_wait_closed_outlasts_an_eviction_and_ends_with_the_close(cluster, start, is_back: bool) -> None:
+    a, b = start("ab", join="ab")
+    waiting = internals.loop_of(cluster).create_task(b.wait_closed())
+    evict(cluster, a, b.counter("n").increment)
+    cluster.heal()
+
+    async def close() -> None:
+        while not b.group.evicted:
+            await asyncio.sleep(0.0001)
+        if is_back:
+            await b.replicated(2)
+        assert not waiting.done()
+        await b.close()
+        await asyncio.wait_for(waiting, 1)
+
+    cluster.run(close())
+
+
 def test_replicated_waits_through_an_eviction(cluster, start) -> None:
     a, b = start("ab", join="ab")
     evict(cluster, a, b.counter("n").increment)

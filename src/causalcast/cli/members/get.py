@@ -76,12 +76,12 @@ async def _print(follower: Follower, name: str, *, watch: bool) -> None:
                 return
             with suppress(TimeoutError):
                 await asyncio.wait_for(changed.wait(), 1)
-            follower._host.check_open()
+            follower.check_open()
 
 
 def _line_of(follower: Follower, name: str, *, may_be_absent: bool) -> str:
     """Return a value as JSON. Raises `CommandError` if it is missing or held."""
-    if name in follower._host.document.storage.reserved:
+    if name in follower.held_elsewhere:
         raise CommandError(f"{name!r:.80} is kept only by its holders; use `causalcast node --hold --export`", 2)
     if name not in follower and not may_be_absent:
         known = ", ".join(f"{each!r:.40}" for each in follower.keys()[:10]) or "none"

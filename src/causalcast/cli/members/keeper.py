@@ -40,9 +40,7 @@ class Keeper(NamedTuple):
                 await replica.hold(name)
             if self.load is not None:
                 count = await replica.load(self.load)
-                await replica.wait_for_room()
-                replica._host.send_anchor()  # it goes to all, whereas the last value may have few holders
-                await replica.replicated(1 + replica.group.status().connected)
+                await replica.flush()
                 print(f"causalcast: loaded {count:,} values from {self.load}", file=sys.stderr)
             if self.export is not None:
                 count = await replica.export(self.export)
@@ -52,8 +50,7 @@ class Keeper(NamedTuple):
                     more = " and more" if lacking[SHOWN_NAMES:] else ""
                     print(f"causalcast: the export lacks {names}{more}, for holders only: give --hold", file=sys.stderr)
             if self.load is None and self.export is None:
-                await replica._host.finished.wait()
-                replica._host.check_read()
+                await replica.wait_closed()
         except EvictedError:
             return  # the node says so, with its own status
 
@@ -62,7 +59,7 @@ class Keeper(NamedTuple):
         while True:
             await asked.wait()
             try:
-                return await self.replica._host.prepare_leave(None)
+                return await self.replica.prepare_leave()
             except LastHolderError as error:
                 print(f"causalcast: does not leave: {error}", file=sys.stderr)
                 asked.clear()

@@ -114,6 +114,15 @@ class Follower(ReplicaBase):
         """The name of the member that serves this follower now; empty if none does. Any thread may read it."""
         return member_name(self._host.member)
 
+    @property
+    def held_elsewhere(self) -> frozenset[str]:
+        """The top-level names that only their holders keep, and that this copy therefore lacks."""
+        return frozenset(self._document.storage.reserved)
+
+    def check_open(self) -> None:
+        """Raise the failure that has ended this follower, or `GroupClosedError` if it is closed."""
+        self._host.check_open()
+
     def why_not_ready(self) -> str:
         """Readiness check: return why this follower has had no member for 15 s or is not open, or else "".
 

@@ -366,6 +366,10 @@ class SyncReplica(SharedMap):
         """See `Replica.replicated`."""
         self._runner.wait(lambda: self._inner.replicated(members, timeout, machines=machines))
 
+    def flush(self, timeout: float | None = None) -> None:
+        """See `Replica.flush`."""
+        self._runner.wait(lambda: self._inner.flush(timeout))
+
     def export(self, file: str | os.PathLike[str]) -> int:
         """See `Replica.export`."""
         return self._runner.wait(lambda: self._inner.export(file))
@@ -382,12 +386,26 @@ class SyncReplica(SharedMap):
         """Close the replica and end its thread. Every later call raises `GroupClosedError`."""
         self._runner.close(lambda: self._inner.close(timeout))
 
+    def wait_closed(self) -> None:
+        """See `Replica.wait_closed`."""
+
+        async def wait() -> None:
+            await self._inner.wait_closed()
+            self._inner._host.check_open()  # this raises, so the runner waits again if only a fork has closed it
+
+        with suppress(GroupClosedError):
+            self._runner.wait(wait)
+
+    def prepare_leave(self, timeout: float | None = None) -> None:
+        """See `Replica.prepare_leave`."""
+        self._runner.wait(lambda: self._inner.prepare_leave(timeout))
+
     def leave(self, timeout: float | None = None, *, force: bool = False) -> None:
         """See `Replica.leave`."""
         if isinstance(self._runner, FollowerRunner):
             self._runner.wait(self._inner.leave)  # which raises
         if not force:  # a refusal must leave the replica open
-            self._runner.wait(lambda: self._inner._host.prepare_leave(timeout))
+            self.prepare_leave(timeout)
         self.start()._runner.close(lambda: self._inner._leave(timeout, force=force))
 
     def _carry(self, function: Callable[_P, _T], *args: _P.args, **kwargs: _P.kwargs) -> _T:

@@ -171,6 +171,12 @@ class Worker(Replica):
         await self._stop(timeout, leave=False)
         self._forget_presence()
 
+    async def wait_closed(self) -> None:
+        """As `Replica.wait_closed`. An eviction does not end a worker, which opens again."""
+        await Replica.wait_closed(self)
+        while self._host.reopens or not self._host.ended:
+            await self._when_open(lambda: Replica.wait_closed(self), None)
+
     async def hold(self, name: str, *, anew: bool = False) -> None:
         """As `Replica.hold`, for this slot's present member alone. For all workers, give `holds` to `worker`."""
         await super().hold(name, anew=anew)
