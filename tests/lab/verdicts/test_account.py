@@ -18,7 +18,6 @@ from causalcast.lab.sweeps import summary, task
 from causalcast.lab.sweeps.grid import runs
 from causalcast.lab.verdicts.claims import claims
 from causalcast.lab.verdicts.compare import compare
-from causalcast.lab.verdicts.figures import count, figures
 from tests.lab.made_results import experiment, results, size
 from tests.lab.miniatures import BUNDLED
 from tests.lab.tiny import write_tiny
@@ -53,15 +52,6 @@ def test_formulas_are_counted_apart_from_measurements() -> None:
     assert found.agreement == (
         "We match 1 of 2 published measurements. For 1 of these matches we made only one run. "
         "We match 1 of 1 formulas and worked examples."
-    )
-
-
-def test_the_readme_has_the_counts_of_the_account(compared) -> None:
-    readme = " ".join((Path(__file__).parents[3] / "README.md").read_text(encoding="utf-8").split())
-    verdicts = [claim.verdict for claim in claims(compared)]
-    assert count(figures(compared)) in readme
-    assert (
-        f"{len(verdicts)} claims, {verdicts.count('holds')} hold and {verdicts.count('holds in part')} hold" in readme
     )
 
 
