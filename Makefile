@@ -1,5 +1,6 @@
 # `make help` lists what there is. Everything is installed in .venv; a stamp in it per set of extras keeps set-up from
-# being repeated until pyproject.toml or constraints.txt changes.
+# being repeated until pyproject.toml or constraints.txt changes. No target changes the system, unless CAUSALCAST_APT=1
+# lets it install missing programs with apt-get.
 
 .DEFAULT_GOAL := help
 # Two installs into .venv must not overlap, so only the steps named after $(TOGETHER) run in parallel.
@@ -7,7 +8,7 @@ ifndef PARALLEL
 .NOTPARALLEL:
 endif
 TOGETHER := --no-print-directory --jobs=4 PARALLEL=1
-.PHONY: help compile test-pure demo demo-gossip demo-pubsub demo-store conformance chaos simulate simulate-planted simulate-mutants simulate-unreached fuzz test test-all test-thorough test-quick test-beside test-outside test-oldest test-newest test-spark pins lint bench bench-audit docs dist java browser clean
+.PHONY: help compile test-pure demo demo-gossip demo-pubsub demo-store conformance chaos simulate simulate-planted simulate-mutants simulate-unreached fuzz test test-full test-selection test-all test-thorough test-quick test-beside test-outside test-oldest test-newest test-spark pins lint bench bench-audit docs dist java browser clean
 
 VENV := .venv
 BIN := $(VENV)/bin
@@ -31,8 +32,7 @@ demo-store: $(VENV)/.has-clients compile ## Celery, a rate limiter, sessions and
 	@$(BIN)/python -m demo.store
 
 conformance: $(VENV)/.has-dev $(VENV)/.has-clients $(VENV)/.has-redis build/node/package.json build/arq compile ## The audit on RabbitMQ and Celery; the web examples on real servers; MQTT under real clients; the store under real clients and the suites of Redis, redis-py and nine libraries (Debian 12, tclsh, npm, Maven, Go, unshare, ip, micromamba, mosquitto-clients)
-	@$(BIN)/python tools/scripts/sidekiq.py
-	@$(BIN)/python tools/scripts/rabbitmq.py
+	@$(BIN)/python tools/scripts/system_packages.py sidekiq rabbitmq
 	@$(BIN)/python tools/scripts/validators.py
 	$(BIN)/pytest -n 3 --dist loadfile tools/conformance
 	$(BIN)/python -m conformance.redis_suite
@@ -68,18 +68,30 @@ fuzz: $(VENV)/.has-dev ## Coverage-guided fuzzing of what members read from the 
 	@$(BIN)/python -m fuzz --seconds $(if $(filter command line environment,$(origin SECONDS)),$(SECONDS),60)
 	@$(BIN)/python -m fuzz.core --seconds $(if $(filter command line environment,$(origin SECONDS)),$(SECONDS),60)
 
-test: $(VENV)/.has-tools ## The gate: lint, types, import contracts and the tests
-	@$(MAKE) --silent $(TOGETHER) $(VENV)/.has-dev $(VENV)/.has-programs compile
+test: $(VENV)/.has-dev $(VENV)/.has-java ## The short run: ruff, the quick tests, and each part from end to end; it needs only Python
+	$(BIN)/ruff check
+	$(BIN)/ruff format --check
+	@$(MAKE) --no-print-directory test-quick
+
+# Three workers keep two cores busy, since tests with child processes also wait.
+test-quick: $(VENV)/.has-dev $(VENV)/.has-java ## The short run's tests alone; TESTS=tests/runtime for a part
+	CAUSALCAST_PURE=1 $(BIN)/pytest --short -n 3 --dist worksteal $(TESTS)
+
+test-selection: $(VENV)/.has-dev ## Renew the list of tests that the short run leaves out, from the times of the last test-full or TIMES=FILE
+	@$(BIN)/python -m tests.selection.renew $(TIMES)
+
+test-full: $(VENV)/.has-programs $(VENV)/.has-tools ## The full gate: lint, types, import contracts, the compiled core and all tests (Chromium, Redis, NATS)
+	@$(MAKE) --silent $(TOGETHER) $(VENV)/.has-dev compile
 	@$(MAKE) --silent $(VENV)/.has-java
 	$(BIN)/ruff check
 	@$(MAKE) $(TOGETHER) test-all test-beside
 
-# Three workers keep two cores busy, since tests with child processes also wait.
+MEASURED := build/test-times.jsonl
 test-all: $(VENV)/.has-dev $(VENV)/.has-java $(VENV)/.has-programs
-	$(BIN)/pytest -n 3 --dist worksteal --durations=20
+	$(BIN)/pytest -n 3 --dist worksteal --durations=20 --times=$(MEASURED)
 
-test-thorough: ## The gate with all examples and large cases, chaos and fuzzing; the oldest libraries; the store as plain Python
-	CAUSALCAST_THOROUGH=1 PYTEST_TIMEOUT=3600 $(MAKE) --no-print-directory test
+test-thorough: ## The full gate with all examples and large cases, chaos and fuzzing; the oldest libraries; the store as plain Python
+	CAUSALCAST_THOROUGH=1 PYTEST_TIMEOUT=3600 $(MAKE) --no-print-directory test-full MEASURED=build/thorough-times.jsonl
 	@$(MAKE) --no-print-directory test-oldest test-pure
 
 # Only these tests meet code that exists twice, or that the plain build runs in another way.
@@ -97,9 +109,6 @@ test-pure: $(VENV)/.has-dev $(VENV)/.has-programs ## The store's tests with its 
 
 compile: $(VENV)/.has-tools ## Compile the store's core, if there is a C compiler
 	@$(BIN)/python tools/scripts/compile_store.py
-
-test-quick: $(VENV)/.has-dev ## The tests that start neither a child process nor Spark; TESTS=tests/runtime for a part
-	$(BIN)/pytest --quick -n auto --dist worksteal $(TESTS)
 
 # A few tests for each library that users install.
 OLDEST_TESTS := tests/audit/engine/test_engines.py::test_a_violation_is_shown_with_status_1_and_a_report \
@@ -145,7 +154,7 @@ NEWEST_PYTHON = $(firstword $(foreach minor,19 18 17 16 15 14 13 12 11,$(shell p
 UNCLOSED := ignore::ResourceWarning 'ignore:Exception ignored .* <function _SelectorTransport'
 # Hypothesis warns about its own generator on Python 3.15.
 OF_HYPOTHESIS := 'ignore:It looks like `register_random` was passed'
-test-newest: ## The quick tests on the newest Python on the PATH and the newest libraries, with warnings as errors
+test-newest: ## The tests without child processes on the newest Python on the PATH and the newest libraries, with warnings as errors
 	$(NEWEST_PYTHON) -m venv --clear build/newest
 	@LUPA_WITH_LUA_DLOPEN=true build/newest/bin/python -m pip install --quiet --disable-pip-version-check -e '.[dev,speed]'
 	build/newest/bin/python -m pytest --quick -n auto --dist worksteal $(TESTS) \
@@ -157,8 +166,8 @@ dist: $(VENV)/.has-dev $(VENV)/.has-redis $(VENV)/.has-java ## Build the sdist a
 java: $(VENV)/.has-audit ## Find or install a Java for Spark
 	@$(BIN)/python tools/scripts/java.py
 
-browser: $(VENV)/.has-dev ## Find or install a browser for the tests of the report
-	@$(BIN)/python tools/scripts/browser.py
+browser: $(VENV)/.has-dev ## Find a browser for the tests of the report; CAUSALCAST_APT=1 installs one
+	@$(BIN)/python tools/scripts/system_packages.py chromium
 
 clean: ## Remove what the targets made, except .venv
 	rm -rf build dist site .pytest_cache .mypy_cache .ruff_cache .import_linter_cache .hypothesis
@@ -191,10 +200,8 @@ $(VENV)/.has-java: $(VENV)/.has-audit
 	@$(BIN)/python tools/scripts/java.py
 	@touch $@
 
-$(VENV)/.has-programs: $(VENV)/.has-python tools/scripts/nats_server.py
-	@$(BIN)/python tools/scripts/browser.py
-	@$(BIN)/python tools/scripts/redis_server.py
-	@$(BIN)/python tools/scripts/nats_server.py
+$(VENV)/.has-programs: $(VENV)/.has-python tools/scripts/system_packages.py
+	@$(BIN)/python tools/scripts/system_packages.py chromium redis nats
 	@touch $@
 
 $(VENV)/.has-store: $(VENV)/.has-tools pyproject.toml
@@ -214,5 +221,5 @@ build/arq: $(VENV)/.has-python
 	@$(BIN)/python -m pip install --quiet --disable-pip-version-check --no-deps --upgrade --target $@ arq==0.28.0
 
 $(VENV)/.has-redis: $(VENV)/.has-python
-	@$(BIN)/python tools/scripts/redis_server.py
+	@$(BIN)/python tools/scripts/system_packages.py redis
 	@touch $@

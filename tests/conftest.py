@@ -1,4 +1,4 @@
-"""Settings of all tests: limits, quick and repeated runs, the fork server, their order, and less garbage collection."""
+"""Settings of all tests: limits, their selection and order, repeated runs, the fork server, and garbage collection."""
 
 import contextlib
 import fcntl
@@ -6,6 +6,7 @@ import functools
 import gc
 import os
 import random
+import signal
 from collections import defaultdict
 from pathlib import Path
 
@@ -17,10 +18,12 @@ from harness import fork_server
 from harness.limits import set_limits
 from harness.processes import RunError
 from harness.releases import CLIENTLESS_RELEASE, FORMAT_2_RELEASE, FORMAT_3_RELEASE, LAST_RELEASE, environment_of
-from tests import outside
+from tests import outside, timeouts
 from tests.effort import GATE_SEED, SEED, THOROUGH, sample
-from tests.quick import Quick
+from tests.quick import SkipOnStart
 from tests.repeat import Repeat
+from tests.selection.short import Short, WithoutSystemPrograms
+from tests.selection.times import Times
 
 GC_THRESHOLD = 20_000
 """Allocations between two collections; with Python's 700 the simulations spend much of their time in them."""
@@ -49,6 +52,8 @@ def limits(monkeypatch):
 
 
 def pytest_addoption(parser):
+    parser.addoption("--short", action="store_true", help="run only the tests of `make test`")
+    parser.addoption("--times", type=Path, metavar="FILE", help="write each test's cost, for `make test-selection`")
     parser.addoption("--quick", action="store_true", help="skip the tests that start child processes or Spark")
     parser.addoption("--outside", action="store_true", help="run only the tests on files outside the repository")
     parser.addoption("--repeat", type=int, metavar="N", help="run each test N times, with uneven waits and disks")
@@ -80,10 +85,19 @@ def pytest_configure(config):
     os.environ.setdefault("OPENBLAS_NUM_THREADS", "1")  # its idle threads spin at each import of NumPy
     if config.getoption("outside") and (missing := [str(each) for each in outside.FOLDERS if not each.is_dir()]):
         raise pytest.UsageError(f"the tests on outside files need the folders {', '.join(missing)}")
+    if signal.getsignal(signal.SIGINT) == signal.SIG_IGN:
+        # A shell's background job ignores SIGINT, and so would the children that tests stop with it.
+        signal.signal(signal.SIGINT, signal.default_int_handler)
+    config.pluginmanager.register(timeouts)
+    if config.getoption("short"):
+        config.pluginmanager.register(Short(config), "short")
+        config.pluginmanager.register(WithoutSystemPrograms())
+    if file := config.getoption("times"):
+        config.pluginmanager.register(Times(config, file), "times")
     if runs := config.getoption("repeat"):
         config.pluginmanager.register(Repeat(runs))
     if config.getoption("quick"):
-        config.pluginmanager.register(Quick())
+        config.pluginmanager.register(SkipOnStart())
     else:
         ending = contextlib.ExitStack()
         ending.enter_context(fork_server.serving())
@@ -116,10 +130,14 @@ def pytest_itemcollected(item):
 
 @pytest.hookimpl(trylast=True)
 def pytest_collection_modifyitems(config, items):
-    unwanted = {item for item in items if not is_wanted(item)}
-    unwanted |= beyond_the_sample([item for item in items if item not in unwanted])
-    config.hook.pytest_deselected(items=[item for item in items if item in unwanted])
-    items[:] = [item for item in items if item not in unwanted]
+    wanted = [item for item in items if is_wanted(item)]
+    unsampled = beyond_the_sample(wanted)
+    if times := config.pluginmanager.get_plugin("times"):
+        times.note_cases(wanted, unsampled)
+    short = config.pluginmanager.get_plugin("short")
+    chosen = short.choose(wanted, unsampled) if short else set(wanted) - unsampled
+    config.hook.pytest_deselected(items=[item for item in items if item not in chosen])
+    items[:] = [item for item in items if item in chosen]
     if hasattr(config, "workerinput"):
         order_for_workers(items, config.workerinput["workercount"])
 

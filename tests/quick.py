@@ -5,37 +5,34 @@ Spark's JVM and the browser are child processes too.
 
 from __future__ import annotations
 
-import sys
-from multiprocessing.process import BaseProcess
-
 import pytest
 
-STARTS = frozenset({"subprocess.Popen", "os.fork", "os.forkpty", "os.posix_spawn", "os.system"})
-"""Python's audit events for a new process. `multiprocessing` can start one without any of them."""
+from tests import child_starts
 
 
-class Quick:
-    """The plugin. It spares collection and pytest's own workers."""
+class SkipOnStart:
+    """The plugin. It spares collection and pytest's own workers. A subclass may refuse only some commands."""
+
+    reason = "starts a child process"
 
     def __init__(self):
-        self._testing = False
         self._refused = False
-        sys.addaudithook(self._audit)
 
-    def _audit(self, event, _):
-        if event in STARTS and self._testing:
+    def refuses(self, command):
+        return True
+
+    def check(self, command):
+        if self.refuses(command):
             self._skip()
 
     def _skip(self):
         self._refused = True
-        pytest.skip("starts a child process")
+        pytest.skip(self.reason)
 
     @pytest.hookimpl(wrapper=True)
     def pytest_runtest_protocol(self):
         self._refused = False
-        with pytest.MonkeyPatch.context() as patch:
-            patch.setattr(self, "_testing", True)
-            patch.setattr(BaseProcess, "start", self._skip)
+        with child_starts.watching(self.check):
             return (yield)
 
     @pytest.hookimpl(wrapper=True)

@@ -1,6 +1,7 @@
 """The fixtures of the audit's tests: `command`, and Spark.
 
 One small Spark session for all audit tests of a worker, started when the first of them needs it; or none at all.
+After a time-out the next test gets a new one: see `tests.timeouts`.
 
 With `CAUSALCAST_TEST_SPARK=connect` it is a session on a Connect server of its own. `-m spark` selects these tests.
 """
@@ -21,6 +22,7 @@ from causalcast.audit.engine.session import is_connect, spark_session
 from tests.audit import internals
 from tests.audit.foreign_traces import write_jsonl
 from tests.cli.command import main_in_process
+from tests.timeouts import has_timed_out
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -55,7 +57,7 @@ def spark(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SparkSession]:
 
 
 @pytest.fixture
-def afar(spark: SparkSession) -> Iterator[SparkSession]:
+def afar(spark: SparkSession, request: pytest.FixtureRequest) -> Iterator[SparkSession]:
     """A session of Spark Connect for the audits of one test. Its server is the shared JVM, which saves a start."""
     with contextlib.ExitStack() as stack:
         if not is_connect(spark) and release() >= (4, 0):  # PySpark 3.5 comes without the server
@@ -63,6 +65,8 @@ def afar(spark: SparkSession) -> Iterator[SparkSession]:
             stack.enter_context(mock.patch.dict(os.environ))
             spark = stack.enter_context(internals.connected(f"sc://127.0.0.1:{port}"))
         yield stack.enter_context(spark_session(None, spark))
+        if has_timed_out(request.node) and is_connect(spark):
+            spark.client.set_retry_policies([])  # its server is dead, and the session's end would try for ten minutes
 
 
 @pytest.fixture(params=["audit", "watch"])

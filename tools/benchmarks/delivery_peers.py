@@ -71,7 +71,7 @@ def nats_server() -> Iterator[NatsServer]:
     """Run a server on loopback, with its default settings."""
     program = shutil.which("nats-server") or shutil.which("nats-server", path="/usr/sbin")
     if program is None:
-        raise SystemExit("there is no nats-server: `python tools/scripts/nats_server.py` installs it")
+        raise SystemExit("there is no nats-server: install it (Debian: apt-get install nats-server)")
     port = free_port()
     with running([program, "-a", HOST, "-p", str(port)], stderr=subprocess.PIPE, text=True) as server:
         if not any("Server is ready" in line for line in server.stderr or ()):

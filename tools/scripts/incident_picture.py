@@ -13,9 +13,9 @@ from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Final
 
-from browser import BROWSERS
 from causalcast.audit import run_audit
 from causalcast.version import __version__
+from system_packages import BROWSERS
 
 ROOT: Final = Path(__file__).resolve().parents[2]
 EXAMPLE: Final = ROOT / "examples" / "audit" / "incident"

@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import os
 import re
-import shutil
 import subprocess
 import sys
 import time
@@ -110,24 +109,6 @@ def _logged(command: list[str], log: TextIO, progress: Progress) -> bool:
             if line.strip() and not line.startswith("Requirement already"):
                 progress.show(line.strip()[:WIDTH])
     return installer.returncode == 0
-
-
-def apt_install(*packages: str) -> bool:
-    """Run apt-get as root, or through sudo where that asks for no password."""
-    apt = shutil.which("apt-get")
-    if apt is None:
-        return False
-    root = [] if os.geteuid() == 0 else ["sudo", "-n"]
-    print(f"Installing {' '.join(packages)} ...", file=sys.stderr)
-    environment = os.environ | {"DEBIAN_FRONTEND": "noninteractive"}
-    for step in (["update"], ["install", "--yes", "--no-install-recommends", *packages]):
-        try:
-            done = subprocess.run([*root, apt, "-qq", *step], env=environment, check=False, stdout=subprocess.DEVNULL)
-        except OSError:
-            return False
-        if done.returncode != 0:
-            return False
-    return True
 
 
 def main() -> int:

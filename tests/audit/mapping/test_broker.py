@@ -30,7 +30,7 @@ RECORDED = SAMPLES / "nats"
 @pytest.fixture(scope="module")
 def url() -> Iterator[str]:
     program = shutil.which("nats-server") or shutil.which("nats-server", path="/usr/sbin")
-    assert program, "no nats-server: `make test` installs it"
+    assert program, "no nats-server: install it (Debian: apt-get install nats-server)"
     port = free_port()
     with SyncChild([program, "-a", HOST, "-p", str(port)], stderr=subprocess.PIPE, text=True) as server:
         try:

@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import re
 from importlib.resources import files
-from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import msgspec
 import pytest
@@ -21,6 +20,9 @@ from causalcast.lab.verdicts.compare import compare
 from tests.lab.made_results import experiment, results, size
 from tests.lab.miniatures import BUNDLED
 from tests.lab.tiny import write_tiny
+
+if TYPE_CHECKING:
+    from pathlib import Path
 
 PLOT = Plot("1", "t", "size", "nodes", "mean", series=("stack",), log_y=True)
 
