@@ -1,4 +1,4 @@
-"""The random commands of `make test` get the replies of Redis 7.4, which the store names, and of current servers."""
+"""The random commands of the gate get the replies of Redis 7.4, which the store names, and of current servers."""
 
 from __future__ import annotations
 

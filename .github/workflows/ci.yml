@@ -1,0 +1,68 @@
+name: CI
+
+on:
+  push:
+    branches: [main]
+  pull_request:
+  schedule:
+    - cron: "17 2 * * *"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  short:
+    if: github.event_name != 'schedule'
+    strategy:
+      fail-fast: false
+      matrix:
+        os: [ubuntu-latest, macos-latest]
+        # The oldest Python, and the newest for which the libraries in constraints.txt have wheels.
+        python: ["3.11", "3.14"]
+    runs-on: ${{ matrix.os }}
+    timeout-minutes: 20
+    steps:
+      - uses: actions/checkout@v5
+      - uses: actions/setup-python@v6
+        id: python
+        with:
+          python-version: ${{ matrix.python }}
+      - run: make test PYTHON="${{ steps.python.outputs.python-path }}"
+      # The virtual event loop overrides private parts of asyncio, which differ between versions.
+      - run: .venv/bin/pytest --quick tests/testing
+
+  full:
+    if: github.event_name != 'schedule'
+    runs-on: ubuntu-latest
+    timeout-minutes: 120
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0 # the tests take earlier releases from the history
+      - uses: actions/setup-python@v6
+        id: python
+        with:
+          python-version: "3.11"
+      - run: .ci/run
+        env:
+          PYTHON: ${{ steps.python.outputs.python-path }}
+
+  simulate:
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    runs-on: ubuntu-latest
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0
+      - uses: actions/setup-python@v6
+        id: python
+        with:
+          python-version: "3.11"
+      - run: make simulate CAUSALCAST_APT=1 PYTHON="${{ steps.python.outputs.python-path }}"
+      - uses: actions/upload-artifact@v5
+        if: failure()
+        with:
+          name: failed-seeds
+          path: build/simulate
