@@ -1,7 +1,8 @@
-"""The demonstration's second table: the five systems among 200 simulated members, swept and measured on Spark."""
+"""The demonstration's second table: the five systems among 100 simulated members, swept and measured on Spark."""
 
 from __future__ import annotations
 
+from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from causalcast.demo.stage import DemoError
@@ -10,13 +11,12 @@ from causalcast.lab.steps import SweepPlan
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
-    from pathlib import Path
 
     from pyspark.sql import SparkSession
 
     from causalcast.demo.stage import System
 
-EXPERIMENT: Final = "five-systems"
+EXPERIMENT: Final = str(Path(__file__).with_name("large-group.toml"))
 SMALL_BYTES: Final = 100
 LARGE_BYTES: Final = 100_000
 _COLUMNS: Final = (
@@ -28,7 +28,8 @@ _COLUMNS: Final = (
 )
 """Each column's heading, payload, metric, statistic and scale. Without a payload, it has the least value of both."""
 HEADINGS: Final = ("system", *(heading for heading, *_ in _COLUMNS))
-TITLE: Final = "The same systems among 200 simulated members"
+TITLE: Final = "The same systems among 100 simulated members"
+SETTING: Final = "Links of 10 to 30 ms, and 100 Mb/s for each member."
 
 
 def measure(spark: SparkSession, out: Path, systems: Sequence[System]) -> list[tuple[str, ...]]:

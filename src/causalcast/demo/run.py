@@ -19,12 +19,13 @@ from causalcast.demo import large_group
 from causalcast.demo.network import HIGH_SECONDS, LOW_SECONDS, SLOW, SLOW_FACTOR
 from causalcast.demo.stage import CONTROL, SYSTEMS, DemoError, judges_prices, perform
 from causalcast.demo.workload import MEMBERS, SCRIPT
-from causalcast.lab import events, measure_page, measuring
+from causalcast.lab import events, frames, measure_page, measuring
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
     from pathlib import Path
 
+    from pyspark.sql import SparkSession
     from rich.console import Console
 
     from causalcast.audit.result import AuditResult
@@ -37,6 +38,11 @@ OVERLOADED_SECONDS: Final = 0.005
 """If more than a tenth of the members' timers came later than this, the machine was too busy to measure latency."""
 SHOWN: Final = ("latency_ns", "rmr", "metadata_bytes")
 """The metrics of the table and the page."""
+TITLE: Final = "The same conversation, the same network"
+ABOUT_PRICES: Final = (
+    "The five members also publish option prices and derive theoretical prices from them, and a reader compares their "
+    "tags to ignore a theoretical price whose option has changed meanwhile."
+)
 HEADINGS: Final = (
     "system",
     "verdict",
@@ -121,17 +127,23 @@ def demonstrate(out: Path, plan: TalkPlan, console: Console) -> bool:
     step("starting Spark")
     with spark_session(None) as spark:
         judged, found = judge_and_measure(runs, step)
+        rows = [each.cells() for each in figures_of(judged, found)]
+        console.print(_table(rows))
+        notes = _overload(runs)
+        for note in notes:
+            say(note, "yellow")
         step("simulating a large group")
         large = large_group.measure(spark, out / "lab", SYSTEMS)
-    rows = [each.cells() for each in figures_of(judged, found)]
-    notes = _overload(runs)
+    tables = {
+        TITLE: [HEADINGS, *rows],
+        f"{large_group.TITLE}. {large_group.SETTING}": [large_group.HEADINGS, *large],
+    }
     page = out / "demo.html"
-    html = measure_page.to_html("Five systems, one conversation", found, [setting, *notes], [HEADINGS, *rows])
+    about_charts = "The charts show this conversation, and not the simulated group."
+    html = measure_page.to_html("Five systems, one conversation", found, [setting, about_charts, *notes], tables)
     page.write_text(html, encoding="utf-8")
-    console.print(_table(rows))
-    for note in notes:
-        say(note, "yellow")
     console.print(_table_of_large_group(large))
+    say(f"\n{ABOUT_PRICES}\n")
     console.print(_table_of_tags([each for each in judged if judges_prices(each.run.system)]))
     _show_disorder(judged[-1], say, console.width)
     say(f"\nCharts: {page}\nThe audit's reports: {out / 'STACK' / 'audit' / 'report.html'}")
@@ -156,11 +168,7 @@ def judge_and_measure(
             write_report(audit, run.folder / "audit" / "report.html")
             judged.append(JudgedRun(run, audit))
         step("measuring")
-        parts = (
-            events(spark, run.folder / "traces", run.folder / "links").withColumn("run", sql.lit(run.system.title))
-            for run in runs
-        )
-        rows = functools.reduce(DataFrame.unionByName, parts).coalesce(1)
+        rows = _events_of(spark, runs)
         metrics = [metric for metric in measuring.DISTRIBUTIONS if metric.name in SHOWN]
         found = measuring.distributions(rows, ["run"], metrics)
     for why in found.missing.values():
@@ -169,6 +177,20 @@ def judge_and_measure(
     for table in found.tables.values():
         table.sort(key=lambda row: titles.index(row["run"]))
     return judged, found
+
+
+def _events_of(spark: SparkSession, runs: Sequence[Performance]) -> DataFrame:
+    """Return the events of all runs, with each system's title as `run`."""
+    parts = []
+    for run in runs:
+        part = events(spark, run.folder / "traces", run.folder / "links")
+        for metric in SHOWN:
+            frames.require(part, metric)
+        parts.append(part.withColumn("run", sql.lit(run.system.title)))
+    rows = functools.reduce(DataFrame.unionByName, parts).coalesce(1)
+    # Each part knew its kinds of rows without a job. The union would need one for each kind.
+    frames.remember_kinds(rows, ("broadcast", "deliver", "send"))
+    return rows
 
 
 def figures_of(judged: Sequence[JudgedRun], found: measuring.Measurement) -> list[SystemFigures]:
@@ -200,7 +222,7 @@ def _overload(runs: Sequence[Performance]) -> list[str]:
 
 
 def _table(rows: Sequence[Sequence[str]]) -> Table:
-    table = Table(title="The same conversation, the same network")
+    table = Table(title=TITLE)
     for position, heading in enumerate(HEADINGS):
         table.add_column(heading, justify="right" if position > 1 else "left", no_wrap=position < 2)
     for title, verdict, *figures in rows:
@@ -209,7 +231,7 @@ def _table(rows: Sequence[Sequence[str]]) -> Table:
 
 
 def _table_of_large_group(rows: Sequence[Sequence[str]]) -> Table:
-    table = Table(title=large_group.TITLE, caption="Links of 10 to 30 ms, and 100 Mb/s for each member.")
+    table = Table(title=large_group.TITLE, caption=large_group.SETTING)
     for position, heading in enumerate(large_group.HEADINGS):
         table.add_column(heading, justify="right" if position else "left", no_wrap=not position)
     for row in rows:

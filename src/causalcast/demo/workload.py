@@ -57,11 +57,11 @@ _decode = msgspec.json.Decoder(Payload).decode
 
 
 class TalkPlan(msgspec.Struct, frozen=True):
-    """How much of everything there is. The defaults make 320 messages in 3 s, which is far from a core's limit."""
+    """How much of everything there is. The defaults make 140 messages in 1 s, which is far from a core's limit."""
 
-    ticks: int = 20
-    tick_seconds: float = 0.15
-    rounds: int = 30
+    ticks: int = 10
+    tick_seconds: float = 0.1
+    rounds: int = 10
     round_seconds: float = 0.1
     seed: int = 7
 

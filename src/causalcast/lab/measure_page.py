@@ -117,15 +117,20 @@ def _uri(svg: bytes) -> str:
     return "data:image/svg+xml;base64," + base64.b64encode(svg).decode()
 
 
-def to_html(title: str, found: Measurement, notes: Sequence[str] = (), lead: Sequence[Sequence[str]] = ()) -> str:
-    """The page. `notes` are its first paragraphs, and `lead` is a table before the charts, with its heading first."""
+def to_html(
+    title: str,
+    found: Measurement,
+    notes: Sequence[str] = (),
+    leads: Mapping[str, Sequence[Sequence[str]]] | None = None,
+) -> str:
+    """The page. It begins with the paragraphs `notes`, and the tables `leads` by caption, each with headings first."""
     return (
         _environment()
         .get_template("measure.html")
         .render(
             title=title,
             notes=[*notes, *found.notes],
-            lead=lead,
+            leads=leads or {},
             sections=[_section(metric, rows, found.by) for metric, rows in found.tables.items()],
             statistics=SHOWN,
             figures=[(plot, _uri(svg)) for plot, svg in found.figures],

@@ -8,6 +8,7 @@ import re
 import shlex
 import subprocess
 import sys
+from pathlib import Path
 
 import pytest
 from rich.console import Console
@@ -15,7 +16,6 @@ from rich.console import Console
 from causalcast.demo import large_group, run, stage
 from causalcast.demo.workload import TalkPlan
 from causalcast.extras import install_command
-from causalcast.lab.experiment import EXPERIMENTS
 from causalcast.lab.measure_page import SHOWN
 from tests.audit.conftest import spark
 from tests.cli.command import assert_one_line
@@ -27,8 +27,8 @@ __all__ = ["spark"]
 
 @pytest.fixture(autouse=True)
 def _fewer_members(tmp_path, monkeypatch):
-    text = EXPERIMENTS.joinpath(f"{large_group.EXPERIMENT}.toml").read_text(encoding="utf-8")
-    (tmp_path / "few.toml").write_text(text.replace("nodes = 200", "nodes = 16"), encoding="utf-8")
+    text = Path(large_group.EXPERIMENT).read_text(encoding="utf-8")
+    (tmp_path / "few.toml").write_text(text.replace("nodes = 100", "nodes = 16"), encoding="utf-8")
     monkeypatch.setattr(large_group, "EXPERIMENT", str(tmp_path / "few.toml"))
 
 
@@ -36,7 +36,7 @@ def demonstrated(folder):
     screen = io.StringIO()
     is_as_expected = run.demonstrate(folder, TalkPlan(ticks=3, rounds=4), Console(file=screen, width=140))
     tables = []
-    for text in screen.getvalue().split(large_group.TITLE):
+    for text in screen.getvalue().split("simulating a large group"):  # the first table must not wait for that
         rows = [[cell.strip() for cell in line.split("│")[1:-1]] for line in text.splitlines()]
         tables.append({row[0]: row[1:] for row in rows if row})
     return is_as_expected, *tables
@@ -67,6 +67,7 @@ def test_the_systems_pass_and_the_control_fails(tmp_path, monkeypatch):
     assert tcb[0] == vcube[0] == 100
     assert tcb[1] < vcube[1], "one hop is quicker"
     assert tcb[-1] > vcube[-1], "a tree spreads the load"
+    assert "".join(f"<td>{cell}</td>" for cell in ("TCB", *later_rows["TCB"])) in page
     assert page.count("<img") == 3
 
 

@@ -23,7 +23,7 @@ def demo(
     """Run one conversation on TCB, PC-broadcast, CPTCast, VCube-PS, LoCaMu and a control without order.
 
     Five processes talk over TCP on this machine, with slow links between them. Spark then audits and measures all six
-    runs, and simulates the five systems among 200 members. It takes a minute or two. Exit status: 0 the five pass and
+    runs, and simulates the five systems among 100 members. It takes about a minute. Exit status: 0 the five pass and
     the control fails, 1 they do not, 2 a run could not finish, 3 Spark cannot run here.
 
     Examples:
