@@ -95,6 +95,7 @@ def test_the_same_seed_gives_the_same_trace_and_another_one_another(tmp_path: Pa
     assert traces[0] == traces[1] != traces[2]
 
 
+@pytest.mark.skipif(sys.platform != "linux", reason="needs /dev/full")
 def test_a_full_disk_is_one_line(tmp_path: Path) -> None:
     (tmp_path / "trace.jsonl").symlink_to("/dev/full")
     done = run("simulate", "--nodes", "4", "--messages", "2000", "--trace", str(tmp_path))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import sys
 from typing import TYPE_CHECKING
 
 import pyarrow as pa
@@ -87,6 +88,7 @@ def test_a_buffer_that_is_full_goes_to_the_file_by_itself(tmp_path: Path) -> Non
     assert sum(1 for _ in read_jsonl(tmp_path / "a.jsonl")) == 2_000
 
 
+@pytest.mark.skipif(sys.platform != "linux", reason="needs /dev/full")
 def test_a_full_disk_is_named_with_its_path_and_what_to_do() -> None:
     writer = JsonLinesWriter("/dev/full")
     writer.write(TraceEvent("p", 1, "join"))
@@ -96,6 +98,7 @@ def test_a_full_disk_is_named_with_its_path_and_what_to_do() -> None:
     writer.close()
 
 
+@pytest.mark.skipif(sys.platform != "linux", reason="needs /dev/full")
 def test_a_full_disk_is_named_for_parquet_too() -> None:
     with pytest.raises(TraceWriteError, match=r"/dev/full"), ParquetWriter("/dev/full") as writer:
         writer.write(TraceEvent("p", 1, "join"))

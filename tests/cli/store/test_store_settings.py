@@ -65,7 +65,7 @@ REDIS_CONF = """
 bind 127.0.0.1 10.0.0.7 -::1
 port 7000
 daemonize yes
-dir /var/lib/redis
+dir /nowhere/redis
 dbfilename dump.rdb
 appendonly yes
 appendfsync always
@@ -81,7 +81,7 @@ rename-command FLUSHALL ""
 def test_a_redis_conf_gives_what_the_store_supports_and_the_rest_is_listed(started, caplog):
     site = started("--config=conf", "--set=timeout=7", conf=REDIS_CONF, more="MAXMEMORY 2gb\ntimeout 5\nmaxclients 9")
     assert site["clients"] == ("10.0.0.7", 7000, None)
-    assert (site["journal"], site["durability"]) == (Path("/var/lib/redis/causalcast.journal"), "every-message")
+    assert (site["journal"], site["durability"]) == (Path("/nowhere/redis/causalcast.journal"), "every-message")
     assert (site["maxmemory"], site["timeout"], site["maxclients"]) == (str(2 * 2**30), "7", "9")
     assert site["users"].log_in(b"default", b"a b!", "10.0.0.8:1").unrestricted
     assert not site["users"].log_in(b"app", b"pw", "10.0.0.8:1").unrestricted
