@@ -11,24 +11,32 @@ from collections.abc import Mapping
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from enum import Enum
+from pathlib import PurePath
 from typing import TYPE_CHECKING, Any, Final
 from uuid import UUID
 
 from causalcast.datatypes.records.marks import zone_of
-from causalcast.datatypes.records.models import ABSENT, REFUSALS, FieldError, model_if_any, within
+from causalcast.datatypes.records.models import ABSENT, REFUSALS, FieldError, declares_one_type, model_if_any, within
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
+
+    from causalcast.datatypes.records.models import RecordModel
 
 _SCALARS: Final = frozenset({type(None), bool, int, float, str, bytes, date, datetime, time, timedelta, UUID, Decimal})
 _COLLECTIONS: Final = list, tuple, set, frozenset, deque
 
 
-def difference(given: Any, found: Any, *, may_convert: bool = False) -> FieldError | None:
+def difference(
+    given: Any, found: Any, *, may_convert: bool = False, only_to_declared: bool = False
+) -> FieldError | None:
     """Return where `found` first differs from `given`, if it does.
 
     With `may_convert`, plain data may have become anything, as the arguments of a constructor do: "A" may be "a" or an
     enum's member, and a dict may be a model. Any other object must still be what it was.
+
+    `only_to_declared` limits that to the fields that declare one type or have their default. Under `Any` or a union,
+    the type is a part of the value.
     """
     if given is found:
         return None
@@ -38,23 +46,40 @@ def difference(given: Any, found: Any, *, may_convert: bool = False) -> FieldErr
     if (model := model_if_any(kind)) is not None:
         if type(found) is not kind:
             return _changed(given, found)
-        pairs = [(name, getattr(given, name, ABSENT), getattr(found, name, ABSENT)) for name in model.fields]
-        pairs.append(("", getattr(given, "__pydantic_extra__", None), getattr(found, "__pydantic_extra__", None)))
-        return _first(pairs, may_convert) or (None if may_convert else _private_difference(given, found))
+        return _record_difference(model, given, found, may_convert and not only_to_declared, only_to_declared)
     if isinstance(given, Mapping) and isinstance(found, Mapping) and given.keys() == found.keys():
-        return _first(((key, value, found[key]) for key, value in given.items()), may_convert)
+        return _first(((key, value, found[key]) for key, value in given.items()), may_convert, only_to_declared)
     if isinstance(given, list | tuple | deque) and isinstance(found, list | tuple | deque):
         is_alike = len(given) == len(found) and (isinstance(given, type(found)) or isinstance(found, kind))
         if is_alike or may_convert:
-            return _first(zip(range(len(given)), given, found, strict=False), may_convert)
+            return _first(zip(range(len(given)), given, found, strict=False), may_convert, only_to_declared)
     elif _is_equal(given, found) or (may_convert and _is_convertible(given, found)):
         return None
     return _changed(given, found)
 
 
-def _first(pairs: Iterable[tuple[object, Any, Any]], may_convert: bool) -> FieldError | None:
+def _record_difference(
+    model: RecordModel, given: Any, found: Any, converts_all: bool, only_to_declared: bool
+) -> FieldError | None:
+    for name, field in model.fields.items():
+        value = getattr(given, name, ABSENT)
+        result = getattr(found, name, ABSENT)
+        may_convert = converts_all
+        if only_to_declared:
+            may_convert = declares_one_type(field.annotation) or difference(value, field.default) is None
+        if error := difference(value, result, may_convert=may_convert, only_to_declared=only_to_declared):
+            return within(name, error)
+    extras = (getattr(each, "__pydantic_extra__", None) for each in (given, found))
+    return difference(*extras, may_convert=converts_all) or (
+        None if converts_all else _private_difference(given, found)
+    )
+
+
+def _first(pairs: Iterable[tuple[object, Any, Any]], may_convert: bool, only_to_declared: bool) -> FieldError | None:
     for name, given, found in pairs:
-        if given is not found and (error := difference(given, found, may_convert=may_convert)) is not None:
+        if given is found:
+            continue
+        if error := difference(given, found, may_convert=may_convert, only_to_declared=only_to_declared):
             return within(name, error)
     return None
 
@@ -90,7 +115,7 @@ def _is_plain(value: object) -> bool:
         return all(map(_is_plain, value.values()))
     if isinstance(value, _COLLECTIONS):
         return all(map(_is_plain, value))
-    return type(value) in _SCALARS or isinstance(value, Enum)
+    return type(value) in _SCALARS or isinstance(value, Enum | PurePath)
 
 
 def _private_difference(given: Any, found: Any) -> FieldError | None:

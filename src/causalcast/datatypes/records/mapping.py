@@ -16,7 +16,7 @@ from causalcast.datatypes.crdts.register import MultiValueRegister
 from causalcast.datatypes.crdts.sets import AddWinsSet
 from causalcast.datatypes.records.converters import ITEM
 from causalcast.datatypes.records.defaults import DrawnDefaults
-from causalcast.datatypes.records.dumping import StoredLayout, dump
+from causalcast.datatypes.records.dumping import Origin, StoredLayout, dump
 from causalcast.datatypes.records.equality import difference
 from causalcast.datatypes.records.loading import RecordReader
 from causalcast.datatypes.records.marks import (
@@ -37,6 +37,7 @@ from causalcast.datatypes.records.marks import (
     zone_marks,
 )
 from causalcast.datatypes.records.models import ABSENT, REFUSALS, FieldError, Kind, model_of, put, within
+from causalcast.datatypes.records.overwrites import check_not_overwritten, check_relationships
 from causalcast.datatypes.records.writer import Writer, check_change, differ
 
 if TYPE_CHECKING:
@@ -73,7 +74,8 @@ class Records(MutableMapping[str, _R]):
     record costs. `len` and iterating read the marks of all records.
 
     A write raises `RecordError`, and changes nothing, if the class refuses the record or if it would be read back
-    changed. A read raises it only if a field is missing or has another type.
+    changed, other than by a conversion or in a derived field. A read raises it only if a field is missing or has
+    another type.
     """
 
     __slots__ = ("_call", "_defaults", "_map", "_model")
@@ -178,7 +180,8 @@ class Records(MutableMapping[str, _R]):
     def edit(self, key: str) -> Iterator[_R]:
         """Give the block a record to change, and then write the changes as one batch. The block may `await`.
 
-        Where the class converts a value or derives a field, the record gets that result too.
+        Where the class converts a value or derives a field, the record gets that result too. Where it would overwrite a
+        value that the block has set, the edit raises `RecordError`.
 
         Raises `KeyError` if there is no such record, or if it was deleted during the block.
         """
@@ -230,22 +233,31 @@ class Records(MutableMapping[str, _R]):
             raise FieldError("", f"it is a {type(record).__name__}, and not a {kind.__name__}")
         if extra := getattr(record, "__pydantic_extra__", None):
             raise FieldError(next(iter(extra)), f"{kind.__name__} does not declare it")
-        values: dict[str, Any] = layout.stored(dump(record), old, is_map=True)
-        copy = _as_read(values)
-        is_written = before is None or differ(before, values)  # an invalid record may stay as it is
-        reader = RecordReader(set(), dict[str, bytes]().setdefault, is_checked=is_written)
-        found = reader.record(self._model, copy)
-        error = difference(record, found)
-        if error is not None and before is not None:
-            error = difference(record, found, may_convert=True)
-            if error is None:
-                values = self._checked(found, StoredLayout(reader.origins, is_edit=True), None)
-                for name, value in self._model.values_of(found).items():
-                    if difference(getattr(record, name, ABSENT), value):
-                        put(record, name, value)
-        if error is not None:
+        given = dump(record)
+        is_edit = before is not None
+        if is_edit:
+            check_relationships(given)
+        values: dict[str, Any] = layout.stored(given, old, is_map=True)
+        is_written = not is_edit or differ(before, values)  # an invalid record may stay as it is
+        found, origins = self._read_back(values, is_checked=is_written)
+        if difference(record, found) is None:
+            return values
+        if error := difference(record, found, may_convert=True, only_to_declared=not is_edit):
             raise error
-        return values
+        check_not_overwritten(given, old, lambda each: dump(self._read_back(layout.stored(each, old, is_map=True))[0]))
+        converted: dict[str, Any] = StoredLayout(origins, is_edit=True).stored(dump(found), is_map=True)
+        if error := difference(found, self._read_back(converted)[0]):
+            raise error
+        if is_edit:
+            for name, value in self._model.values_of(found).items():
+                if difference(getattr(record, name, ABSENT), value):
+                    put(record, name, value)
+        return converted
+
+    def _read_back(self, values: dict[str, Any], *, is_checked: bool = True) -> tuple[Any, dict[int, Origin]]:
+        """Return the record that a read would make of a stored form, and the origins of its instances."""
+        reader = RecordReader(set(), dict[str, bytes]().setdefault, is_checked=is_checked)
+        return reader.record(self._model, _as_read(values)), reader.origins
 
     @contextmanager
     def _refusing(self, key: str) -> Iterator[None]:

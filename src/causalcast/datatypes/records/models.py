@@ -12,6 +12,7 @@ import sys
 import typing
 from datetime import date
 from functools import cached_property, lru_cache
+from types import UnionType
 from typing import TYPE_CHECKING, Annotated, Any, Final, Literal, NamedTuple
 from uuid import UUID
 
@@ -28,6 +29,7 @@ ABSENT: Final = msgspec.UNSET
 """The value of a field that has none. Such a field is not stored."""
 REFUSALS: Final = ArithmeticError, AssertionError, AttributeError, LookupError, RecursionError, TypeError, ValueError
 """The exceptions by which a class or its library refuses a value."""
+_OPEN_TYPES: Final = Any, object, dict, list, tuple, set, frozenset
 _MODULES_OF_DATA: Final = "builtins", "collections", "datetime", "decimal", "ipaddress", "pathlib", "types", "uuid"
 
 
@@ -245,6 +247,24 @@ def without_metadata(annotation: Any) -> tuple[Any, tuple[Any, ...]]:
     if typing.get_origin(annotation) is Annotated:
         return annotation.__origin__, annotation.__metadata__
     return annotation, ()
+
+
+def declares_one_type(annotation: Any) -> bool:
+    """Return whether an annotation leaves no choice of a type but `None`, at any depth outside nested models."""
+    pending = [annotation]
+    while pending:
+        bare = without_metadata(pending.pop())[0]
+        origin = typing.get_origin(bare)
+        parts = [each for each in typing.get_args(bare) if each not in (type(None), ...)]
+        if hasattr(bare, "__supertype__"):
+            pending.append(bare.__supertype__)
+        elif origin in (typing.Union, UnionType) and len(parts) > 1:
+            return False
+        elif parts:
+            pending += [] if origin is Literal else parts
+        elif not isinstance(bare, type) or bare in _OPEN_TYPES or bare.__module__.startswith("collections"):
+            return False
+    return True
 
 
 def _declared(annotation: Any) -> dict[str, _Declared]:
