@@ -7,6 +7,7 @@ from chaos.sites.drills import BY_NAME, plan_of
 WITH_ANOTHER_FEATURE = [
     ("clients.deploy_code", "exact"),
     ("clients.watch_behind_the_leader", "exact"),
+    ("closing.return_beside_writers", "exact"),
     ("homes.change_beside_a_hung_site", "exact"),
     ("homes.lose_the_leader", "exact"),
     ("places.refuse_mistakes", "strict place"),

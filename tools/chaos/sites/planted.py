@@ -50,6 +50,14 @@ PLANTED: Final = (
         faults=("isolate",),
         drills="",  # Sentinel is not asked before drills
     ),
+    Planted(
+        "healthy-site-closes-before-a-reply",
+        "store/engine/coordination/sentinel.py",
+        "client.dismiss()",
+        "client.close()",
+        features=("homes",),
+        drills="closing.return_beside_writers",
+    ),
     # The journal
     Planted(
         "journal-tail-is-not-synced",

@@ -244,5 +244,5 @@ class TidyingJob:
         since = core.replica.now - 1000 * core.config.timeout
         for client in [each for each in core.clients.values() if each.active < since]:
             is_listening = client.subscribed or client.block or client in core.statistics.monitors
-            if not is_listening:
+            if not (is_listening or client.awaits_reply()):
                 client.close()

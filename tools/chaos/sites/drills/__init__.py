@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final
 from msgspec.structs import replace
 
 from chaos.sites.connection import NoReplyError
-from chaos.sites.drills import advice, bounds, clients, exact, homes, journals, members, places, restarts
+from chaos.sites.drills import advice, bounds, clients, closing, exact, homes, journals, members, places, restarts
 from chaos.sites.drills.stage import Stage
 from chaos.sites.plan import ALL_DRILLS, NAMES, draw
 
@@ -78,6 +78,7 @@ DRILLS: Final = {
     journals.move_a_file_away: ANY,
     journals.start_without_a_file: ANY,
     members.resume_a_plain_group: ANY,
+    closing.return_beside_writers: ANY,
 }
 """Each drill with the feature that it needs."""
 BY_NAME: Final = {f"{drill.__module__.rpartition('.')[2]}.{drill.__name__}": drill for drill in DRILLS}
@@ -95,11 +96,14 @@ async def run(world: World, ledger: Ledger, operator: Operator) -> None:
     features = {ANY, *ledger.plan.features}
     names = [name for name, drill in BY_NAME.items() if DRILLS[drill] in features]
     names = [name for name in names if ledger.plan.drills in (name, ALL_DRILLS)]
+    # Once Sentinel has been asked, sites close clients, which the other drills do not expect.
+    last = [name for name in names if BY_NAME[name] is closing.return_beside_writers]
+    names = [name for name in names if name not in last]
     stage.chance.shuffle(names)
     if "homes" in features:
         await homes.restore_voters(stage)
     earlier_failures = len(ledger.failures)
-    for name in names:
+    for name in names + last:
         ledger.say(f"drill: {name}")
         try:
             await BY_NAME[name](stage)

@@ -218,7 +218,7 @@ def _kill(client: Client, args: Arguments) -> Reply:
         elif choice(options.value(), b"yes", b"no"):
             spared = set()
     for each in clients - spared:
-        each.close()
+        each.dismiss(is_urgent=True)
     return len(clients - spared)
 
 

@@ -18,7 +18,8 @@ to an unfit site while fit ones serve.
 
 **A site closes the clients of a name that it loses,** as Redis's "Sentinel client spec" requires. Otherwise the workers
 of one application would stay at two sites. A connection does not say under which name it came, so the site closes all
-that it has taken since it got the name. It closes none for a name that no site has been asked for.
+that it has taken since it got the name. It closes none for a name that no site has been asked for. A fit site
+first answers what they have begun.
 """
 
 from __future__ import annotations
@@ -205,8 +206,12 @@ class Sentinel:
         """Close the clients with a higher ID, but for Sentinel's own, and operators, who may bring the remedy."""
         for client in list(clients.values()):
             is_operator = client.last is not None and "admin" in client.last.flags
-            if client.id > after and not (is_operator or client.id in self._asked or client.id in self._refused):
-                client.close()
+            if client.id <= after or is_operator or client.id in self._asked or client.id in self._refused:
+                continue
+            if self._is_fit:
+                client.dismiss()
+            else:
+                client.close()  # its reply may never come, and another site can serve it
 
     def _publish_changes(self, before: list[_Nominee], after: list[_Nominee]) -> None:
         lost = [site for site in before if site.address and all(site.run != each.run for each in after)]

@@ -21,6 +21,7 @@ cdef class ClientConnection(Client):
     cdef Statistics _statistics
     cdef RequestParser _parser
     cdef bytearray _input, _output
+    cdef object _dismissal
     cdef bint _closing, _congested, _ended, _finite, _paused, _scheduled, _timed_out
     @cython.locals(statistics=Statistics, waiting=Py_ssize_t, is_behind=bint)
     cpdef data_received(self, bytes data)

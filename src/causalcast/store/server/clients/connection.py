@@ -11,6 +11,8 @@ import asyncio
 import logging
 import time
 from collections import deque
+from contextlib import suppress
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final, cast
 
 from causalcast import GroupClosedError, NotAMemberError
@@ -42,6 +44,10 @@ READ_AHEAD_BYTES: Final = 256 * 1024
 """With more unparsed bytes than this, the socket is not read."""
 LINGER_S: Final = 10.0
 """How long a closed client may take to read its last replies."""
+LAST_PIPELINE_S: Final = 2.0
+"""For so long, the pipeline of a dismissed client goes on."""
+LAST_REPLY_S: Final = 5.0
+"""A dismissed client is closed after `home-timeout` and this time, even if a command still waits."""
 _QUEUED: Final = b"+QUEUED\r\n"
 
 
@@ -97,6 +103,17 @@ def _answer_beside_early_replies(
     return None
 
 
+@dataclass(slots=True)
+class _Dismissal:
+    """The state of a connection after `Client.dismiss`."""
+
+    timers: list[asyncio.TimerHandle]
+    is_urgent: bool = False
+    runs_pipeline: bool = True
+    has_dropped_input: bool = False
+    has_sent_eof: bool = False
+
+
 class ClientConnection(Client):
     """One client. It is an `asyncio.Protocol`, from which a compiled class cannot also derive.
 
@@ -109,9 +126,9 @@ class ClientConnection(Client):
 
     # CPython is slower at all attributes of an object that has 30 or more outside slots.
     __slots__ = (
-        "_clients", "_closing", "_config", "_congested", "_ended", "_finite", "_input", "_loop", "_output", "_parser",
-        "_paused", "_replica", "_replies", "_requests", "_scheduled", "_site", "_statistics", "_task", "_timed_out",
-        "_timer", "_transport", "_users", "_waiting", "_waits_in", "_writer", "deferred_bytes",
+        "_clients", "_closing", "_config", "_congested", "_dismissal", "_ended", "_finite", "_input", "_loop",
+        "_output", "_parser", "_paused", "_replica", "_replies", "_requests", "_scheduled", "_site", "_statistics",
+        "_task", "_timed_out", "_timer", "_transport", "_users", "_waiting", "_waits_in", "_writer", "deferred_bytes",
     )  # fmt: skip
 
     def __init__(self, site: LocalSite) -> None:
@@ -145,6 +162,7 @@ class ClientConnection(Client):
         self._timed_out = False
         self._closing = False
         """The session has ended. Its last replies may still be on their way."""
+        self._dismissal: _Dismissal | None = None
         self._congested = False
         """The socket's buffer has more than `MAX_UNREAD_BYTES`."""
         self._scheduled = False
@@ -181,6 +199,8 @@ class ClientConnection(Client):
     def eof_received(self) -> bool:
         """Answer what came before the end, as `nc` expects; asyncio keeps no half-closed TLS connection."""
         self._ended = True
+        if self._dismissal is not None and self._dismissal.has_sent_eof:
+            return False
         self._run()
         return self._transport.get_extra_info("sslcontext") is None
 
@@ -197,6 +217,9 @@ class ClientConnection(Client):
         statistics = self._statistics
         statistics.reads += 1
         statistics.input_bytes += len(data)
+        if self._dismissal is not None and not self._is_within_pipeline():
+            self._dismissal.has_dropped_input = True
+            return
         if self._closing:
             return
         is_behind = self._requests or self._input or self._parser.error
@@ -224,7 +247,7 @@ class ClientConnection(Client):
         """Schedule a turn, if there is something to do."""
         if self._scheduled:
             return
-        if self._requests or self._input or self._ended or self._parser.error:
+        if self._requests or self._input or self._ended or self._parser.error or self._dismissal is not None:
             self._scheduled = True
             self._loop.call_soon(self._run)
 
@@ -272,6 +295,8 @@ class ClientConnection(Client):
             self._output.clear()
 
     def _execute(self) -> None:
+        if self._dismissal is not None:
+            self._close_if_answered()
         if self.early_replies:
             waiting = _answer_beside_early_replies(self, self._requests, self._output)
         else:
@@ -280,8 +305,12 @@ class ClientConnection(Client):
             self._waits_in = waiting[0]
             self._take(waiting[1])
             self._writer.follow_up()
+        if self._dismissal is not None:
+            self._close_if_answered()
 
     def pipeline(self, ahead: int) -> deque[Arguments]:
+        if self._dismissal is not None and not self._dismissal.runs_pipeline:
+            return deque()
         can_parse = self._input and self._parser.error is None
         if ahead and can_parse and len(self._requests) < COMMANDS_PER_TURN:
             self._requests += self._parser.feed(bytes(self._input[:ahead]))
@@ -320,6 +349,8 @@ class ClientConnection(Client):
             for key in self.block.keys if self.block else ():
                 if self.block and self.db.kind(key) is KINDS[self.block.kind]:
                     self.wake(key)
+        if self._dismissal is not None:
+            self._close_if_answered()
 
     def _time_out(self) -> None:
         """End a blocking command whose timeout has passed."""
@@ -387,13 +418,26 @@ class ClientConnection(Client):
         if self.deferred_bytes >= MAX_UNREAD_BYTES:
             self._run_soon()
         self.deferred_bytes -= len(data)
-        if self._transport.is_closing():
+        if self._transport.is_closing() or (self._dismissal is not None and self._dismissal.has_sent_eof):
             return
         self._send(data)
         if self._closing and not self.deferred_bytes and not self._output:
-            self._transport.close()
-            if self._transport.get_write_buffer_size():
-                self._loop.call_later(LINGER_S, self._transport.abort)
+            self._hang_up()
+
+    def _hang_up(self) -> None:
+        """Close the socket. More input would reset it, and so destroy the last replies of a client that still sends."""
+        transport = self._transport
+        dismissal = self._dismissal
+        is_sending = dismissal is not None and (dismissal.has_dropped_input or self._paused) and not self._ended
+        if dismissal is not None and is_sending and transport.can_write_eof():
+            dismissal.has_sent_eof = True
+            self._pace_reading()
+            with suppress(OSError):  # the client has gone
+                transport.write_eof()
+        else:
+            transport.close()
+        if is_sending or transport.get_write_buffer_size():
+            self._loop.call_later(LINGER_S, transport.abort)
 
     def _send(self, data: bytes) -> None:
         statistics = self._statistics
@@ -413,6 +457,45 @@ class ClientConnection(Client):
             self._output.clear()
         self.close()
 
+    def awaits_reply(self) -> bool:
+        is_under_way = self._waits_in is not None or self._scheduled or self.deferred_bytes > 0
+        return is_under_way and not self._transport.get_write_buffer_size()
+
+    def dismiss(self, *, is_urgent: bool = False) -> None:
+        if self._closing:
+            return
+        if self._dismissal is None:
+            last_command = self._loop.call_later(LAST_PIPELINE_S, self._end_pipeline)
+            last_reply = self._loop.call_later(self._config.home_timeout / 1000 + LAST_REPLY_S, self.close)
+            self._dismissal = _Dismissal([last_command, last_reply])
+        if is_urgent:
+            self._dismissal.is_urgent = True
+            self._dismissal.runs_pipeline = False
+        self._close_if_answered()
+
+    def _end_pipeline(self) -> None:
+        assert self._dismissal is not None
+        self._dismissal.runs_pipeline = False
+        self._close_if_answered()
+
+    def _is_within_pipeline(self) -> bool:
+        """Return whether the next bytes of a dismissed client may belong to the pipeline that has begun."""
+        assert self._dismissal is not None
+        is_open = self._dismissal.runs_pipeline and not self._dismissal.has_dropped_input
+        return is_open and bool(self._input or self._parser.buffered)
+
+    def _close_if_answered(self) -> None:
+        """End the session of a dismissed client, unless a reply is still owed."""
+        dismissal = self._dismissal
+        assert dismissal is not None
+        if self._waits_in is not None:
+            is_owed = self.block is None and (self._finite or not dismissal.is_urgent)
+        else:
+            has_pipeline = dismissal.runs_pipeline and bool(self._requests or self._is_within_pipeline())
+            is_owed = has_pipeline or bool(self.early_replies)
+        if not (is_owed or self._closing):
+            self.close()
+
     def close(self) -> None:
         self._forget()
         self._replies.answer_soon(self)
@@ -425,6 +508,9 @@ class ClientConnection(Client):
     def _forget(self) -> None:
         """Drop the requests that have not run, and take the client out of the engine."""
         self._closing = True
+        if self._dismissal is not None:
+            for timer in self._dismissal.timers:
+                timer.cancel()
         self._requests.clear()
         self.early_replies.clear()
         self._input.clear()

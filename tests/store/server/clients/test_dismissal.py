@@ -1,0 +1,101 @@
+"""A healthy site closes no connection between a command and its reply, whatever its reason is."""
+
+import asyncio
+import contextlib
+
+import pytest
+import redis.asyncio
+
+from causalcast.store.server.clients.connection import LAST_PIPELINE_S, LAST_REPLY_S
+from tests.store.server.peers.support import EXACT, NAMES, ask, store
+
+PLACED = "--place", "n*=london"
+RETURN_S = 6
+HOME_TIMEOUT_S = 5
+
+
+@contextlib.contextmanager
+def without_tokyo(*options):
+    """Yield distant sites, among which paris stands in for tokyo."""
+    with store(*options) as cluster:
+        for name in NAMES[1:]:
+            cluster.link("paris", name, round_trip=0.2, mbit=100)
+        ask(cluster, "paris", "sentinel", "masters")
+        cluster["tokyo"].terminate()
+        cluster.advance(8)
+        yield cluster
+
+
+async def return_of_tokyo(cluster):
+    cluster["tokyo"].start()
+
+
+async def client_kill(_cluster):
+    async with redis.asyncio.Redis(host="paris") as operator:
+        await operator.client_kill_filter(_type="normal")
+
+
+async def sigterm(cluster):
+    cluster["paris"].terminate()
+
+
+async def replies_until_closed(first, again=b"", *, within_s):
+    reader, writer = await asyncio.open_connection("paris", 6379)
+    writer.write(first)
+    reading = asyncio.create_task(reader.read())
+    with contextlib.closing(writer):
+        async with asyncio.timeout(within_s):
+            while not reading.done():
+                writer.write(again)
+                await asyncio.sleep(0.02)
+    return reading.result().split()
+
+
+@pytest.mark.parametrize("options", [(), EXACT, PLACED], ids=["merging", "exact", "placed"])
+@pytest.mark.parametrize("reason", [return_of_tokyo, client_kill, sigterm])
+def test_a_client_that_never_pauses_is_closed_and_has_a_reply_to_each_write(options, reason):
+    async def work():
+        replies = asyncio.create_task(replies_until_closed(b"", b"INCR n\r\n", within_s=RETURN_S + LAST_PIPELINE_S + 1))
+        await asyncio.sleep(1)
+        await reason(cluster)
+        return await replies
+
+    with without_tokyo(*options) as cluster:
+        replies = cluster.run(work())
+        if reason is sigterm:
+            cluster["tokyo"].start()
+        cluster.advance(15)
+        assert replies == [b":%d" % each for each in range(1, int(ask(cluster, "london", "get", "n")) + 1)]
+
+
+def test_redis_py_repeats_no_part_of_a_pipeline_that_takes_several_round_trips():
+    async def work():
+        cluster["tokyo"].start()
+        connections = set()
+        async with redis.asyncio.Redis(host="paris") as client:
+            for _ in range(15):
+                pipeline = client.pipeline(transaction=False).incr("n").incr("here").incr("n").incr("here").incr("n")
+                connections.add((await pipeline.client_id().execute())[-1])
+            return len(connections), await client.get("n"), await client.get("here")
+
+    with without_tokyo(*PLACED) as cluster:
+        assert cluster.run(work()) == (2, b"45", b"30")
+
+
+@pytest.mark.parametrize(
+    ("endless", "bound_s"),
+    [
+        (b"BLPOP jobs 0\r\n", 0),
+        (b"*2\r\n$4\r\nINCR", LAST_PIPELINE_S),
+        (b"WAIT 9 0\r\n", HOME_TIMEOUT_S + LAST_REPLY_S),
+    ],
+)
+def test_a_command_that_never_ends_keeps_no_client(endless, bound_s):
+    with without_tokyo() as cluster:
+        cluster["tokyo"].start()
+        assert cluster.run(replies_until_closed(b"INCR n\r\n" + endless, within_s=RETURN_S + bound_s)) == [b":1"]
+
+
+def test_a_client_that_awaits_a_reply_is_not_idle():
+    with store("--set", "timeout=1") as cluster:
+        assert cluster.run(replies_until_closed(b"INCR n\r\nWAIT 9 20000\r\n", within_s=25)) == [b":1", b":2"]
