@@ -95,6 +95,8 @@ class SpanTally:
     """The first line that is no event although its text has the word of a mapped event, or 0."""
     bystanders: set[str] = field(default_factory=set)
     """The processes that skipped lines name. A line that names none adds nothing, not even the name of its file."""
+    skipped_groups: set[tuple[str, str]] = field(default_factory=set)
+    """The process and the consumer group of the skipped lines that have both."""
     present: set[str] = field(default_factory=set)
     """The optional fields that any event has."""
     periods: dict[str, tuple[int, int] | None] = field(default_factory=dict)
@@ -280,9 +282,12 @@ class Extractor:
         codes = [None if word is None else mapping.codes[mapping.events[word]] for word in words.values()]
         event = pa.array(codes, pa.int8()).take(pc.index_in(values, pa.array(list(counts), pa.string())))
         bystanders = []
+        groups = []
         if event.null_count and len(self.tally.bystanders) < MOST_WORDS:
             skipped = table.filter(event.is_null())
-            bystanders = columnar.texts(skipped, mapping.fields["process"], self._constants).unique().to_pylist()
+            processes = columnar.texts(skipped, mapping.fields["process"], self._constants)
+            bystanders = processes.unique().to_pylist()
+            groups = self._groups_in(skipped, processes)
         columns = {"event": event, "line": lines}
         if event.null_count:
             table = table.filter(event.is_valid())
@@ -302,8 +307,20 @@ class Extractor:
         for value, number in counts.items():
             self._count(value, words[value], number)
         self._add_bystanders(bystanders)
+        self._add_skipped_groups(groups)
         self._count_events(events)
         return events
+
+    def _groups_in(self, rows: pa.Table, processes: pa.ChunkedArray) -> list[tuple[str | None, str | None]]:
+        """Return the distinct pairs of a process and a consumer group in some rows. Raises `NotPlain`."""
+        fields = self.mapping.fields
+        if "group" not in fields:
+            return []
+        if SERVICE in self.mapping.paths("group"):
+            rows = columnar.with_services(rows, fields["process"], self._constants)
+        pairs = pa.table({"process": processes, "group": columnar.texts(rows, fields["group"], self._constants)})
+        distinct = pairs.group_by(pairs.column_names, use_threads=False).aggregate([])
+        return [(each["process"], each["group"]) for each in distinct.to_pylist()]
 
     def _note_line_without_event(self, line: int, text: str) -> None:
         """Add a skipped line to the tally if it is an error, or has the word of an event."""
@@ -369,6 +386,14 @@ class Extractor:
         """Return the process of a line that names none: what the mapping makes of the path, or the file's name."""
         return _names(self._values("process", [{}]), {})[0] or self._constants[FILE]
 
+    def group_of_file(self) -> str | None:
+        """Return the consumer group that the mapping makes of the path alone, if any."""
+        return _names(self._values("group", [{}]), {})[0] if "group" in self.mapping.fields else None
+
+    def _add_skipped_groups(self, pairs: Iterable[tuple[str | None, str | None]]) -> None:
+        if len(self.tally.skipped_groups) < MOST_WORDS:
+            self.tally.skipped_groups.update((process, group) for process, group in pairs if process and group)
+
     def _add_bystanders(self, names: Iterable[str | None]) -> None:
         self.tally.bystanders |= set(filter(None, names)) - {self.process_of_file()}
 
@@ -404,7 +429,11 @@ class Extractor:
                 reason = f"it seems to be an event, but {_has_no(mapping.spelled('event'), some.records[index])}"
                 bad.append((some.lines[index], reason, text, None))
         if len(tally.bystanders) < MOST_WORDS:
-            self._add_bystanders(_names(self._values("process", [some.records[index] for index in others]), {}))
+            skipped = [some.records[index] for index in others]
+            processes = _names(self._values("process", skipped), {})
+            self._add_bystanders(processes)
+            if "group" in mapping.fields:
+                self._add_skipped_groups(zip(processes, _names(self._values("group", skipped), {}), strict=True))
         chosen = [index for index, value in enumerate(values) if value in codes]
         return chosen, [codes[values[index]] for index in chosen]
 

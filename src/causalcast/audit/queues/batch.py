@@ -115,7 +115,8 @@ def judge(
         overtaken = {row["partition_id"]: row["log_offset"] for row in database.rows(_OVERTAKEN)}
         positions = topic.positions(overtaken, topic.due(grace, extent.last))
         plan = replace(plan, tables=(*plan.tables, RowBlock("positions", positions)))
-    put_blocks(database, buckets.run("Checking the order", partial(stages.judge_slices, plan)))
+    step = "Checking the order" if plan.terms.checks_order else "Checking the consumers"
+    put_blocks(database, buckets.run(step, partial(stages.judge_slices, plan)))
     put_blocks(database, buckets.run("Gathering the findings", partial(stages.conclude, plan)))
     database.keep("totals", _TOTALS)
     database.keep("lag", _lag(extent))

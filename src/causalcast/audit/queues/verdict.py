@@ -22,6 +22,7 @@ from causalcast.audit.queues.edges import BLIND
 from causalcast.audit.queues.incidents import IncidentTeller
 from causalcast.audit.queues.merged_pods import doubts_on_processes
 from causalcast.audit.queues.quoting import quoted, with_own_lines
+from causalcast.audit.queues.silent_groups import doubts_on_groups
 from causalcast.audit.reading.quarantine import bad_rows
 from causalcast.audit.report.words import count, plural, quantity
 from causalcast.audit.result import QUEUE_LOSS, AuditResult, LoggedPeriod, ProcessSummary, QueueFinding, QueueReport
@@ -153,6 +154,7 @@ def judge(
             *mapping.doubts_of_a_pass,
             *(topic.contradictions if topic else ()),
             *account.doubts(),
+            *doubts_on_groups(database, account, terms, logs.unread),
             *on_logs.values(),
             *doubts.of_held(cases["lost", "undecided", "held"]),
             *doubts.of_untimed(cases["lost", "undecided", "untimed"]),
@@ -344,7 +346,9 @@ def _not_judged(
     if unowed["topics"]:
         topics = f"{plural(unowed['topics'], 'topic')}, such as {unowed['example'] or 'the one without a name'}"
         yield "no-consumer", f"{plural(int(unowed['messages']), 'message')} of no known group, on {topics}"
-    if terms.promise.order != "none" and not terms.checks_order:
+    if terms.promise.order == "none":
+        yield "order", 'order, since none is promised: set order to "key", "partition" or "topic" in [promise]'
+    elif not terms.checks_order:
         yield "order", "order, since no line shows what was published, and there are no offsets"
     if "received" not in seen:
         yield "overlap", "two consumers at one message, since no line shows a receipt"

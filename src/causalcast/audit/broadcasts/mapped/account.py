@@ -154,6 +154,26 @@ class MappingAccount:
         names.update(Extractor(self.mapping, self.paths[file]).process_of_file() for file in unnamed)
         return frozenset(names.difference(*(tally.periods for tally in self._tallies)))
 
+    def groups_of_silent(self, empty_files: Iterable[str]) -> Iterator[tuple[str, set[str]]]:
+        """Yield the process of each log without events, and the consumer groups that its lines or its path name.
+
+        Logs are taken one by one, since `billing/out.log` and `mail/out.log` may have one name for their processes.
+        """
+        silent = self.silent_processes()
+        unnamed = self._without_events().keys() - {file for file, _, tally in self.spans if tally.bystanders}
+        groups: dict[tuple[str, str], set[str]] = {}
+        for path in (*empty_files, *(self.paths[file] for file in unnamed)):
+            extractor = Extractor(self.mapping, path)
+            groups[rotation.log_of(path), extractor.process_of_file()] = set(filter(None, [extractor.group_of_file()]))
+        for file, _, tally in self.spans:
+            log = rotation.log_of(self.paths[file])
+            for process in tally.bystanders & silent:
+                groups.setdefault((log, process), set())
+            for process, group in tally.skipped_groups:
+                if (log, process) in groups:
+                    groups[log, process].add(group)
+        return ((process, named) for (_, process), named in groups.items())
+
     def restarts(self, odd: Iterable[Odd]) -> Iterator[str]:
         """Yield a doubt if a publisher seems to have begun its ids anew. Its new messages would count as retries."""
         if first := min((each for each in odd if each.kind == "restarted"), default=None):

@@ -41,7 +41,10 @@ _OF_BROADCAST: Final = {
     "subscribed": "subscribe",
     "unsubscribed": "unsubscribe",
 }
-_HINTS: Final = {"delivery": 'or "at-least-once", "at-most-once"', "order": 'one of "none", "key", "partition"'}
+_HINTS: Final = {
+    "delivery": 'or "at-least-once", "at-most-once"',
+    "order": 'one of "none", "key", "partition", "topic"',
+}
 _OF_A_QUEUE: Final = """
 [options]
 tolerance = 1.0  # seconds by which the clocks of two processes may differ
