@@ -91,3 +91,12 @@ def test_a_guess_that_passes_disorder_says_how_to_have_order_judged(tmp_path, ca
     said = " ".join("".join(capsys.readouterr()).split())
     assert 'Not judged: order, since none is promised: set order to "key", "partition" or "topic"' in said
     assert "Checking the order" not in said
+
+
+@pytest.mark.parametrize(("silent", "status"), [("mail-1", 4), ("billing-2", 0)])
+def test_a_guess_of_one_group_passes_only_if_the_silent_log_is_a_replicas(tmp_path, silent, status):
+    for name, word, milliseconds in ("api", "Sent", 100), ("billing-1", "Processed", 200):
+        lines = [f"2026-03-02 09:00:{n:02},{milliseconds} INFO {word} message order-{1000 + n}\n" for n in range(60)]
+        (tmp_path / f"{name}.log").write_text("".join(lines))
+    (tmp_path / f"{silent}.log").write_text("2026-03-02 09:00:00,000 INFO Starting\n")
+    assert run_command(["audit", str(tmp_path), "--engine", "local", "--guess", "--grace", "0"]) == status

@@ -178,6 +178,7 @@ def judge(
     )
     notes = [
         *(f"Not judged: {reason}." for reason in not_judged.values()),
+        *([_OF_NO_ORDER] if terms.promise.order == "none" else []),
         *([_OF_MARKERS] if database.value(_HAS_GAPS) else []),
         *_assumptions(terms, grace, report, overall["unpublished"]),
         *([f"Lines that the start or end of a file cuts in two were left out: {count(torn)}."] if torn else []),
@@ -224,6 +225,10 @@ _BACKLOGS: Final = f"""
 _HAS_GAPS: Final = """
     SELECT count(*) > 0 FROM first_cases WHERE kind = 'lost' AND status = 'violated' AND other IS NOT NULL
 """
+_OF_NO_ORDER: Final = (
+    'Not judged: order, since none is promised: set order to "key", "partition" or "topic" in [promise].'
+)
+"""Only a note: programs take an empty `not_judged` to mean that their whole promise was judged."""
 _OF_MARKERS: Final = (
     "A gap between offsets counts as a loss. But each transaction of Kafka takes an offset for its marker, and "
     'compaction leaves gaps: for such a topic, set offsets = "sparse" in [promise], or give --topic.'
@@ -346,9 +351,7 @@ def _not_judged(
     if unowed["topics"]:
         topics = f"{plural(unowed['topics'], 'topic')}, such as {unowed['example'] or 'the one without a name'}"
         yield "no-consumer", f"{plural(int(unowed['messages']), 'message')} of no known group, on {topics}"
-    if terms.promise.order == "none":
-        yield "order", 'order, since none is promised: set order to "key", "partition" or "topic" in [promise]'
-    elif not terms.checks_order:
+    if terms.promise.order != "none" and not terms.checks_order:
         yield "order", "order, since no line shows what was published, and there are no offsets"
     if "received" not in seen:
         yield "overlap", "two consumers at one message, since no line shows a receipt"

@@ -1,13 +1,16 @@
-"""A healthy site closes no connection between a command and its reply, whatever its reason is."""
+"""A healthy site closes no connection between a command and its reply, unless an operator says so."""
 
 import asyncio
 import contextlib
+import socket
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 import redis.asyncio
 
 from causalcast.store.server.clients.connection import LAST_PIPELINE_S, LAST_REPLY_S
 from tests.store.server.peers.support import EXACT, NAMES, ask, store
+from tests.waiting import wait_until
 
 PLACED = "--place", "n*=london"
 RETURN_S = 6
@@ -30,11 +33,6 @@ async def return_of_tokyo(cluster):
     cluster["tokyo"].start()
 
 
-async def client_kill(_cluster):
-    async with redis.asyncio.Redis(host="paris") as operator:
-        await operator.client_kill_filter(_type="normal")
-
-
 async def sigterm(cluster):
     cluster["paris"].terminate()
 
@@ -52,7 +50,7 @@ async def replies_until_closed(first, again=b"", *, within_s):
 
 
 @pytest.mark.parametrize("options", [(), EXACT, PLACED], ids=["merging", "exact", "placed"])
-@pytest.mark.parametrize("reason", [return_of_tokyo, client_kill, sigterm])
+@pytest.mark.parametrize("reason", [return_of_tokyo, sigterm])
 def test_a_client_that_never_pauses_is_closed_and_has_a_reply_to_each_write(options, reason):
     async def work():
         replies = asyncio.create_task(replies_until_closed(b"", b"INCR n\r\n", within_s=RETURN_S + LAST_PIPELINE_S + 1))
@@ -99,3 +97,20 @@ def test_a_command_that_never_ends_keeps_no_client(endless, bound_s):
 def test_a_client_that_awaits_a_reply_is_not_idle():
     with store("--set", "timeout=1") as cluster:
         assert cluster.run(replies_until_closed(b"INCR n\r\nWAIT 9 20000\r\n", within_s=25)) == [b":1", b":2"]
+
+
+def test_a_real_socket_is_not_reset_while_its_client_still_sends(cluster):
+    paris = cluster.add("paris")
+    tokyo = cluster.add("tokyo")
+    tokyo.end()
+    wait_until(
+        lambda: int(paris.client.execute_command("SENTINEL", "GET-MASTER-ADDR-BY-NAME", "tokyo")[1]) == paris.port
+    )
+    link = socket.create_connection(("127.0.0.1", paris.port), timeout=60)
+    with link, link.makefile("rb") as file, ThreadPoolExecutor() as threads:
+        reading = threads.submit(lambda: file.read().count(b":"))
+        starting = threads.submit(tokyo.start)
+        while not reading.done():
+            link.sendall(b"INCR n\r\nWAIT 9 1\r\n" * 100)
+        starting.result()
+    assert int(paris.client.get("n")) == (reading.result() + 1) // 2

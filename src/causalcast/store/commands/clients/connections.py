@@ -218,7 +218,7 @@ def _kill(client: Client, args: Arguments) -> Reply:
         elif choice(options.value(), b"yes", b"no"):
             spared = set()
     for each in clients - spared:
-        each.dismiss(is_urgent=True)
+        each.close()
     return len(clients - spared)
 
 
