@@ -175,7 +175,7 @@ class NoDrain(RoutedLoCaMu):
 
 
 class NoRegreet(RoutedLoCaMu):
-    def _regreet(self, topic, route):
+    def _regreet(self, topic, route, path):
         pass
 
     def _has_all_from_below(self, topic):
@@ -183,7 +183,7 @@ class NoRegreet(RoutedLoCaMu):
 
 
 class NoOrphans(RoutedLoCaMu):
-    def _is_orphan(self, peer, above):
+    def _is_orphan(self, path, above):
         return False
 
 
@@ -227,6 +227,22 @@ def fenced_leaver(entry):
     return run.faults()
 
 
+def unnamed_carrier(entry):
+    """r.p admits r.p.l, and is lost before r.q has heard of that. r.q must keep its message, as the root fails too."""
+    run = Run(entry, names=["r", "r.p", "r.q", "r.p.l"], f=2)
+    run.toggle("r.q", "t")
+    run.rest()
+    run.stalled |= {("r.p", "r.q"), ("r.p.l", "r.q"), ("r", "r.p.l")}
+    run.toggle("r.p.l", "t")
+    run.flow()
+    run.evict("r.p")
+    run.flow()
+    run.publish("r.q", "t")
+    run.calm()
+    run.down.add("r")
+    return run.faults()
+
+
 def seeded(seed, moving=""):
     return lambda entry: trial(entry, seed, moving)
 
@@ -238,7 +254,7 @@ RULES = {
     "unsure": (NeverUnsure, seeded(10)),
     "drain": (NoDrain, seeded(27)),
     "regreet": (NoRegreet, evicted_carrier),
-    "orphan": (NoOrphans, seeded(17, "inner")),
+    "orphan": (NoOrphans, unnamed_carrier),
     "borrow": (NoBorrow, seeded(94, "root")),
     "linger": (NoLinger, fenced_leaver),
 }

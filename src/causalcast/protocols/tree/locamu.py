@@ -118,6 +118,9 @@ class LoCaMu(Dissemination):
     wire_types: ClassVar[tuple[type[WireMessage], ...]] = (Copy, Heard, Shed, Vouch, Vouched, Refresh)
     timers: ClassVar[tuple[str, ...]] = ("report",)
 
+    rules_of_0_5 = False
+    """Set while inputs of release 0.5.0 or earlier are replayed, which must lead to the same events and frames."""
+
     def __init__(self, port: Port, neighbourhood: Neighbourhood) -> None:
         self._port = port
         self._around = neighbourhood

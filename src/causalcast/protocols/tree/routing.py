@@ -13,7 +13,7 @@ what it passes on, so the rules below let a node begin and cease to carry withou
 | name | The parent names the new carrier to the near nodes before it reports any later message | `_name` |
 | fence | The new carrier greets its near nodes, and ignores the copies of each until that has answered | `_is_fenced` |
 | unsure | Until then, that near node may keep and lack anything | `_is_unanswered` |
-| drain | A carrier quits once the near carriers have all that it took while it had an interest | `_is_drained` |
+| drain | A carrier quits once the near carriers have all that it took. A replacement takes that over | `_is_drained` |
 | regreet | If a carrier below goes without draining, greet again, and get its messages before quitting | `_regreet` |
 | orphan | What a node says that it carries does not count once the parent that it named is gone | `_is_orphan` |
 | borrow | Before it admits a new root, a child becomes the twin of its siblings in their topics | `awaited_for` |
@@ -120,7 +120,8 @@ class RoutedLoCaMu(LoCaMu):
     """The dissemination layer of one node of a routed tree.
 
     Invariants: the parent of a carrier is a carrier or the root. A node has rows only of the topics that it carries and
-    of the origins below it. A near node that may be a carrier is treated as one.
+    of the origins below it. A near node that may be a carrier is treated as one. A position stays a carrier, whichever
+    node holds it, until no message from it or from below it can overtake a cause.
     """
 
     wire_types: ClassVar[tuple[type[WireMessage], ...]] = (
@@ -210,18 +211,18 @@ class RoutedLoCaMu(LoCaMu):
     def _is_mine(self, row: Row) -> bool:
         return self._route(row[1]).phase == "carrier" or self._is_on_the_way(self._path, row)
 
-    def _has_announced(self, peer: ProcessId) -> bool:
+    def _has_announced(self, peer: ProcessId, path: str) -> bool:
         above = self.routes.parents.get(peer)
-        if above is None or self._is_orphan(peer, above):
+        if above is None or self._is_orphan(path, above):
             return False
         return peer not in self.routes.overdue or self.routes.overdue[peer] <= self.routes.greeted[peer]
 
-    def _is_orphan(self, peer: ProcessId, above: ProcessId) -> bool:
-        """Whether `above`, the parent that `peer` has named, is gone. It may have admitted `peer`, and told nobody."""
+    def _is_orphan(self, path: str, above: ProcessId) -> bool:
+        """Whether `above`, whom the node at `path` calls its parent, is gone. It may have admitted that one unheard."""
         near = self._around.view.near
         if above in near or above in {"", self._port.name}:
             return False
-        return distance(self._path, parent(near[peer].path)) <= self._around.reach
+        return distance(self._path, parent(path)) <= self._around.reach
 
     def _is_unanswered(self, peer: ProcessId, route: Route) -> bool:
         return peer in route.unopened
@@ -233,7 +234,8 @@ class RoutedLoCaMu(LoCaMu):
         if not is_routed(topic):
             return False
         route = self._route(topic)
-        return peer in route.named or self._is_unanswered(peer, route) or not self._has_announced(peer)
+        path = self._around.view.near[peer].path
+        return peer in route.named or self._is_unanswered(peer, route) or not self._has_announced(peer, path)
 
     def _carries(self, peer: ProcessId, row: Row) -> bool:
         if peer in self._route(row[1]).carriers or self._is_unsure(peer, row[1]):
@@ -258,6 +260,9 @@ class RoutedLoCaMu(LoCaMu):
     def _nobody_keeps(self, row: Row, vouchers: Mapping[ProcessId, ProcessId]) -> bool:
         if any(self._is_unsure(peer, row[1]) for peer in self.log.links if peer not in vouchers):
             return False
+        origin, topic = row
+        if origin.endswith(PATH_END) and not self.rules_of_0_5 and self._lacks_reported(origin[:-1], topic):
+            return False
         return super()._nobody_keeps(row, vouchers)
 
     def _in_exchange(self) -> list[ProcessId]:
@@ -271,7 +276,7 @@ class RoutedLoCaMu(LoCaMu):
         if isinstance(message, LoCaMu.wire_types):
             super().receive(sender, message)
         elif sender == view.contact and isinstance(message, Admit):
-            # This node replaces an inner one. The kept messages and the rows come with its `Welcome`.
+            # This node replaces another. The kept messages and the rows come with its `Welcome`.
             self.routes.topics[message.topic] = Route("carrier", term=message.term)
             self.routes.admitted = message.term
         elif self._around.hears(sender):
@@ -480,17 +485,27 @@ class RoutedLoCaMu(LoCaMu):
 
     def _has_all_from_below(self, topic: str) -> bool:
         """Whether no near node keeps a message from below that this node lacks, and might lack the causes of."""
-        seen = self.log.seen
-        for peer, link in self.log.links.items():
-            # A node that is vouched for, and is too far for the children, has such messages only through its voucher.
+        links = self.log.links
+        for peer in links:
+            # A node that is vouched for, and is too far for the children, has such messages only through its voucher,
+            # or from a predecessor of this node.
             is_far = distance(self._path, self._around.view.near[peer].path) == self._around.reach
-            if self._is_unsure(peer, topic) and not (is_far and self._voucher(peer)):
+            voucher = self._voucher(peer) if is_far else ""
+            has_tombstone = (
+                voucher and not self.rules_of_0_5 and _tombstone(self._path, topic) in (links[voucher].told or ())
+            )
+            if self._is_unsure(peer, topic) and (has_tombstone or not voucher):
                 return False
+        return not self._lacks_reported(self._path, topic)
+
+    def _lacks_reported(self, path: str, topic: str) -> bool:
+        """Whether a near node has reported a kept message from `path`, or from below it, that this node lacks."""
+        for link in self.log.links.values():
             for row in self._index.of(topic):
                 counter, keeps = (link.told or {}).get(row, UNKNOWN)
-                if keeps and counter > seen.get(row, 0) and self._is_on_the_way(self._path, row):
-                    return False
-        return True
+                if keeps and counter > self.log.seen.get(row, 0) and self._is_on_the_way(path, row):
+                    return True
+        return False
 
     def _is_drained(self, topic: str, end: int) -> bool:
         """Whether no message of `topic` before the position `end` is kept any more."""
@@ -527,6 +542,7 @@ class RoutedLoCaMu(LoCaMu):
     def position_emptied(self, peer: ProcessId, path: str) -> None:
         routes = self.routes
         near = self._around.view.near
+        was_unsure = not self.rules_of_0_5 and not self._has_announced(peer, path)
         routes.greeted.pop(peer, None)
         routes.parents.pop(peer, None)
         routes.handed.pop(peer, None)
@@ -536,7 +552,7 @@ class RoutedLoCaMu(LoCaMu):
             self._announce(self._in_exchange())
         self._choose_direct()
         for topic, route in [*routes.topics.items()]:
-            has_carried = peer in route.carriers or peer in route.named
+            has_carried = peer in route.carriers or peer in route.named or was_unsure
             route.carriers.pop(peer, None)
             route.unopened.pop(peer, None)
             route.named.pop(peer, None)
@@ -545,12 +561,21 @@ class RoutedLoCaMu(LoCaMu):
             route.waiting = [child for child in route.waiting if child != peer]
             if route.lender == peer:
                 route.lender = ""
-            if has_carried and is_within(path, self._path) and route.phase == "carrier":
-                self._regreet(topic, route)
+            if has_carried and is_within(path, self._path) and self._is_carrier(route):
+                self._regreet(topic, route, path)
             self._settle(topic)
 
-    def _regreet(self, topic: str, route: Route) -> None:
+    def _regreet(self, topic: str, route: Route, path: str) -> None:
+        """Ask the near nodes what they have of the former carrier at `path`, and keep its `_tombstone` meanwhile."""
+        is_root = route.phase != "carrier"
+        if not self.rules_of_0_5:
+            self.inherit([(*_tombstone(path, topic), 1)])
+        elif is_root:
+            return
         self._greet(self._in_exchange(), topic, route)
+        if is_root:
+            # It carries every topic anyway, and no node is to keep a route for it.
+            self._port.send(self._in_exchange(), Quit(topic))
 
     def awaited_for(self, path: str) -> list[ProcessId]:
         """A new root is this node's twin, and must have every topic. So this node first borrows its siblings'."""
@@ -578,13 +603,17 @@ class RoutedLoCaMu(LoCaMu):
         return [peer for peer, position in self._around.view.near.items() if parent(position.path) == path]
 
     def hand_down(self, child: ProcessId) -> tuple[tuple[str, str, int], ...]:
-        """A node that replaces an inner one carries, from its first step, all that this node carries."""
+        """A new node carries, from its first step, each topic of this node that its position has not drained."""
         self._recipients.clear()
         routes = self.routes
         near = self._around.view.near
         path = near[child].path
         is_inner = not parent(path) or any(position.path.startswith(f"{path}.") for position in near.values())
-        topics = {topic: route for topic, route in routes.topics.items() if is_inner and self._is_carrier(route)}
+        topics = {
+            topic: route
+            for topic, route in routes.topics.items()
+            if self._is_carrier(route) and (is_inner or self._is_undrained(path, topic))
+        }
         for topic, route in topics.items() if parent(path) else ():
             routes.term += 1
             route.named[child] = routes.term
@@ -597,6 +626,16 @@ class RoutedLoCaMu(LoCaMu):
             if copy.row in rows and is_needed(copy):
                 self._port.send((child,), copy)
         return tuple((*row, count) for row, count in rows.items())
+
+    def _is_undrained(self, path: str, topic: str) -> bool:
+        """Whether a message of `topic` from a former node at `path`, or below it, may still be on its way.
+
+        A new leaf there would pass that message on, as it does all from its own position, and so needs the causes. For
+        example, a leaf answers the root's question while their hub is cut off, and is replaced. The root has the answer
+        for the new leaf, which reaches the hub first. Unless it carries the topic, the hub gets only the answer.
+        """
+        rows = () if self.rules_of_0_5 else self._index.of(topic)
+        return any(row in self.log.seen and self._is_on_the_way(path, row) for row in rows)
 
     def release(self, peer: ProcessId) -> tuple[tuple[str, str, int], ...]:
         """Hand over everything, since a fence at `peer` might ignore plain copies. `peer` picks what it carries."""
@@ -614,6 +653,15 @@ class RoutedLoCaMu(LoCaMu):
         routes = self.routes.topics.values()
         changing = sum(len(at.named) + len(at.unopened) + len(at.waiting) + (at.drain is not None) for at in routes)
         return super().tables() | {"routes": len(routes), "routes in change": changing + len(self.routes.handed)}
+
+
+def _tombstone(path: str, topic: str) -> Row:
+    """Return the row that stands for the unknown messages of a former carrier at `path`.
+
+    It has no origin and no messages, and is reported and forgotten like any row. So it lasts until all near nodes have
+    answered, and what they keep from that position has come. Nodes of release 0.5.0 read it without harm.
+    """
+    return (f"{path}{PATH_END}", topic)
 
 
 def _supersede(route: Route, peer: ProcessId, term: int) -> None:
