@@ -122,6 +122,10 @@ class DynamicProtocol:
         """Behave as release 0.1.0 did, while inputs that it wrote are replayed."""
         self._members.first_rules = on
 
+    def follow_rules_of_0_5(self, *, on: bool) -> None:
+        """Behave as release 0.5.0 did, while inputs that it or an earlier release wrote are replayed."""
+        self._members.rules_of_0_5 = on
+
     # ------------------------------------------------------------------ the other members
 
     def present(self) -> list[ProcessId]:
@@ -145,6 +149,10 @@ class DynamicProtocol:
     def listens_to(self, name: ProcessId) -> bool:
         """Whether `name` is present, and not being evicted."""
         return self._members.listens_to(name)
+
+    def has_left(self, name: ProcessId) -> bool:
+        """Whether `name` is one of the `gone` that were not evicted."""
+        return self._members.has_left(name)
 
     def is_evicting(self, name: ProcessId) -> bool:
         """Whether the eviction of `name` has begun and is not decided."""
@@ -210,6 +218,10 @@ class DynamicProtocol:
     def go_ahead(self) -> None:
         """Complete the join without the welcome of a majority."""
         self._joins.go_ahead()
+
+    def introduce_to(self, name: ProcessId, address: str = "") -> None:
+        """See `Joins.introduce_to`."""
+        self._joins.introduce_to(name, address)
 
     # ------------------------------------------------------------------ admitting
 

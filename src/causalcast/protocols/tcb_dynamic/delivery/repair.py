@@ -9,13 +9,15 @@ A parked member may lack much, so its supplier reads ahead: the answer promises 
 The next request goes out while those are under way, and a long link stays full.
 
 A new member sends `Parked` also to the members that have not welcomed it, since all whom they know may have left.
+If both sides of a split were replaced, the two do not know each other, and the supplier then fetches too.
 
 One member is asked at a time, and another when no answer comes in time. Links are durable, so no request is repeated,
 and the timer stops when nobody is left to ask. A host that knows its links delays the timer while they bring something.
 Without faults nothing is sent. Source: ours.
 
 A `Supply` has up to about 4,000 dots or 4 MiB. A parked member gets broadcasts again with the last `Supply`. From a
-member that it does not know, a returning member accepts only dots whose origins it would accept anyway.
+member that it does not know, a returning member accepts only dots whose origins it would accept anyway, and their
+causes: see `causes_from`.
 """
 
 from __future__ import annotations
@@ -173,6 +175,8 @@ class DotRepair:
                 # A parked member has missed the phantoms too.
                 self._ledger.phantoms.acknowledge_soon()
         self._port.send([name], Supply(dots, more, name in members.parked))
+        if not more and members.is_stranger(name):
+            self.fetch(name)
 
     def _lacked_by(self, name: ProcessId, delivered: Mapping[str, int]) -> Iterator[Dotted]:
         """The dots here beyond the counts that the member `name` has `delivered`, in causal order."""
@@ -184,7 +188,7 @@ class DotRepair:
         # Everybody has all dots of a member that is being forgotten, and may have dropped its columns already.
         being_forgotten = [each for each in members.gone if members.others[each].forgetting]
         for member in (name, *being_forgotten):
-            have.update((column, ledger.delivered[column]) for column in columns_of(member))
+            have.update((column, ledger.delivered[column]) for column in columns_of(member) if column in have)
         if not members.is_leaving:
             return ledger.beyond(have, ledger.delivered)
         # A leaver takes no part in evictions, so it must not spread what its leave does not follow.
@@ -227,6 +231,7 @@ class DotRepair:
         """Hand the answer of `name` to `catch_up`, and ask on. Raises `ProtocolViolationError`."""
         members = self._members
         before = dict(self._ledger.delivered)
+        causes = self.causes_from(name)
         catch_up(name, supply.dots)
         if not supply.is_answer:
             return
@@ -238,8 +243,9 @@ class DotRepair:
         if members.is_out:
             return
         if members.is_stranger(name):
-            again = supply.more and has_helped
-            if not again:
+            again = (supply.more and has_helped) or causes != self.causes_from(name)
+            # The report that an open eviction waits for may still bring the join.
+            if not again and (members.rules_of_0_5 or not members.evicting):
                 self._port.send([name], Refusal("all members that had its join were evicted"))
         else:
             still_needed = supply.parked or (supply.more and name in self._waiting_origins())
@@ -257,6 +263,19 @@ class DotRepair:
             self.fetch(name)
         else:
             self._ask_next()
+
+    def causes_from(self, supplier: ProcessId) -> dict[str, int]:
+        """By column of a member under eviction, up to which count the unknown `supplier` may bring its dots.
+
+        No eviction waits for the report of an unknown member, so what only that member has must stay out. But a member
+        that is still accepted has had the causes of its own dots, and could have supplied them itself. It may be dead,
+        and the join of its successor may depend on them.
+        """
+        members = self._members
+        if members.rules_of_0_5 or not (members.evicting and members.is_stranger(supplier)):
+            return {}
+        past = self._ledger.graph.past_of_waiting(set(filter(members.accepts, members.others)))
+        return {column: past.get(column, 0) for name in members.evicting for column in columns_of(name)}
 
     def watch(self) -> None:
         """Keep the timer set while there is somebody to ask."""
@@ -324,6 +343,9 @@ class DotRepair:
         """By column, the count beyond which `supplier` is asked for dots."""
         members = self._members
         delivered = self._ledger.delivered
+        if causes := self.causes_from(supplier):
+            # Dots that must stay out could fill every supply.
+            return delivered | {column: _ALL for column, count in causes.items() if count <= delivered.get(column, 0)}
         if not (self.is_paced and members.is_steady and members.listens_to(supplier)):
             return delivered
         sending = (name for name in members.present() if members.others[name].open and not self.fetches_from(name))

@@ -260,6 +260,24 @@ class DotGraph:
         others = _with_successors([node for node in slots if member_of(node.column) not in undecided])
         return _with_successors([node for node in (*slots, *others) if member_of(node.column) in names])
 
+    def past_of_waiting(self, names: Collection[ProcessId]) -> dict[str, int]:
+        """By column, the last dot that is known to precede a waiting dot of the members `names`. O(n log n)."""
+        unvisited: dict[str, list[Dotted]] = {}
+        found = []
+        for dot in sorted(self.received(), key=attrgetter("counter"), reverse=True):
+            if dot.origin in names:
+                found.append(dot)
+            else:
+                unvisited.setdefault(column_of(dot), []).append(dot)
+        past: dict[str, int] = {}
+        for dot in found:
+            for column, counter in dot.context:
+                past[column] = max(counter, past.get(column, 0))
+                earlier = unvisited.get(column)
+                while earlier and earlier[-1].counter <= counter:
+                    found.append(earlier.pop())
+        return past
+
     def waiting(self, names: Collection[ProcessId]) -> list[DotNode]:
         """The nodes of the members `names` that have arrived and are not delivered."""
         return [node for node in self.singles.values() if node.stage == RECEIVED and member_of(node.column) in names]

@@ -72,6 +72,7 @@ class MemberTable:
         "neighbours",
         "others",
         "parked",
+        "rules_of_0_5",
         "state",
     )
 
@@ -98,6 +99,8 @@ class MemberTable:
         """
         self.first_rules = False
         """Set while inputs of release 0.1.0 are replayed: joins wait for all members, and nothing moves to pages."""
+        self.rules_of_0_5 = False
+        """Set while inputs of release 0.5.0 or earlier are replayed, which must lead to the same dots and frames."""
         self.route()
 
     def route(self) -> None:

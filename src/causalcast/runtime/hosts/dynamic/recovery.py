@@ -25,7 +25,7 @@ from causalcast.runtime.hosts.state import State
 from causalcast.runtime.journal import inputs
 from causalcast.runtime.journal.journal import JournalError
 from causalcast.runtime.journal.lifecycle import WAS_EVICTED, RejoinState
-from causalcast.runtime.journal.replay import FIRST_RELEASE, UNPACED_RELEASES
+from causalcast.runtime.journal.replay import FIRST_RELEASE, RELEASES_UP_TO_0_5, UNPACED_RELEASES
 from causalcast.runtime.journal.threads import in_thread
 
 if TYPE_CHECKING:
@@ -73,6 +73,7 @@ class HostRecovery:
         host = self._host
         protocol = host.protocol
         protocol.follow_first_rules(on=writer == FIRST_RELEASE)
+        protocol.follow_rules_of_0_5(on=writer.startswith(RELEASES_UP_TO_0_5))
         protocol.pace_repair(on=not writer.startswith(UNPACED_RELEASES))
         if isinstance(entry, inputs.MulticastInput):
             return self._repeat_multicast(entry)
@@ -134,6 +135,7 @@ class HostRecovery:
             protocol.begin_run(past.steps[-1][0])
         host.mesh.finish_replay()
         protocol.follow_first_rules(on=False)
+        protocol.follow_rules_of_0_5(on=False)
         protocol.pace_repair(on=True)
         protocol.delay_joiners()
         return past if lifecycle.entered else None
