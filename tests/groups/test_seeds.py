@@ -13,7 +13,7 @@ from chaos.groups.plan import FAULTS, SYSTEMS, Plan, draw
 from tests.effort import examples
 from tests.sites.simulator import simulating
 
-SEEDS = range(examples(gate=10, full=200))
+SEEDS = range(examples(gate=15, full=200))
 PLANS = sorted(Path(__file__).with_name("plans").glob("*.json"))
 
 KNOWN_FAULTS = {}

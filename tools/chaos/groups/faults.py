@@ -5,9 +5,9 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import itertools
+import random
 from typing import TYPE_CHECKING, Final
 
-from causalcast.runtime.limits import GRACE_S
 from causalcast.testing.network import Wire
 from chaos.groups.members import Member
 
@@ -20,7 +20,6 @@ JOBS: Final = 4
 """How many short-lived members one fault starts, one after another."""
 START_S: Final = 15.0
 """How long a deploy or a job waits for a member to be in its group."""
-OUT_OF_REACH: Final = ("partition", "blackhole", "one-way", "freeze")
 
 
 class Faults:
@@ -32,9 +31,6 @@ class Faults:
         self._network = world.loop.network
         self._partitions: list[Fault] = []
         self._jobs = itertools.count()
-        self._troubles = 0
-        """How many faults keep members out of reach now."""
-        self._excusing: asyncio.TimerHandle | None = None
 
     async def strike(self, fault: Fault) -> None:
         """Wait for the time of `fault`, cause it, and end it."""
@@ -43,7 +39,6 @@ class Faults:
         what = f"{fault.kind} {', '.join(fault.names)}"
         world.oracle.note(f"{what} for {fault.seconds:g} s")
         world.oracle.counts[fault.kind] += 1
-        self._count_trouble(fault, 1)
         member = world.members[fault.names[0]]
         match fault.kind:
             case "kill" | "crash" | "wipe" | "move":
@@ -64,22 +59,26 @@ class Faults:
             case "jobs":
                 for _ in range(JOBS):
                     await self._job(member, fault.seconds / JOBS)
-        self._count_trouble(fault, -1)
+        if fault.healing_s:
+            await self._heal_slowly(fault)
+        world.evictions.look()
         world.oracle.note(f"end of {what}")
 
-    def _count_trouble(self, fault: Fault, change: int) -> None:
-        """Allow the eviction of members without a journal, once faults have lasted for about the grace period."""
-        if fault.kind not in OUT_OF_REACH or self._world.plan.system != "tcb-dynamic":
-            return
-        self._troubles += change
-        if self._troubles and self._excusing is None:
-            self._excusing = self._world.loop.call_later(GRACE_S / 2, self._excuse)
-
-    def _excuse(self) -> None:
+    async def _heal_slowly(self, fault: Fault) -> None:
+        """Keep the links across `fault` cut beyond its end, and mend them one at a time."""
         world = self._world
-        self._excusing = world.loop.call_later(1, self._excuse) if self._troubles else None
-        for name, member in world.members.items():
-            member.may_be_evicted |= bool(self._troubles) and name not in world.plan.journals
+        inside = [world.members[name] for name in fault.names]
+        pairs = list(itertools.product(inside, (each for each in world.members.values() if each not in inside)))
+        random.Random(f"healing {world.plan.seed}").shuffle(pairs)
+        for one, other in pairs:
+            for link in _links_between(one, other):
+                self._network.cut(*link)
+        for one, other in pairs:
+            world.oracle.note(f"the link between {one.name} and {other.name} heals")
+            for link in _links_between(one, other):
+                self._network.mend(*link)
+            world.evictions.look()
+            await asyncio.sleep(fault.healing_s / len(pairs))
 
     async def _take_down(self, member: Member, fault: Fault) -> None:
         member.held_down += 1
@@ -156,6 +155,10 @@ class Faults:
         self._workload.send(job, world.topics[0])
         await job.close(leaves=True)
         del world.members[name]
+
+
+def _links_between(one: Member, other: Member) -> list[tuple[str, str]]:
+    return [*itertools.product(one.hosts, other.hosts), *itertools.product(other.hosts, one.hosts)]
 
 
 async def _wait_until_in(member: Member) -> None:

@@ -107,6 +107,7 @@ async def _play(world: World) -> None:
     workload = Workload(world)
     faults = Faults(world, workload)
     supervisors = [asyncio.create_task(member.supervise()) for member in world.members.values()]
+    supervisors.append(asyncio.create_task(world.evictions.watch()))
     busy = [asyncio.create_task(workload.run()), asyncio.create_task(_watch(world))]
     try:
         await asyncio.gather(asyncio.sleep(8), *map(faults.strike, world.plan.faults))
@@ -149,6 +150,7 @@ async def _operate(world: World) -> None:
                 run, group, life = active
                 for name in [name for name in group.status().silent if name not in lives]:
                     world.oracle.note(f"the operator evicts {name} at {life.identity}")
+                    world.evictions.allow(name, tuple(group.members))
                     run.process.call(lambda: group.evict(name))  # noqa: B023 - it is called at once
 
 
@@ -163,7 +165,7 @@ async def _judge_recovery(world: World, workload: Workload) -> None:
         await _comes_true(world, "lost", lost, HEALING_S)
         is_one_group = await _is_one_group(world, workload)
         if is_one_group and await _comes_true(world, "status", lambda: checks.untrue_at_rest(world), FORGETTING_S):
-            await _comes_true(world, "memory", lambda: checks.memory_in_use(world), FORGETTING_S)
+            await _comes_true(world, "memory", checks.MemoryCheck(world), FORGETTING_S)
             oracle.counts["recoveries judged"] += 1
 
 

@@ -1,0 +1,138 @@
+"""The reasons for which the manual lets a running member be evicted. Any other eviction is a failure.
+
+| System | Reason |
+|---|---|
+| TCB | It has no journal, and a majority has not heard it for the grace period. |
+| TCB | Its contact was evicted by members that had not heard of its join: by vote, for a successor, or by command. |
+| LoCaMu | Its parent was replaced before the node that admits the new parent had heard of it. |
+
+Who hears whom is read from the network, not from the members. Only `Group.members` says whom a member knows.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+import math
+from typing import TYPE_CHECKING, Final
+
+from causalcast import member_name
+from causalcast.runtime.limits import GRACE_S, SILENCE_S
+from chaos.groups.plan import parent
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from chaos.groups.members import Member, World
+    from chaos.groups.oracle import Life
+
+LOOK_S: Final = 0.5
+"""How often the reasons are looked for."""
+SLACK_S: Final = 5.0
+"""A silence may be so much longer than its fault, since heartbeats are periodic and a dial pauses between attempts."""
+
+
+class EvictionReasons:
+    """The evictions that the faults so far allow."""
+
+    def __init__(self, world: World) -> None:
+        self._world = world
+        self._contacts: dict[str, set[str]] = {}
+        """By identity, the identities through which it may have joined."""
+        self._removals: set[tuple[str, frozenset[str]]] = set()
+        """Each identity that may be evicted, with the members that its evictor knew at that time."""
+        self._apart: dict[tuple[str, str], tuple[float, float]] = {}
+        """For a name and another member's identity, when they were first and last seen apart without a break."""
+
+    def entered(self, member: Member, life: Life, members: tuple[str, ...]) -> None:
+        """Record that `life` has joined a group of `members`."""
+        if self._world.plan.system == "locamu":
+            contacts = {each for each in members if member_name(each) == parent(member.name)}
+        else:
+            contacts = {each for each in members if self._was_in_reach(member, each)}
+        self._contacts[life.identity] = {each for each in contacts if member_name(each) != member.name}
+
+    def _was_in_reach(self, member: Member, identity: str) -> bool:
+        has_run = self._world.ended_at.get(identity, math.inf) >= member.started_at
+        return has_run and (self._can_hear(member, identity) or self._apart_s(member.name, identity) < SLACK_S)
+
+    def allow(self, identity: str, known: tuple[str, ...]) -> None:
+        """Record that a member which knows the members `known` has a reason to evict `identity`."""
+        self._removals.add((identity, frozenset(known)))
+
+    def covers(self, identity: str) -> bool:
+        """Return whether the manual gives a reason for the eviction of `identity`."""
+        return any(removed in self._depends_on(identity, known) for removed, known in self._removals)
+
+    def _depends_on(self, identity: str, known: frozenset[str]) -> list[str]:
+        """Return `identity`, and the chain of contacts that leads from it to one of the `known` members."""
+        chain = [identity]
+        for each in chain:
+            if each not in known:
+                chain.extend(sorted(self._contacts.get(each, set()).difference(chain)))
+        return chain
+
+    async def watch(self) -> None:
+        """Look for reasons until cancelled."""
+        while self._world.plan.system in ("tcb-dynamic", "locamu"):
+            self.look()
+            await asyncio.sleep(LOOK_S)
+
+    def look(self) -> None:
+        """Record the reasons that hold now. A start and the end of a cut call this too, since a join is quick."""
+        world = self._world
+        views = dict(self._views())
+        has_votes = world.plan.system == "tcb-dynamic"
+        if has_votes:
+            self._note_silences({identity for known in views.values() for identity in known})
+        for judge, known in views.items():
+            for identity in known:
+                if self._is_claimed_at(judge, identity) or (has_votes and self._is_outvoted(identity, judge, known)):
+                    self.allow(identity, known)
+
+    def _views(self) -> Iterator[tuple[Member, tuple[str, ...]]]:
+        for member in self._world.members.values():
+            run = member.run
+            if run is not None and run.group is not None and member.life is not None:
+                yield member, tuple(run.group.members)
+
+    def _is_claimed_at(self, judge: Member, identity: str) -> bool:
+        """Return whether a successor of `identity` is joining, and may do so through `judge`."""
+        successor = self._world.members.get(member_name(identity))
+        if successor is None or successor.run is None or successor.life is not None or identity not in self._contacts:
+            return False
+        if self._world.plan.system == "locamu" and parent(successor.name) not in ("", judge.name):
+            return False
+        return self._world.loop.network.reaches(successor.hosts[0], judge.hosts[0])
+
+    def _note_silences(self, identities: set[str]) -> None:
+        world = self._world
+        now = world.loop.time()
+        self._apart = {pair: times for pair, times in self._apart.items() if now - times[1] < SLACK_S}
+        for member, identity in itertools.product(world.members.values(), identities):
+            if not self._can_hear(member, identity):
+                since, _ = self._apart.get((member.name, identity), (now, now))
+                self._apart[member.name, identity] = (since, now)
+
+    def _can_hear(self, member: Member, identity: str) -> bool:
+        world = self._world
+        other = world.members.get(member_name(identity))
+        if other is None or other.freezes or identity in world.ended_at:
+            return False
+        are_behind_nat = member is not other and {member.name, other.name} <= set(world.plan.behind_nat)
+        return not are_behind_nat and world.loop.network.reaches(member.hosts[0], other.hosts[0])
+
+    def _apart_s(self, name: str, identity: str) -> float:
+        since, last = self._apart.get((name, identity), (0.0, 0.0))
+        return last - since
+
+    def _is_outvoted(self, identity: str, judge: Member, known: tuple[str, ...]) -> bool:
+        """Return whether `judge` may vote against `identity`, and most of the members that it knows may join in."""
+        name = member_name(identity)
+        if name in self._world.plan.journals or self._apart_s(judge.name, identity) < GRACE_S - SLACK_S:
+            return False
+        names = set(map(member_name, known))
+        voters = [each for each in names - {name} if self._apart_s(each, identity) > SILENCE_S - SLACK_S]
+        # A vote counts only where it arrives, and not under an identity that has ended.
+        heard = {member_name(each) for each in known if self._apart_s(judge.name, each) < GRACE_S - SLACK_S}
+        return 2 * len(heard.intersection(voters)) > len(names)
