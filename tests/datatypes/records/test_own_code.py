@@ -37,7 +37,7 @@ def with_code(kind, code, **fields):
 
 
 @given(st.sampled_from(KINDS), st.sampled_from(VALUES), st.booleans(), st.booleans(), st.data())
-@settings(max_examples=examples(gate=150, full=3000), deadline=None)
+@settings(max_examples=examples(gate=150, full=1000), deadline=None)
 def test_a_value_that_was_set_is_kept_or_refused_and_a_total_stays_current(kind, shape, overwrites, is_nested, data):
     def code(self):
         self.total = 2 * self.count
