@@ -10,12 +10,13 @@ nodes with no live node in between at once, and the others if they still lack a 
 timer it reports its rows (`Heard`), drops the messages that no near node lacks, and forgets the rows that no near node
 keeps a message of, for then no duplicate can come.
 
-Three rules of ours keep a backlog from harming anybody. They apply in a lean tree, see `neighbourhood`.
+Four rules of ours keep a backlog from harming anybody. They apply in a lean tree, see `neighbourhood`.
 
 | Rule | What it says | Method |
 |---|---|---|
 | shed | Beyond `KEPT_BYTES` for absent nodes, a `Shed` replaces half of the largest rows | `_shed` |
 | patience | A node that returns gets its backlog from the nearest node alone, while it makes progress | `returned` |
+| relay | An ancestor that lags gets the messages of other subtrees from one node, not from each child | `_spare` |
 | vouch | For a node on another branch that was never reached, as behind NAT, their fork's word counts | `_voucher` |
 
 | Algorithm 1 | Here |
@@ -42,7 +43,7 @@ import msgspec
 from causalcast.model import ProtocolViolationError
 from causalcast.protocols.layers import Dissemination
 from causalcast.protocols.tree.messages import Copy, Heard, PathCopy, Refresh, Row, Shed, Vouch, Vouched
-from causalcast.protocols.tree.shape import fork, hops_to_scope, on_way
+from causalcast.protocols.tree.shape import UP, fork, hops_to_scope, is_within, on_way, parent
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping
@@ -58,6 +59,8 @@ SLOW_LINE_BYTES: Final = 32 * 2**10
 """What a slow line carries between two timers. A smaller backlog may cross it twice."""
 PATIENCE_TIMERS: Final = 8
 """For so many timers without progress, a node that has returned is left to a nearer node, which may be dialling."""
+RELAY_TIMERS: Final = 60
+"""If patience with an ancestor was in vain, this node may be the only way to it, and serves it for so many timers."""
 BYTES_PER_COPY: Final = 256
 """The memory of a kept message beside its payload, about."""
 UNKNOWN: Final = (0, False)
@@ -79,6 +82,8 @@ class NearLink(msgspec.Struct, array_like=True):
     wants_vouched: bool = False
     is_stale: bool = False
     """Whether messages were dropped on a voucher's word, which the near node may keep without having reported them."""
+    relaying: int = 0
+    """What is left of `RELAY_TIMERS`."""
 
 
 class TreeLog(msgspec.Struct, array_like=True):
@@ -95,6 +100,10 @@ class TreeLog(msgspec.Struct, array_like=True):
     own_bytes: int = 0
     foreign_bytes: int = 0
     timing: bool = False
+    spares: bool = False
+    """Whether the rule *relay* applies. A journal of release 0.5.0 replays without it, to give the same frames."""
+    old_peers: list[str] = []
+    """The nodes that may run a release up to 0.5.0. They would not deliver `UP`, so it is kept until their upgrade."""
 
 
 class Recipients(dict[Row, list[tuple[str, NearLink, bool]]]):
@@ -124,7 +133,7 @@ class LoCaMu(Dissemination):
     def __init__(self, port: Port, neighbourhood: Neighbourhood) -> None:
         self._port = port
         self._around = neighbourhood
-        self.log = TreeLog({peer: NearLink({}, {}) for peer in neighbourhood.view.near})
+        self.log = TreeLog({peer: NearLink({}, {}) for peer in neighbourhood.view.near}, spares=True)
         self._direct: list[ProcessId] = []
         """The near nodes that are served at once."""
         self._recipients = Recipients()
@@ -165,6 +174,10 @@ class LoCaMu(Dissemination):
             raise ProtocolViolationError(f"{sender!r} sent a message before its first report")
         link.told[copy.row] = (copy.counter, True)
         if self._is_new(copy):
+            if self.log.foreign_bytes > SLOW_LINE_BYTES and sender not in self._direct:
+                # The copy has taken a detour, perhaps around a slow parent.
+                for peer in self._direct:
+                    self._spare(peer)
             self.upward(self._take(copy))
 
     def _heard(self, link: NearLink, report: Heard) -> None:
@@ -231,7 +244,7 @@ class LoCaMu(Dissemination):
         return copy
 
     def _find_recipients(self, row: Row) -> list[tuple[ProcessId, NearLink, bool]]:
-        carriers = (peer for peer in self._direct if self._carries(peer, row))
+        carriers = (peer for peer in self._direct if self._takes(peer, row))
         return [(peer, self.log.links[peer], self._is_unsure(peer, row[1])) for peer in carriers]
 
     def _count(self, origin: ProcessId, size: int) -> None:
@@ -266,9 +279,28 @@ class LoCaMu(Dissemination):
     # serving
 
     def _carries(self, peer: ProcessId, row: Row) -> bool:
-        topic = row[1]
+        origin, topic = row
+        if topic == UP:
+            return is_within(self._around.name_of(origin), self._around.view.near[peer].path)
         # The margin around a scope keeps the order between topics where a detour leaves the scope.
         return not topic or hops_to_scope(self._around.view.near[peer].path, topic) <= self._around.reach
+
+    def _takes(self, peer: ProcessId, row: Row) -> bool:
+        """Whether `peer` carries `row`, and can be sent it now."""
+        return self._carries(peer, row) and not (row[1] == UP and peer in self.log.old_peers)
+
+    def set_release(self, peer: ProcessId, *, is_old: bool) -> None:
+        """Enter `peer` in `old_peers`, or take it out. The next `reroute` sends it what was kept back."""
+        log = self.log
+        if peer in self.awaited_upgrades():
+            log.links[peer].served = 0
+        log.old_peers = [*log.old_peers, peer] if is_old else [each for each in log.old_peers if each != peer]
+
+    def awaited_upgrades(self) -> list[ProcessId]:
+        """The near nodes of old releases for which messages of `UP` are kept."""
+        log = self.log
+        old = [peer for peer in log.old_peers if peer in log.links]
+        return [peer for peer in old if any(row[1] == UP and self._carries(peer, row) for row in log.positions)]
 
     def _is_unsure(self, peer: ProcessId, topic: str) -> bool:
         """Whether the reports of `peer` say nothing about `topic`."""
@@ -280,7 +312,7 @@ class LoCaMu(Dissemination):
 
     def _lacks(self, peer: ProcessId, copy: Copy) -> bool:
         row = copy.row
-        return self._has(peer, row) < copy.counter and self._carries(peer, row)
+        return self._has(peer, row) < copy.counter and self._takes(peer, row)
 
     def _send(self, peers: list[ProcessId], copy: Copy) -> None:
         self._port.send(peers, copy)
@@ -326,6 +358,11 @@ class LoCaMu(Dissemination):
         live = {view.near[peer].path: peer for peer in self._live()}
         known = {position.path for position in view.near.values()}
         for path, peer in live.items():
+            if self.log.links[peer].patience and self._is_spared_parent(peer):
+                # Its own parent serves it. The root has none, and is served by the first of its children.
+                has_sibling_ahead = any(parent(each) == path and each < view.path for each in live)
+                if parent(path) in live or has_sibling_ahead:
+                    continue
             nearer = known if self.log.links[peer].patience else live
             above = (end[:index] for end in (view.path, path) for index, sign in enumerate(end) if sign == ".")
             if not any(each != path and each in nearer and on_way(view.path, each, path) for each in above):
@@ -346,8 +383,42 @@ class LoCaMu(Dissemination):
     def returned(self, peer: ProcessId) -> None:
         """Called when `peer` is trusted again. If it has a backlog, that is to cross its line only once."""
         due = self._due(peer) if self._around.view.is_lean else []
-        if self._bytes_at(due) > SLOW_LINE_BYTES:
+        self.log.links[peer].relaying = 0
+        if self._is_spared_parent(peer):
+            self._spare(peer)
+        elif self._bytes_at(due) > SLOW_LINE_BYTES:
             self.log.links[peer].patience = self._patience_for(due[0])
+
+    def _is_spared_parent(self, peer: ProcessId) -> bool:
+        view = self._around.view
+        return self.log.spares and view.near[peer].path == parent(view.path)
+
+    def _spare(self, peer: ProcessId) -> None:
+        """Begin to have patience with `peer`, if it is an ancestor that lags.
+
+        Say a hub was down while the root sent 2 MB to its twenty sites. Each site is nearest to the hub, and has all
+        that it lacks. Without this rule they would upload 40 MB, although the root sends the same.
+        """
+        view = self._around.view
+        link = self.log.links[peer]
+        may_begin = self.log.spares and view.is_lean and not (link.patience or link.relaying or self._is_over_limit)
+        if may_begin and is_within(view.path, view.near[peer].path) and (position := self._lag(peer)) is not None:
+            link.patience = self._patience_for(position)
+            self._choose_direct()
+
+    def _lag(self, peer: ProcessId) -> int | None:
+        """A position that `peer` lacks, if it lacks over `SLOW_LINE_BYTES` from outside this subtree. O(rows)."""
+        log = self.log
+        size = 0
+        for row, positions in log.positions.items():
+            last = log.kept[positions[-1]]
+            is_below = is_within(self._around.name_of(last.origin), self._around.view.path)
+            if last.origin != self._port.name and not is_below and self._lacks(peer, last):
+                start = self._count_up_to(row, self._has(peer, row))
+                size += self._bytes_at(positions[start : start + SLOW_LINE_BYTES // BYTES_PER_COPY + 1])
+                if size > SLOW_LINE_BYTES:
+                    return positions[start]
+        return None
 
     def _patience_for(self, position: int) -> int:
         return PATIENCE_TIMERS + len(self.log.kept[position].payload) // SLOW_LINE_BYTES
@@ -390,14 +461,19 @@ class LoCaMu(Dissemination):
         is_late = first < log.ages[1]
         has_progressed = first != link.served
         link.served = first
+        link.relaying = max(link.relaying - 1, 0)
         if link.patience:
+            lags = (first < log.end and self._lag(peer) is not None) if self._is_spared_parent(peer) else is_late
             # What a live node lacks is not shed, so patience must end at the limit.
-            if not is_late or self._is_over_limit:
+            if not lags or self._is_over_limit:
                 link.patience = 0
             else:
                 link.patience = self._patience_for(first) if has_progressed else link.patience - 1
             if not link.patience:
+                link.relaying = RELAY_TIMERS if lags else 0
                 self.reroute()
+        elif is_late:
+            self._spare(peer)
         if is_late and not link.patience:
             self.serve(peer)
         elif first < log.end:
@@ -527,7 +603,7 @@ class LoCaMu(Dissemination):
         log = self.log
         positions = log.positions[row]
         oldest = log.kept[positions[0]]
-        counts = (self._has(peer, row) for peer in live if self._carries(peer, row))
+        counts = (self._has(peer, row) for peer in live if self._takes(peer, row))
         counter = min(counts, default=0 if oldest.origin == self._port.name else log.seen[row])
         return positions[type(oldest) is Shed : self._count_up_to(row, counter)]
 
@@ -568,6 +644,7 @@ class LoCaMu(Dissemination):
 
     def neighbour_down(self, peer: ProcessId) -> None:
         del self.log.links[peer]
+        self.log.old_peers = [each for each in self.log.old_peers if each != peer]
         self._recipients.clear()
 
     def position_emptied(self, peer: ProcessId, path: str) -> None:

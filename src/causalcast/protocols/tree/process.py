@@ -26,7 +26,7 @@ from causalcast.protocols.tree.locamu import LoCaMu, TreeLog
 from causalcast.protocols.tree.messages import Copy, PathCopy, Shed
 from causalcast.protocols.tree.neighbourhood import Neighbourhood, TreeView
 from causalcast.protocols.tree.routing import RoutedLoCaMu, Routes, is_routed
-from causalcast.protocols.tree.shape import hops_to_scope
+from causalcast.protocols.tree.shape import HERE, UP, hops_to_scope
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -58,13 +58,22 @@ class TreeOrdering(Ordering):
     def start(self) -> None:
         """Nothing to do."""
 
+    @property
+    def _can_send_up(self) -> bool:
+        """Whether other nodes will tell this node's ancestors from its name, and send `UP` to just those."""
+        tree = self._tree
+        is_named = isinstance(tree, Neighbourhood) and tree.name_of(tree.name) == tree.view.path
+        return is_named and not isinstance(self._dissemination, RoutedLoCaMu)
+
     def _check(self, topic: str) -> None:
         view = self._tree.view
         if view.phase != "member":
             raise NotAMemberError(f"{self._port.name!r} is no member now: it is {view.phase}")
         if topic:
             check_topic(topic)
-        if hops_to_scope(view.path, topic):
+        if topic == UP and not self._can_send_up:
+            raise TopicError(f"{UP!r} needs a tree of locamu that is not routed, and the node's name {view.path!r}")
+        if topic not in (HERE, UP) and hops_to_scope(view.path, topic):
             raise TopicError(
                 f"{view.path!r} lies outside of {topic!r}: write this node or one above it after the @. The last @ "
                 f"always begins a scope, so if it is part of the name, write it as %40, or append "
@@ -77,7 +86,8 @@ class TreeOrdering(Ordering):
         counter = self.sent.get(topic, 0) + 1
         self.sent[topic] = counter
         copy = self.copy(topic, counter, payload)
-        self._dissemination.broadcast(copy)
+        if topic != HERE:
+            self._dissemination.broadcast(copy)
         return _tag(copy, self._tree.group)
 
     def copy(self, topic: str, counter: int, payload: bytes) -> Copy:
@@ -106,7 +116,9 @@ class TreeOrdering(Ordering):
 
     def receive(self, message: BroadcastMessage) -> None:
         assert isinstance(message, Copy)
-        if message.topic not in self.topics or self._tree.view.phase == "joining":
+        # `UP` comes with the group's broadcasts, since a node that was just upgraded gets it before it can subscribe.
+        is_read = message.topic in self.topics or (message.topic == UP and "" in self.topics)
+        if not is_read or self._tree.view.phase == "joining":
             return
         if type(message) is Shed:
             gap = Gap(message.origin, message.first, message.counter, message.topic)

@@ -17,6 +17,11 @@ Path: TypeAlias = str
 
 CACHED_PAIRS: Final = 65_536
 
+HERE: Final = "@."
+"""The topic that never leaves its publisher, which only journals it."""
+UP: Final = "@.."
+"""The topic that only its publisher's ancestors carry. No path is `.` or `..`, so neither name can mean a scope."""
+
 
 def parent(path: Path) -> Path:
     """The path one hop nearer to the root; empty for the root."""

@@ -55,7 +55,7 @@ class RestingLink(MemberLink):
         return self.connected and self.hello is not None and self.hello.rests
 
     def _hello(self) -> Hello:
-        return replace(super()._hello(), rests=True, lean=True)
+        return replace(super()._hello(), rests=True, lean=True, upward=True)
 
 
 def _is_idle(link: MemberLink, connection: Connection[MemberLink], now: float) -> bool:
