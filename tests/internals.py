@@ -1,6 +1,7 @@
 """The one module through which the tests' plugins reach private names of pytest and PySpark."""
 
 import sys
+import traceback
 
 
 def end_all_fixtures(session):
@@ -8,8 +9,11 @@ def end_all_fixtures(session):
     session._setupstate.teardown_exact(None)
 
 
-def kill_spark():
-    """Kill the JVM that PySpark has started for this process, if there is one."""
+def kill_spark(interrupted):
+    """Kill the JVM that PySpark has started for this process, or is starting in the frame `interrupted`."""
+    for frame, _ in traceback.walk_stack(interrupted):
+        if frame.f_code.co_name == "launch_gateway" and "proc" in frame.f_locals:
+            frame.f_locals["proc"].kill()
     context = getattr(sys.modules.get("pyspark"), "SparkContext", None)
     if context and (java := getattr(context._gateway, "proc", None)):
         java.kill()
