@@ -120,7 +120,7 @@ class CPTCast(PRC):
     not delivered here.
     """
 
-    __slots__ = ("_grafted", "_lazy", "_missing", "_pruning", "_stuck", "_unsaid", "_waiting")
+    __slots__ = ("_grafted", "_lazy", "_missing", "_pruning", "_stuck", "_unsaid", "_waiting", "_withheld")
 
     wire_types: ClassVar[tuple[type[WireMessage], ...]] = (*PRC.wire_types, Announce, Graft, Prune)
     timers: ClassVar[tuple[str, ...]] = (*PRC.timers, MISSING_TIMER, STUCK_TIMER, PRUNING_TIMER)
@@ -141,6 +141,8 @@ class CPTCast(PRC):
         """Neighbours to whom messages are announced."""
         self._waiting: dict[ProcessId, Queue] = {}
         """For each link that is blocked, the message that was announced and what waits behind it."""
+        self._withheld: dict[ProcessId, int] = {}
+        """For each blocked link, the bytes of the payloads in its queue."""
         self._unsaid: dict[ProcessId, dict[ProcessId, int]] = {}
         """For each blocked link, the counts of the messages that have joined its queue since its last announcement."""
         self._missing: dict[MessageId, list[ProcessId]] = {}
@@ -164,14 +166,19 @@ class CPTCast(PRC):
             told.append(sender)
         others = self._lacking(message, sender)
         eager = []
+        size = len(message.payload)
         for peer in others:
             if peer in told:
                 continue
             if peer in self._waiting:
                 self._waiting[peer][name] = message
+                self._withheld[peer] += size
+                if self._withheld[peer] >= self._room and self._pace is not None:
+                    self._pace.backlogged(peer)
                 if self._pruning is not None:
                     self._unsaid.setdefault(peer, {})[message.origin] = message.counter
             elif peer in self._lazy:
+                self._withheld[peer] = size
                 self._announce_head(peer, {name: message})
             else:
                 eager.append(peer)
@@ -212,6 +219,7 @@ class CPTCast(PRC):
                 self._announce_head(peer, queue)
                 return
             self._port.send((peer,), queue.pop(head))
+        del self._withheld[peer]
         self._unsaid.pop(peer, None)
 
     def _has(self, sender: ProcessId, name: MessageId) -> None:
@@ -219,7 +227,12 @@ class CPTCast(PRC):
         queue = self._waiting.get(sender)
         if queue is None or name not in queue:
             return
-        if _head(queue) is queue.pop(name):
+        head = next(iter(queue))
+        size = len(queue.pop(name).payload)  # type: ignore[attr-defined] # only a `PathMessage` has a name
+        if 2 * self._withheld[sender] >= self._room and self._pace is not None:
+            self._pace.advanced(sender, size)
+        self._withheld[sender] -= size
+        if head == name:
             self._release(sender, queue)
         else:
             self._port.send((sender,), Ack(*name))
@@ -316,6 +329,7 @@ class CPTCast(PRC):
     def _close_outgoing(self, peer: ProcessId) -> None:
         super()._close_outgoing(peer)
         self._waiting.pop(peer, None)
+        self._withheld.pop(peer, None)
         self._unsaid.pop(peer, None)
         self._lazy.pop(peer, None)
 
@@ -371,10 +385,13 @@ class CPTCast(PRC):
         self._stuck = None
         for peer, head in before.items():
             queue = self._waiting.get(peer)
-            if queue is not None and _head(queue) is head:
+            if queue is not None and _head(queue) is head and not self._membership.is_pinned(peer):
                 self._membership.switch_neighbour(peer)
         if self._waiting and self._stuck is None:
             self._watch()
+
+    def withheld_bytes(self, peer: ProcessId) -> int:
+        return self._withheld.get(peer, 0)
 
     def is_eager(self, peer: ProcessId) -> bool:
         """Whether `peer` is sent payloads, not announcements."""

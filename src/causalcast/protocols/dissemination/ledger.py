@@ -105,6 +105,11 @@ class Ledger:
         """How many origins are known and not dormant."""
         return len(self._old) + len(self.recent)
 
+    @property
+    def mean_bytes(self) -> int:
+        """The mean size of the kept payloads."""
+        return self._bytes // max(len(self._kept), 1)
+
     def counts(self) -> tuple[MessageId, ...]:
         """The count of every origin that is not dormant."""
         return (*self._old.items(), *self.recent.items())

@@ -80,7 +80,7 @@ class Rows(Protocol):
     """The application's state, which the host keeps. It has the effects of exactly the messages that are counted."""
 
     def prepare(self, peer: ProcessId) -> bool:
-        """Begin to send the rows to `peer`, unless that has begun. Return whether `finish` may be called."""
+        """Begin to send the rows to `peer`, once it is its turn. Return whether `finish` may be called."""
 
     def finish(self, peer: ProcessId) -> None:
         """Send the last changes, so that `peer` has the rows exactly as they are now."""
@@ -93,6 +93,16 @@ class Rows(Protocol):
 
         Returns the rows that have changed, or `None` if these are too many for a `Skip`.
         """
+
+
+class Pace(Protocol):
+    """The host's congestion control. It sees the queues of its connections, and is told of those in the protocol."""
+
+    def backlogged(self, peer: ProcessId) -> None:
+        """Note that much waits for `peer`, see `SafeLinks.withheld_bytes` and `SafeLinks.is_far_behind`."""
+
+    def advanced(self, peer: ProcessId, size: int) -> None:
+        """Note that `peer` has got `size` bytes of that by another link."""
 
 
 class State(WireMessage, frozen=True, array_like=True, gc=False, tag=120):
@@ -163,6 +173,8 @@ class Opening(msgspec.Struct, eq=False, gc=False):
     """The other side's counts at its last answer, of the origins of which it lacked more than is kept here."""
     stalls: int = 0
     """Answers in a row in which none of these had grown."""
+    is_asked: bool = False
+    """Whether this attempt is an `Ask` that has no answer yet."""
 
 
 class SafeLinks(Dissemination):
@@ -180,9 +192,11 @@ class SafeLinks(Dissemination):
         "_membership",
         "_number",
         "_opening",
+        "_pace",
         "_past",
         "_port",
         "_retention",
+        "_room",
         "_rows",
         "_safe",
         "_searches",
@@ -202,6 +216,8 @@ class SafeLinks(Dissemination):
         self._retention = retention
         self._ledger = Ledger(retention)
         self._rows: Rows | None = None
+        self._pace: Pace | None = None
+        self._room = 0
         self._searches = Search(port)
         self._max_size = BUFFER
         self._max_attempts = MAX_ATTEMPTS
@@ -224,6 +240,27 @@ class SafeLinks(Dissemination):
     def hold_beyond(self, confirmed: int) -> None:
         """Keep the own messages beyond the count `confirmed` until a later call says that another member has them."""
         self._ledger.hold_beyond(self._port.name, confirmed)
+
+    def report_to(self, pace: Pace, room: int) -> None:
+        """Tell `pace` of each peer that is far behind, or for which `room` bytes are withheld."""
+        self._pace = pace
+        self._room = room
+
+    def withheld_bytes(self, peer: ProcessId) -> int:
+        """The size of the payloads that wait in the protocol for the safe link to `peer`."""
+        return 0
+
+    def is_far_behind(self, peer: ProcessId) -> bool:
+        """Whether `peer` lacks more than is kept here, but still gets it by other links.
+
+        Its link cannot open until it has caught up. If its other links are replaced before that, it has a gap.
+        """
+        opening = self._opening.get(peer)
+        return opening is not None and bool(opening.gaps) and opening.stalls < GAP_ASKS
+
+    def has_asked(self, peer: ProcessId) -> bool:
+        """Whether the link to `peer` waits for the answer to an `Ask`."""
+        return peer in self._opening and self._opening[peer].is_asked
 
     def was_away(self, nanoseconds: int) -> None:
         """End the periods whose timers this process has missed, so that it serves no message that others forgot."""
@@ -445,6 +482,7 @@ class SafeLinks(Dissemination):
         opening = self._opening[peer]
         opening.buffer = None
         opening.under_way = False
+        opening.is_asked = False
         if not self._membership.member:
             # A joiner opens no link before it has its contact's counts; `_enter` then tries again.
             return
@@ -459,6 +497,7 @@ class SafeLinks(Dissemination):
         if not self._find_way(peer, opening):
             opening.attempts = max(opening.attempts, MAX_WAYS + 1)
             self._port.set_timer(ASK_NS << min(opening.attempts - MAX_WAYS - 1, MAX_DOUBLINGS), (LINK_TIMER, peer))
+            opening.is_asked = True
             self._port.send((peer,), Ask(opening.number))
 
     def _try_known_way(self, peer: ProcessId, opening: Opening) -> bool:
@@ -505,11 +544,16 @@ class SafeLinks(Dissemination):
         opening = self._opening.get(sender)
         if opening is None or opening.number != number:
             return
+        opening.is_asked = False
         messages, gaps = self._ledger.lacking(counts)
         if gaps:
             theirs = dict(counts)
             stalled = opening.gaps and all(theirs.get(origin, 0) == then for origin, then in opening.gaps)
             opening.stalls = opening.stalls + 1 if stalled else 0
+            if self._pace is not None and opening.gaps and not stalled:
+                gained = sum(theirs.get(origin, 0) - then for origin, then in opening.gaps)
+                self._pace.backlogged(sender)
+                self._pace.advanced(sender, gained * self._ledger.mean_bytes)
             opening.gaps = tuple((origin, theirs.get(origin, 0)) for origin, _ in gaps)
             if opening.stalls < GAP_ASKS or (self._rows is not None and not self._rows.prepare(sender)):
                 # An attempt that was answered has not failed.

@@ -450,6 +450,8 @@ class Arcs(Overlay):
         elif timer == JOIN_TIMER:
             if self._contact is not None:
                 self.join(self._contact)
+        elif isinstance(timer, tuple) and self.is_pinned(timer[1]):
+            self._port.set_timer(self.of.round_ns, timer)
         elif isinstance(timer, tuple) and self._linger.pop(timer[1], timer[1]) is None:
             self._port.send((timer[1],), Arc(False))
             self._close(timer[1])

@@ -413,7 +413,7 @@ class HyParView(Overlay):
     def _swap(self, peer: ProcessId) -> None:
         """Ask `peer` to be a neighbour, instead of a present one if there is no room."""
         full = len(self._neighbours) >= self.of.active
-        self._given_up = self._one_of(self._neighbours) if full else ""
+        self._given_up = self._dispensable() if full else ""
         self._ask(peer, high=True, instead=self._given_up)
 
     def _seek_lost(self) -> None:
@@ -436,12 +436,16 @@ class HyParView(Overlay):
             return
         if len(self._neighbours) >= self.of.active:
             given_up = self._given_up
-            if given_up in self._neighbours:
+            if given_up in self._neighbours and not self.is_pinned(given_up):
                 self._part(given_up, Disconnect(False, "", True))
             else:
-                self._part(self._one_of(self._neighbours), Disconnect(False, instead or peer))
+                self._part(self._dispensable(), Disconnect(False, instead or peer))
         self._given_up = ""
         self._up(peer, joining=joining, route=route)
+
+    def _dispensable(self) -> ProcessId:
+        """A random neighbour to part with. It is a pinned one only if all are."""
+        return self._one_of([peer for peer in self._neighbours if not self.is_pinned(peer)] or self._neighbours)
 
     def _part(self, peer: ProcessId, farewell: Disconnect) -> None:
         self._port.send((peer,), farewell)

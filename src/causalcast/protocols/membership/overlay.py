@@ -61,7 +61,7 @@ class Overlay(Membership):
     A join is complete when its contact has answered or, if the dissemination above transfers state, with that state.
     """
 
-    __slots__ = ("_neighbours", "_port", "_reserve", "group", "joining", "member", "name", "route")
+    __slots__ = ("_neighbours", "_port", "_reserve", "group", "is_transferring", "joining", "member", "name", "route")
 
     def __init__(self, port: Port, group: str = "") -> None:
         self.group = group
@@ -76,6 +76,12 @@ class Overlay(Membership):
         """While `neighbour_up` runs: that neighbour if one of the two joins the group through the other."""
         self.route: tuple[ProcessId, ...] = ()
         """While `neighbour_up` runs: a way to that neighbour over others, from here to there, if one is known."""
+        self.is_transferring: Callable[[ProcessId], bool] | None = None
+        """A host on sockets says by this whether a link is amid a long transfer, which another link would repeat."""
+
+    def is_pinned(self, peer: ProcessId) -> bool:
+        """Whether the link to `peer` is to stay for now, where there is a choice."""
+        return self.is_transferring is not None and self.is_transferring(peer)
 
     @property
     def neighbours(self) -> Sequence[ProcessId]:

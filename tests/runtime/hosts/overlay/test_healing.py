@@ -257,3 +257,34 @@ def test_a_gap_is_reported_under_the_plain_name():
         assert (b.gaps, seed.messages[0].tag.origin) == ([Gap("a", 1, 1)], "a")
 
     play(story, "pc")
+
+
+@pytest.mark.parametrize("stack", ["pc", "cptcast"])
+def test_founders_merge_once_dns_shows_them_each_other(stack):
+    async def story(fleet):
+        fleet.network.names |= {f"service-at-{name}": [name] for name in "abc"}
+        a, *others = [await fleet.start(name, [f"service-at-{name}"]) for name in "abc"]
+        await sleep(100)
+        fleet.network.names |= {f"service-at-{name}": [*"abc"] for name in "abc"}
+        await sleep(45)
+        a.send(b"all")
+        await sleep(2)
+        assert [peer.payloads for peer in others] == [[b"all"]] * 2
+
+    play(story, stack)
+
+
+@pytest.mark.parametrize("stack", ["pc", "cptcast"])
+@pytest.mark.parametrize(("name", "host"), [("b", "b"), ("b", "elsewhere"), ("stranger", "b")])
+def test_a_killed_member_is_silent_until_its_name_runs_again(stack, name, host):
+    async def story(fleet):
+        *others, b = await fleet.begin("a", "b")
+        fleet.kill(b)
+        await sleep(5)
+        assert any(peer.group.status().silent for peer in others)
+        await fleet.start(name, host=host)
+        await sleep(10)
+        states = {each.state for peer in others for each in peer.group.status().peers.values()}
+        assert ("silent" in states) == (name == "stranger")
+
+    play(story, stack)

@@ -204,6 +204,12 @@ class Node:
     def links_changed(self) -> None:
         """Asked for when it matters."""
 
+    def backlogged(self, peer):
+        pass
+
+    def is_transferring(self, peer):
+        return False
+
     def may_write(self) -> bool:
         return True
 

@@ -8,6 +8,11 @@ on. The last changes go out in the same step as the `State` or `Skip`, on the sa
 they come. A member with a gap sets aside the rows that differ from its own, and merges them in one step with the
 `Skip`, so that its application never sees half of a merge. That step costs O(rows that differ).
 
+After a gap, all of a member's new links would carry a copy at once, in both directions, although one each way is
+enough. So a member gives one such copy at a time, and takes one: `OfferRows` is repeated until `AcceptRows` answers it.
+The copy begins only if the peer's next counts still show the gap. Its link is pinned, and no deadline runs while it
+travels. Release 0.5 knows no offers: it gets a copy when the giver is free, and sends its own unasked.
+
 The application must have applied its whole queue whenever rows are given or merged. The host sees to that.
 """
 
@@ -22,10 +27,11 @@ import msgspec
 
 from causalcast.model import UnsupportedByStackError
 from causalcast.protocols import WireMessage
+from causalcast.runtime.hosts.overlay.round_trip import begin_round_trip
 from causalcast.runtime.hosts.state import State, StateTable, TableCopy
 from causalcast.runtime.limits import BUSY_CONTACT_S, FORWARDED_ROWS_BYTES, STATE_CHUNK_BYTES, STATE_CHUNK_ROWS
-from causalcast.runtime.transport.frames import EARLY, LinkError
-from causalcast.waiting import QUICK_POLL_S, SLOW_POLL_S
+from causalcast.runtime.transport.frames import EARLY, STUCK, LinkError
+from causalcast.waiting import QUICK_POLL_S, SLOW_POLL_S, poll_until
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -33,6 +39,9 @@ if TYPE_CHECKING:
     from causalcast.model import ProcessId
     from causalcast.runtime.hosts.overlay.session import Session
     from causalcast.runtime.hosts.overlay.sessions import Sessions
+
+_SPREAD_MOST_S: Final = 10.0
+"""After a copy, its giver waits for a quarter of the time that it took, and at most so long."""
 
 _decode_rows: Final = msgspec.msgpack.Decoder(dict[str, bytes]).decode
 
@@ -56,7 +65,19 @@ class RowsSent(WireMessage, frozen=True, array_like=True, gc=False, tag=185):
     """All rows have been sent once, and only their changes follow."""
 
 
-ROW_MESSAGES: Final = (WantRows, RowsBegin, RowPiece, RowsSent)
+class OfferRows(WireMessage, frozen=True, array_like=True, gc=False, tag=186):
+    """The receiver has a gap, and the sender is free to give it a copy. A receiver that is taking one says nothing."""
+
+
+class AcceptRows(WireMessage, frozen=True, array_like=True, gc=False, tag=187):
+    """The answer to `OfferRows`. Its sender accepts no other offer until the copy is merged or withdrawn."""
+
+
+class WithdrawRows(WireMessage, frozen=True, array_like=True, gc=False, tag=188):
+    """The copy will not come, or not be finished."""
+
+
+ROW_MESSAGES: Final = (WantRows, RowsBegin, RowPiece, RowsSent, OfferRows, AcceptRows, WithdrawRows)
 
 
 class MergedState(State):
@@ -82,6 +103,8 @@ class _OutgoingCopy:
         self.pieces = _pieces(self.copy.rows(), chunk_bytes)
         """What is still to be sent of the present round."""
         self.is_ready = False
+        self.requests = 0
+        """How often the peer has shown that it needs the copy. Nothing is sent before the first time."""
 
 
 class _IncomingCopy:
@@ -112,8 +135,6 @@ class ReplicatedRows:
         """Whether the application has applied all that was delivered. The host sets it ahead of each use."""
         self.is_fetched = False
         """Whether a joiner has all rows of its contact, apart from the latest changes."""
-        self.received = 0
-        """How many pieces have come. A join goes on for as long as this grows."""
         self._state = State(self.table)
         self._sessions = sessions
         self._say = say
@@ -122,20 +143,34 @@ class ReplicatedRows:
         self._chunk_bytes = min(STATE_CHUNK_BYTES, sessions.me.frame_limit // 2)
         self._outgoing: dict[ProcessId, _OutgoingCopy] = {}
         self._incoming: dict[ProcessId, _IncomingCopy] = {}
+        self._giving: Session | None = None
+        """The session whose turn it is to get a copy for a gap."""
+        self._taking: Session | None = None
+        """The session whose turn it is to bring one."""
 
     # ------------------------------------------------------------------ giving
 
+    def uses(self, session: Session) -> bool:
+        """Return whether a copy is on its way over `session`, in either direction."""
+        return session in (self._giving, self._taking) or session.peer in self._outgoing
+
     def prepare(self, peer: ProcessId) -> bool:
-        """Begin to send the rows to `peer`, unless that has begun. Return whether `finish` may be called."""
+        """Begin to send the rows to `peer`, once it is its turn. Return whether `finish` may be called."""
         session = self._sessions.session_with(peer)
-        outgoing = self._outgoing.get(peer)
-        if outgoing is not None and outgoing.session is session:
-            return outgoing.is_ready and self.is_current
-        self._end(peer)
-        if session is not None:
-            self._outgoing[peer] = _OutgoingCopy(self.table, session, self._chunk_bytes)
-            self._sessions.spawn(self._send(peer, self._outgoing[peer]), f"causalcast sends its state to {peer}")
-        return False
+        if session is None:
+            return False
+        if self._copy_to(session) is None and self._is_free(self._giving):
+            if session.paces:
+                self._say((peer,), OfferRows())
+            else:
+                self._give_turn(session)
+        return self._copy_to(session) is not None and self.prepare_join(session)
+
+    def prepare_join(self, session: Session) -> bool:
+        """Do what `prepare` does without waiting for a turn, since a joiner has only one contact."""
+        outgoing = self._copy_to(session) or self._begin(session)
+        outgoing.requests += 1
+        return outgoing.is_ready and self.is_current
 
     def finish(self, peer: ProcessId) -> None:
         """Send the last changes, so that `peer` has the rows exactly as they are now."""
@@ -147,22 +182,76 @@ class ReplicatedRows:
     def cancel(self, peer: ProcessId) -> None:
         """Stop sending the rows to `peer`, which needs them no longer."""
         if peer in self._outgoing:
+            session = self._outgoing[peer].session
             self._end(peer)
-            self._say((peer,), RowsBegin())
+            if self._is_open(session):
+                self._say((peer,), WithdrawRows() if session.paces else RowsBegin())
+
+    def _is_open(self, session: Session) -> bool:
+        return self._sessions.session_with(session.peer) is session
+
+    def _is_free(self, turn: Session | None) -> bool:
+        """Return whether a turn can go to another peer. One that has stopped reading holds up nobody."""
+        return turn is None or not self._is_open(turn) or bool(turn.peer_flags & STUCK)
+
+    def _copy_to(self, session: Session) -> _OutgoingCopy | None:
+        outgoing = self._outgoing.get(session.peer)
+        return outgoing if outgoing is not None and outgoing.session is session else None
+
+    def _give_turn(self, session: Session) -> None:
+        self._giving = session
+        self._begin(session)
+
+    def _begin(self, session: Session) -> _OutgoingCopy:
+        self._end(session.peer)
+        outgoing = _OutgoingCopy(self.table, session, self._chunk_bytes)
+        self._outgoing[session.peer] = outgoing
+        self._sessions.spawn(self._give(outgoing), f"causalcast sends its state to {session.peer}")
+        return outgoing
 
     def _end(self, peer: ProcessId) -> None:
         if (outgoing := self._outgoing.pop(peer, None)) is not None:
             outgoing.copy.close()
 
+    async def _give(self, outgoing: _OutgoingCopy) -> None:
+        """Send a copy, and end its turn when it has arrived."""
+        session = outgoing.session
+        began = time.monotonic()
+        expiry = self._sessions.spawn(self._expire(outgoing), f"causalcast watches its copy for {session.peer}")
+        await self._send(session.peer, outgoing)
+        expiry.cancel()
+        if self._giving is session:
+            await self._round_trip(session)
+            # The peer now passes the news on, which may spare a slow line the next copy.
+            await asyncio.sleep(min((time.monotonic() - began) / 4, _SPREAD_MOST_S))
+        if self._giving is session and self._copy_to(session) is None:
+            self._giving = None
+
+    async def _expire(self, outgoing: _OutgoingCopy) -> None:
+        """Cancel a copy that has waited `BUSY_CONTACT_S` for a request. Time on the line does not count."""
+        session = outgoing.session
+        while self._copy_to(session) is outgoing:
+            requests = outgoing.requests
+            is_waiting = outgoing.is_ready or not requests
+            await self._round_trip(session)
+            await asyncio.sleep(BUSY_CONTACT_S)
+            await self._round_trip(session)
+            if is_waiting and outgoing.requests == requests and self._copy_to(session) is outgoing:
+                self.cancel(session.peer)
+
+    async def _round_trip(self, session: Session) -> None:
+        await poll_until(begin_round_trip(self._sessions, self._say, session.peer), every_s=SLOW_POLL_S)
+
     async def _send(self, peer: ProcessId, outgoing: _OutgoingCopy) -> None:
         """Send one piece in each turn of the event loop, while little waits on the session."""
         session = outgoing.session
         has_begun = False
-        deadline = float("inf")
         while self._outgoing.get(peer) is outgoing:
             pause = 0.0
-            if self._sessions.session_with(peer) is not session or time.monotonic() > deadline:
+            if not self._is_open(session):
                 self._end(peer)
+            elif not outgoing.requests:
+                pause = SLOW_POLL_S
             elif self.table.awaits_load or session.unsent_bytes > 2 * self._chunk_bytes:
                 pause = QUICK_POLL_S
             elif not has_begun:
@@ -176,7 +265,6 @@ class ReplicatedRows:
                     pause = SLOW_POLL_S
                 else:
                     outgoing.is_ready = True
-                    deadline = time.monotonic() + BUSY_CONTACT_S
                     self._say((peer,), RowsSent())
             await asyncio.sleep(pause)
 
@@ -186,7 +274,9 @@ class ReplicatedRows:
         """Handle one of `ROW_MESSAGES`. Raises `LinkError`, and what decoding raises."""
         match message:
             case WantRows():
-                self.prepare(session.peer)
+                self.prepare_join(session)
+            case OfferRows() | AcceptRows() | WithdrawRows():
+                self._negotiate(session, message)
             case RowsBegin():
                 self._incoming[session.peer] = _IncomingCopy(session)
             case RowsSent():
@@ -194,10 +284,27 @@ class ReplicatedRows:
             case RowPiece(data, is_last):
                 incoming = self._copy_from(session.peer)
                 incoming.pieces.append(data)
-                self.received += 1
                 if is_last:
                     self._set_aside(incoming, _decode_rows(b"".join(incoming.pieces)))
                     incoming.pieces.clear()
+
+    def _negotiate(self, session: Session, message: OfferRows | AcceptRows | WithdrawRows) -> None:
+        match message:
+            case OfferRows() if self._is_free(self._taking):
+                self._taking = session
+                self._say((session.peer,), AcceptRows())
+            case AcceptRows() if self._copy_to(session) is None:
+                if self._is_free(self._giving):
+                    self._give_turn(session)
+                else:
+                    self._say((session.peer,), WithdrawRows())
+            case WithdrawRows():
+                self._discard(session.peer)
+
+    def _discard(self, peer: ProcessId) -> None:
+        self._incoming.pop(peer, None)
+        if self._taking is not None and self._taking.peer == peer:
+            self._taking = None
 
     def _copy_from(self, peer: ProcessId) -> _IncomingCopy:
         if peer not in self._incoming:
@@ -234,7 +341,7 @@ class ReplicatedRows:
 
         self._call(merge_all)
         if not rows:
-            del self._incoming[peer]
+            self._discard(peer)
         most = min(FORWARDED_ROWS_BYTES, self._sessions.me.frame_limit // 4)
         if sum(map(len, changed.values())) > most or len(encoded := msgspec.msgpack.encode(changed)) > most:
             return None
@@ -244,6 +351,8 @@ class ReplicatedRows:
         """Discard the copies whose session has ended."""
         current = self._sessions.session_with
         self._incoming = {peer: each for peer, each in self._incoming.items() if current(peer) is each.session}
+        if self._taking is not None and not self._is_open(self._taking):
+            self._taking = None
 
 
 def _pieces(rows: Iterable[tuple[str, bytes | None]], chunk_bytes: int) -> Iterator[RowPiece]:

@@ -1,0 +1,31 @@
+"""A round trip tells an answer that is late because of a slow line from one that will never come.
+
+The kernel's buffers hide whether bytes still move: 4 MiB take half a minute at 1 Mbit/s. But a session keeps its order.
+Once the peer has answered a question, it has read all that was sent before, and its answers to that have come.
+The question is `AskCount`, which release 0.5 answers too. A peer that falls silent loses its session, see `health`.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from causalcast.runtime.hosts.overlay.own_messages import AskCount
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Sequence
+
+    from causalcast.model import ProcessId
+    from causalcast.protocols import WireMessage
+    from causalcast.runtime.hosts.overlay.sessions import Sessions
+
+
+def begin_round_trip(
+    sessions: Sessions, say: Callable[[Sequence[ProcessId], WireMessage], None], peer: ProcessId
+) -> Callable[[], bool]:
+    """Ask `peer` a question. The returned function tells whether its answer has come, or can no longer come."""
+    session = sessions.session_with(peer)
+    if session is None or not sessions.is_current(peer):
+        return lambda: True
+    say((peer,), AskCount(sessions.me.name))
+    number = session.questions
+    return lambda: session.answers >= number or sessions.session_with(peer) is not session
