@@ -39,6 +39,7 @@ def _parser() -> argparse.ArgumentParser:
     add("--workers", type=int, default=os.cpu_count(), help="runs at a time")
     add("--system", action="append", default=[], choices=SYSTEMS, help="skip the seeds of other systems; repeatable")
     add("--fault", action="append", default=[], choices=FAULTS, help="draw only these; repeatable")
+    add("--until-failure", action="store_true", help="stop after the first run that fails")
     add("--shrink", action="store_true", help="cut each failing plan down to few faults and members")
     add("--json", action="store_true", help="print only one object for each run: its failures and counts")
     return parser
@@ -98,6 +99,8 @@ def main() -> int:
             _report(result, str(plan.seed))
         if result.failures and options.shrink:
             _report(shrink(result, next(iter(result.failures)), options.workers), f"{plan.seed}-shrunk")
+        if result.failures and options.until_failure:
+            break
     if not options.json:
         print("in all:", ", ".join(f"{count:,} {name}" for name, count in totals.items()))
         for kind, count in sorted(kinds.items()):

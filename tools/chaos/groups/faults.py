@@ -8,10 +8,16 @@ import itertools
 import random
 from typing import TYPE_CHECKING, Final
 
+from causalcast.testing.bottleneck import Bottleneck
+from causalcast.testing.disk import MEAN_SYNC_S
 from causalcast.testing.network import Wire
-from chaos.groups.members import Member
+from chaos.groups import catching_up
+from chaos.groups.members import Member, links_between
+from chaos.groups.plan import DISK_FAULTS, FAST_LINE
 
 if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable
+
     from chaos.groups.members import World
     from chaos.groups.plan import Fault
     from chaos.groups.workload import Workload
@@ -20,6 +26,9 @@ JOBS: Final = 4
 """How many short-lived members one fault starts, one after another."""
 START_S: Final = 15.0
 """How long a deploy or a job waits for a member to be in its group."""
+SLOW_SYNC_S: Final = 0.3
+UNSYNCED_S: Final = (0, 0.003, 0.3, 3)
+"""For how long members go on between their last commit and a loss of power."""
 
 
 class Faults:
@@ -31,6 +40,24 @@ class Faults:
         self._network = world.loop.network
         self._partitions: list[Fault] = []
         self._jobs = itertools.count()
+        self._cut_off: dict[Member, list[tuple[str, str]]] = {}
+        """The leavers that reach nobody, each with the links that were cut for that."""
+        self._causes: dict[str, Callable[[Fault], Awaitable[None]]] = {
+            **dict.fromkeys(("kill", "crash", "wipe", "move"), self._take_down),
+            **dict.fromkeys(("blackhole", "one-way", "reset"), self._cut),
+            **dict.fromkeys(("slow-line", "catch-up"), self._limit_line),
+            **dict.fromkeys(DISK_FAULTS, self._trouble_disk),
+            "deploy": self._deploy,
+            "partition": self._partition,
+            "freeze": self._freeze,
+            "stuck": self._stop_reading,
+            "jobs": self._run_jobs,
+            "cut-off-leave": self._leave_cut_off,
+            "loss": self._lose,
+            "power": self._lose_power,
+            "burst": self._burst,
+            "requests": self._request,
+        }
 
     async def strike(self, fault: Fault) -> None:
         """Wait for the time of `fault`, cause it, and end it."""
@@ -39,30 +66,20 @@ class Faults:
         what = f"{fault.kind} {', '.join(fault.names)}"
         world.oracle.note(f"{what} for {fault.seconds:g} s")
         world.oracle.counts[fault.kind] += 1
-        member = world.members[fault.names[0]]
-        match fault.kind:
-            case "kill" | "crash" | "wipe" | "move":
-                await self._take_down(member, fault)
-            case "deploy":
-                await self._deploy(fault)
-            case "partition":
-                await self._partition(fault)
-            case "blackhole" | "one-way" | "reset":
-                await self._cut(fault)
-            case "freeze":
-                await self._freeze(member, fault.seconds)
-            case "stuck":
-                member.stuck += 1
-                await asyncio.sleep(fault.seconds)
-                member.stuck -= 1
-                member.changed.set()
-            case "jobs":
-                for _ in range(JOBS):
-                    await self._job(member, fault.seconds / JOBS)
+        world.oracle.gaps.began(fault)
+        await self._causes[fault.kind](fault)
         if fault.healing_s:
             await self._heal_slowly(fault)
         world.evictions.look()
+        world.oracle.gaps.ended(fault)
         world.oracle.note(f"end of {what}")
+
+    def _member(self, fault: Fault) -> Member:
+        return self._world.members[fault.names[0]]
+
+    def _chance(self, fault: Fault) -> random.Random:
+        """Return the source of a fault's details, which stay the same when other faults are shrunk away."""
+        return random.Random(f"fault {self._world.plan.seed} {fault.at}")
 
     async def _heal_slowly(self, fault: Fault) -> None:
         """Keep the links across `fault` cut beyond its end, and mend them one at a time."""
@@ -71,16 +88,17 @@ class Faults:
         pairs = list(itertools.product(inside, (each for each in world.members.values() if each not in inside)))
         random.Random(f"healing {world.plan.seed}").shuffle(pairs)
         for one, other in pairs:
-            for link in _links_between(one, other):
+            for link in links_between(one, other):
                 self._network.cut(*link)
         for one, other in pairs:
             world.oracle.note(f"the link between {one.name} and {other.name} heals")
-            for link in _links_between(one, other):
+            for link in links_between(one, other):
                 self._network.mend(*link)
             world.evictions.look()
             await asyncio.sleep(fault.healing_s / len(pairs))
 
-    async def _take_down(self, member: Member, fault: Fault) -> None:
+    async def _take_down(self, fault: Fault) -> None:
+        member = self._member(fault)
         member.held_down += 1
         member.kill(Wire.vanish if fault.kind == "crash" else Wire.reset)
         if fault.kind == "wipe":
@@ -90,6 +108,42 @@ class Faults:
         await asyncio.sleep(fault.seconds)
         member.held_down -= 1
         member.changed.set()
+
+    async def _lose(self, fault: Fault) -> None:
+        member = self._member(fault)
+        member.is_lost = True
+        member.kill(Wire.vanish)
+        member.wipe()
+
+    async def _lose_power(self, fault: Fault) -> None:
+        """Have the members send and commit. Then all send once more, so that the slowed disks have unsynced data."""
+        world = self._world
+        struck = [world.members[name] for name in fault.names]
+        for member in struck:
+            _change_disk(member, "slow-disk", 1)
+            self._workload.send(member, world.topics[0])
+        await asyncio.gather(*(member.commit(START_S) for member in struck))
+        for member in world.members.values():
+            self._workload.send(member, world.topics[0])
+        await asyncio.sleep(self._chance(fault).choice(UNSYNCED_S))
+        world.oracle.note(f"the power fails at {', '.join(fault.names)}")
+        for member in struck:
+            member.held_down += 1
+            member.lose_power()
+            _change_disk(member, "slow-disk", -1)
+        await asyncio.sleep(fault.seconds)
+        for member in struck:
+            member.held_down -= 1
+            member.changed.set()
+
+    async def _trouble_disk(self, fault: Fault) -> None:
+        member = self._member(fault)
+        await member.commit(1)
+        _change_disk(member, fault.kind, 1)
+        await asyncio.sleep(fault.seconds)
+        if member.may_refuse_writes:
+            member.disk_failed_at = self._world.loop.time()
+        _change_disk(member, fault.kind, -1)
 
     async def _deploy(self, fault: Fault) -> None:
         for name in fault.names:
@@ -113,10 +167,29 @@ class Faults:
                 sides |= dict.fromkeys(member.hosts, side)
         self._network.divide(sides)
 
-    async def _cut(self, fault: Fault) -> None:
+    def _sides(self, fault: Fault) -> tuple[list[str], list[str]]:
+        """Return the hosts of the members that `fault` names, and those of the others."""
         members = self._world.members
         inside = [host for name in fault.names for host in members[name].hosts]
-        outside = [host for name, member in members.items() if name not in fault.names for host in member.hosts]
+        return inside, [host for name, member in members.items() if name not in fault.names for host in member.hosts]
+
+    async def _limit_line(self, fault: Fault) -> None:
+        """Lead all links between two sides over one line. A link that is on a slow line already stays there."""
+        bottlenecks = self._network.bottlenecks
+        limited: dict[tuple[str, str], Bottleneck] = {}
+        for senders, receivers in itertools.permutations(self._sides(fault)):
+            links = (link for link in itertools.product(senders, receivers) if link not in bottlenecks)
+            limited |= dict.fromkeys(links, Bottleneck(self._world.loop, fault.size))
+        bottlenecks.update(limited)
+        if fault.kind == "catch-up":
+            await catching_up.judge(self._world, self._member(fault), fault.size)
+        await asyncio.sleep(fault.seconds)
+        for link, line in limited.items():
+            line.bytes_per_s = FAST_LINE  # for what still waits in it
+            del bottlenecks[link]
+
+    async def _cut(self, fault: Fault) -> None:
+        inside, outside = self._sides(fault)
         links = list(itertools.product(inside, outside))
         if fault.kind == "reset":
             for link in links:
@@ -130,35 +203,91 @@ class Faults:
         for link in links:
             self._network.mend(*link)
 
-    async def _freeze(self, member: Member, seconds: float) -> None:
+    async def _freeze(self, fault: Fault) -> None:
+        member = self._member(fault)
         member.freezes += 1
         if member.run is not None and member.run.process.withheld is None:
             member.run.process.withheld = []
-        await asyncio.sleep(seconds)
+        await asyncio.sleep(fault.seconds)
         member.freezes -= 1
         if member.run is not None and not member.freezes:
             self._world.loop.resume(member.run.process)
         member.changed.set()
 
-    async def _job(self, beside: Member, seconds: float) -> None:
-        """Have a new member join, send for `seconds`, and leave. In a tree it is a child of `beside`."""
+    async def _stop_reading(self, fault: Fault) -> None:
+        member = self._member(fault)
+        member.stuck += 1
+        await asyncio.sleep(fault.seconds)
+        member.stuck -= 1
+        member.changed.set()
+
+    async def _burst(self, fault: Fault) -> None:
+        self._workload.begin_burst(self._member(fault), fault.count, fault.size)
+
+    async def _request(self, fault: Fault) -> None:
+        for _ in range(fault.count):
+            await self._workload.request(self._member(fault))
+
+    async def _run_jobs(self, fault: Fault) -> None:
+        for _ in range(JOBS):
+            job = await self._begin_job(self._member(fault))
+            await asyncio.sleep(fault.seconds / JOBS)
+            await self._end_job(job)
+
+    async def _leave_cut_off(self, fault: Fault) -> None:
+        """Have a job call `leave` with a message that cannot have got out. It must stay, and leaves after the cut."""
+        world = self._world
+        job = await self._begin_job(self._member(fault))
+        await asyncio.sleep(1)
+        self._cut_off[job] = []
+        for other in world.members.values():
+            self._separate(job, other)
+        unheard = self._workload.send(job, world.topics[0])
+        await asyncio.sleep(fault.seconds)
+        if unheard and (outcome := await job.leave()) in ("left", "closed"):
+            world.oracle.fail("leave", f"{job.name} has {outcome}, and alone has {world.oracle.describe(unheard)}")
+        for link in self._cut_off.pop(job):
+            self._network.mend(*link)
+        world.evictions.look()
+        await self._end_job(job)
+
+    def _separate(self, leaver: Member, other: Member) -> None:
+        for link in links_between(leaver, other) if other is not leaver else ():
+            self._network.cut(*link)
+            self._cut_off[leaver].append(link)
+
+    async def _begin_job(self, beside: Member) -> Member:
+        """Have a new member join and send. In a tree it is a child of `beside`."""
         world = self._world
         name = f"job{next(self._jobs)}"
         if world.plan.system == "locamu":
             name = f"{'r' if beside.name in world.plan.behind_nat else beside.name}.{name}"
         job = Member(world, name)
         world.members[name] = job
+        for leaver in self._cut_off:
+            self._separate(leaver, job)
         job.start()
         await _wait_until_in(job)
         self._workload.send(job, world.topics[0])
-        await asyncio.sleep(seconds)
-        self._workload.send(job, world.topics[0])
-        await job.close(leaves=True)
-        del world.members[name]
+        return job
+
+    async def _end_job(self, job: Member) -> None:
+        self._workload.send(job, self._world.topics[0])
+        await job.leave()
+        await job.close()
+        del self._world.members[job.name]
 
 
-def _links_between(one: Member, other: Member) -> list[tuple[str, str]]:
-    return [*itertools.product(one.hosts, other.hosts), *itertools.product(other.hosts, one.hosts)]
+def _change_disk(member: Member, kind: str, step: int) -> None:
+    """Begin a fault of the member's disk with a `step` of 1, or end it with -1."""
+    faults = member.disk_faults
+    faults[kind] += step
+    if (disk := member.disk) is not None:
+        disk.mean_sync_s = SLOW_SYNC_S if faults["slow-disk"] else MEAN_SYNC_S
+        disk.hung = bool(faults["hung-disk"])
+        disk.full = bool(faults["full-disk"])
+        if kind == "failed-sync":
+            disk.failing_syncs = max(step, 0)
 
 
 async def _wait_until_in(member: Member) -> None:

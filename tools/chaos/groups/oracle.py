@@ -5,23 +5,32 @@ A *life* is an application from one empty state to the next: it spans the restar
 *owed* each surviving message that was sent while it was a member, and a subscriber of the message's topic.
 
 With a replicated state, a life *has* what its state contains. It is owed all surviving messages, whatever its gaps.
+
+A loss of power takes a journal back to some point after the last `commit`. What the life has sent or got since that
+commit is then *doubtful*: it may come once more, it is no cause of the next message, and it need not survive.
 """
 
 from __future__ import annotations
 
-from collections import Counter, defaultdict
+import itertools
+from collections import Counter, defaultdict, deque
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from causalcast import Delivered, MembershipChanged, Subscribed, Unsubscribed, member_name
+from chaos.groups.gaps import GapReasons
+from chaos.groups.tags import judge_tag
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
     from causalcast import Event, Gap, Message, Tag
+    from chaos.groups.plan import Plan
 
-NUMBER_BYTES = 4
-"""A payload begins with the number of its message."""
+SERIAL_BYTES: Final = 4
+"""A payload begins with a serial number. Its message is numbered only when it is sent, since a broadcast may wait."""
+COMPARED_TAGS: Final = 6
+"""Each tag is compared with so many before it."""
 
 
 class Sent(NamedTuple):
@@ -31,6 +40,19 @@ class Sent(NamedTuple):
     causes: int
     origin: str
     counter: int
+    unseen: int
+    """The earlier messages that its sender was owed and had not got."""
+    size: int
+    at: float
+
+
+class Committed(NamedTuple):
+    """The fields of a `Life` at a call of `commit`."""
+
+    has: int
+    stable: int
+    past: dict[str, int]
+    since: dict[str, int]
 
 
 @dataclass(eq=False)
@@ -52,19 +74,49 @@ class Life:
     """The topics that it has asked for, whether or not the subscription is complete."""
     open: set[str] = field(default_factory=lambda: {""})
     """The topics between their events `Subscribed` and `Unsubscribed`."""
+    unmarked: set[str] = field(default_factory=set)
+    """The topics of which `open` tells nothing, since an iteration hides these events or a journal has gone back."""
+    delivered: int = 0
+    """The messages that it has got one by one, and not within a state."""
+    stable: int = 0
+    tags: deque[tuple[int, Tag]] = field(default_factory=lambda: deque(maxlen=COMPARED_TAGS))
+    """The latest messages that it has sent or got, each with the tag that it was shown."""
+    committed: Committed = field(default_factory=lambda: Committed(0, 0, {}, {}))
+    doubtful: int = 0
+    maybe_stable: int = 0
+    """The messages whose `Stable` event is doubtful."""
+
+    def checkpoint(self) -> Committed:
+        """Return what a `commit` that is called now makes durable."""
+        return Committed(self.has & ~self.doubtful, self.stable & ~self.maybe_stable, dict(self.past), dict(self.since))
+
+    def roll_back(self) -> None:
+        """Make all since the last commit doubtful."""
+        committed = self.committed
+        self.doubtful |= self.has & ~committed.has
+        self.maybe_stable |= self.stable & ~committed.stable
+        self.since = {topic: at for topic, at in self.since.items() if not topic or committed.since.get(topic) == at}
+        self.unmarked |= {*self.past, *committed.since, *self.asked} - self.since.keys()
+        self.past = defaultdict(int, committed.past)
+        self.tags.clear()
 
 
 class Oracle:
     """The record of a run: its messages, its failures and its timeline."""
 
-    def __init__(self, now: Callable[[], float]) -> None:
+    def __init__(self, plan: Plan, now: Callable[[], float]) -> None:
         self.failures: dict[str, str] = {}
         """The first failure of each kind."""
         self.timeline: list[tuple[float, str]] = []
         self.counts = Counter[str]()
         self.messages: list[Sent] = []
-        self.handed_over = 0
-        """The messages of the life whose `leave` has succeeded last, unless another life has ended since."""
+        self.number_of_dot: dict[tuple[str, int], int] = {}
+        self.gaps = GapReasons(plan, self, now)
+        self._has_exact_tags = plan.system == "tcb-dynamic"
+        self._handed_over: list[tuple[int, list[Life]]] = []
+        """For each `leave` that has succeeded, its messages and the lives that may have confirmed them."""
+        self._serials = itertools.count()
+        self._number_of_serial: dict[bytes, int] = {}
         self._now = now
         self._runs = Counter[str]()
         """How many lives have had each identity."""
@@ -86,26 +138,45 @@ class Oracle:
         self.counts["names used twice"] += self._runs[identity] > 1
         return Life(name, identity)
 
+    def left(self, life: Life, witnesses: list[Life]) -> None:
+        """Record that the `leave` of `life` has succeeded, so that one of `witnesses` has its messages."""
+        self._handed_over.append((life.own, witnesses))
+        self.counts["leaves"] += 1
+
+    def end_life(self, life: Life, held: int) -> None:
+        """Record the end of `life`, which may have been the only one to have the messages `held` from a leaver."""
+        self._handed_over = [(own & ~held if life in lives else own, lives) for own, lives in self._handed_over]
+
     def found_state(self, life: Life, contained: int) -> None:
         """Judge the state of `life` after a join or a merge: it only grows, and has the causes of all that it has."""
-        if gone := life.has & ~contained:
+        if gone := life.has & ~life.doubtful & ~contained:
             self.fail("state", f"the state of {life.identity} has lost {self.describe(gone)}")
         for number, sent in enumerate(self.messages):
             if contained >> number & 1 and (lacking := sent.causes & ~contained):
                 self.fail("state", f"{life.identity} has message {number} without its cause {self.describe(lacking)}")
         life.has = contained
+        life.doubtful = 0
         life.past[""] = contained
         life.since = {"": 0}
         self.counts["states judged"] += 1
 
-    def next_payload(self, size: int) -> bytes:
-        """Return the payload of the next message."""
-        return len(self.messages).to_bytes(NUMBER_BYTES).ljust(size)
+    def new_payload(self, size: int) -> bytes:
+        """Return a payload that no other message has."""
+        return next(self._serials).to_bytes(SERIAL_BYTES).ljust(size)
 
-    def sent(self, life: Life, topic: str, tag: Tag) -> int:
+    def number_of(self, payload: bytes) -> int:
+        """Return the number of the message with `payload`, which was sent or is being sent now."""
+        return self._number_of_serial.setdefault(payload[:SERIAL_BYTES], len(self.messages))
+
+    def sent(self, life: Life, topic: str, payload: bytes, tag: Tag) -> int:
         """Record that `life` has sent the next message, and return its bit."""
-        bit = 1 << len(self.messages)
-        self.messages.append(Sent(topic, life.past[topic], tag.origin, tag.counter))
+        number = self.number_of(payload)
+        bit = 1 << number
+        unseen = self.lacks(life, topic)
+        self.messages.append(Sent(topic, life.past[topic], tag.origin, tag.counter, unseen, len(payload), self._now()))
+        if self._has_exact_tags:
+            self.number_of_dot[tag.origin, tag.counter] = number
+            judge_tag(self, life, number, tag)
         self._of_topic[topic] |= bit
         life.has |= bit
         life.own |= bit
@@ -125,54 +196,62 @@ class Oracle:
             case MembershipChanged():
                 for gap in event.missed:
                     self.counts["gaps"] += 1
-                    life.missed |= self._within(gap)
+                    named = self._within(gap)
+                    self.gaps.judge(life, named & self.lacks(life, gap.topic))
+                    life.missed |= named
 
     def _within(self, gap: Gap) -> int:
-        topic = getattr(gap, "topic", "")
         return sum(
             1 << number
             for number, each in enumerate(self.messages)
-            if _is_origin(gap.origin, each) and each.topic == topic and gap.first <= each.counter <= gap.last
+            if _is_origin(gap.origin, each) and each.topic == gap.topic and gap.first <= each.counter <= gap.last
         )
 
     def _delivered(self, life: Life, message: Message) -> None:
-        number = int.from_bytes(message.payload[:NUMBER_BYTES])
+        number = self.number_of(message.payload)
         sent = self.messages[number]
         bit = 1 << number
         what = f"{life.identity} got {self.describe(bit)}"
-        if (message.topic, message.tag.counter) != (sent.topic, sent.counter) or not _is_origin(
-            message.tag.origin, sent
-        ):
-            self.fail("changed", f"{what} as {message.tag} in {message.topic!r}")
+        is_same = (message.topic, message.tag.counter, len(message.payload)) == (sent.topic, sent.counter, sent.size)
+        if not (is_same and _is_origin(message.tag.origin, sent)):
+            self.fail("changed", f"{what} as {message.tag} in {message.topic!r}, with {len(message.payload)} bytes")
         if message.tag.origin != sent.origin and self._runs[sent.origin] < 2:
             self.fail("changed", f"{what} as {message.tag}, although only one run has had that name")
-        if life.has & bit:
+        if (life.has & ~life.doubtful | life.own) & bit:
             self.fail("twice", f"{what} a second time")
         elif life.past[sent.topic] & bit:
             self.fail("order", f"{what} after one of its effects")
-        elif lacking := sent.causes & self._lacks(life, sent.topic):
+        elif lacking := sent.causes & self.lacks(life, sent.topic):
             self.fail("order", f"{what} before its cause {self.describe(lacking)}, and without a gap")
-        if sent.topic not in life.open:
+        if sent.topic not in life.open and sent.topic not in life.unmarked:
             self.fail("not subscribed", what)
+        if self._has_exact_tags:
+            judge_tag(self, life, number, message.tag)
         life.has |= bit
+        life.delivered |= bit
+        life.doubtful &= ~bit
         life.past[sent.topic] |= sent.causes | bit
         self.counts["deliveries"] += 1
 
-    def _lacks(self, life: Life, topic: str) -> int:
+    def lacks(self, life: Life, topic: str) -> int:
         """Return the messages of `topic` since the subscription that `life` has neither got nor been told of."""
         if topic not in life.since:
             return 0
         return self._of_topic[topic] >> life.since[topic] << life.since[topic] & ~life.has & ~life.missed
 
-    def lost(self, lives: Iterable[Life]) -> str:
-        """Return one message that one of `lives` is owed and lacks, in words; empty if there is none."""
-        lives = list(lives)
-        surviving = self.handed_over
+    def surviving(self, lives: Iterable[Life]) -> int:
+        """Return the messages that survive if `lives` last to the end."""
+        surviving = sum(own for own, _ in self._handed_over)
         for life in lives:
-            surviving |= life.has
+            surviving |= life.has & ~life.doubtful
+        return surviving
+
+    def lost(self, lives: list[Life]) -> str:
+        """Return one message that one of `lives` is owed and lacks, in words; empty if there is none."""
+        surviving = self.surviving(lives)
         for life in lives:
             for topic in life.since:
-                if lacking := self._lacks(life, topic) & surviving:
+                if lacking := self.lacks(life, topic) & surviving:
                     return f"{life.identity} lacks {lacking.bit_count()} messages, first {self.describe(lacking)}"
         return ""
 

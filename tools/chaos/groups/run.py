@@ -15,20 +15,20 @@ from msgspec.structs import replace
 from causalcast.protocols.dissemination.retention import DEFAULT_RETENTION
 from causalcast.testing import Cluster
 from chaos.forking import run_forked
-from chaos.groups import checks
+from chaos.groups import checks, tags
 from chaos.groups.faults import Faults
 from chaos.groups.members import World
 from chaos.groups.oracle import Oracle
-from chaos.groups.plan import FIXED_LIMITS, LIMITS, OVERLAYS, parent
+from chaos.groups.plan import FIXED_LIMITS, LIMITS, OVERLAYS, Plan, parent
 from chaos.groups.workload import Workload
 from chaos.shrinking import reduced, shrunk
+from chaos.sites.probes import HITS
 from harness.limits import set_limits_by_path
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator, Iterable, Iterator
 
     from causalcast.testing.loop import VirtualLoop
-    from chaos.groups.plan import Plan
 
 TIME_OF_DAY: Final = 1_800_000_000
 HEALING_S: Final = 150.0
@@ -77,7 +77,7 @@ def simulate(plan: Plan) -> Result:
         object.__setattr__(DEFAULT_RETENTION, "messages", plan.kept_messages)
     with tempfile.TemporaryDirectory() as folder, Cluster(plan.seed, time_of_day=TIME_OF_DAY) as cluster:
         loop = cast("VirtualLoop", cluster.network.loop)
-        oracle = Oracle(loop.time)
+        oracle = Oracle(plan, loop.time)
         log = _Log(loop.time)
         logger = logging.getLogger("causalcast")
         logger.setLevel(logging.INFO)
@@ -88,9 +88,7 @@ def simulate(plan: Plan) -> Result:
             cluster.run(_play(World(plan, loop, oracle, Path(folder))), timeout=10 * (plan.seconds + FORGETTING_S))
         except Exception as error:
             oracle.fail("exception", "".join(traceback.format_exception(error, limit=-6)))
-        if plan.system == "locamu" and oracle.counts["gaps"] and "protocols.tree.locamu.KEPT_BYTES" not in plan.limits:
-            oracle.fail("gap", "a subscriber was told of a gap, although no node has reached its limit")
-        counts = {**oracle.counts, "seconds": round(loop.time())}
+        counts = {**oracle.counts, **HITS, "seconds": round(loop.time())}
         return Result(plan, dict(oracle.failures), oracle.timeline, log.lines, counts, time.process_time() - began)
 
 
@@ -115,6 +113,7 @@ async def _play(world: World) -> None:
         for task in busy:
             task.cancel()
         world.oracle.note("all faults are over")
+        world.members = {name: member for name, member in world.members.items() if not member.is_lost}
         busy.append(asyncio.create_task(_operate(world)))
         await _judge_recovery(world, workload)
     finally:
@@ -144,7 +143,7 @@ async def _operate(world: World) -> None:
     """Evict the members that are gone for good and still listed, as the manual tells an operator to."""
     while world.plan.system in ("tcb-dynamic", "locamu"):
         await asyncio.sleep(OPERATOR_S)
-        lives = {member.life.identity for member in world.members.values() if member.life is not None}
+        lives = {life.identity for life in world.lives}
         for member in world.members.values():
             if (active := member.active) is not None:
                 run, group, life = active
@@ -157,15 +156,13 @@ async def _operate(world: World) -> None:
 async def _judge_recovery(world: World, workload: Workload) -> None:
     """Check each promise in turn. A step that fails ends the run, since the later ones would only repeat it."""
     oracle = world.oracle
-
-    def lost() -> str:
-        return oracle.lost(member.life for member in world.members.values() if member.life is not None)
-
     if await _comes_true(world, "never in", lambda: checks.not_all_in(world), HEALING_S):
-        await _comes_true(world, "lost", lost, HEALING_S)
+        await _comes_true(world, "lost", lambda: oracle.lost(world.lives), HEALING_S)
         is_one_group = await _is_one_group(world, workload)
         if is_one_group and await _comes_true(world, "status", lambda: checks.untrue_at_rest(world), FORGETTING_S):
             await _comes_true(world, "memory", checks.MemoryCheck(world), FORGETTING_S)
+            if world.plan.system == "tcb-dynamic":
+                await _comes_true(world, "stable", lambda: tags.never_stable(oracle, world.lives), HEALING_S)
             oracle.counts["recoveries judged"] += 1
 
 
@@ -246,9 +243,10 @@ def _without_a_member(plan: Plan) -> Iterator[Plan]:
 def _without_options(plan: Plan) -> Iterator[Plan]:
     for names in reduced(list(plan.limits)):
         yield replace(plan, limits={name: plan.limits[name] for name in names})
-    for field, plain in (("one_name", False), ("behind_nat", ()), ("kept_messages", 0), ("has_state", False)):
+    plain = Plan(plan.seed, plan.stack, plan.names)
+    for field in ("one_name", "behind_nat", "kept_messages", "has_state", "distance_s", "iterates", "scope"):
         if getattr(plan, field):
-            yield replace(plan, **{field: plain})
+            yield replace(plan, **{field: getattr(plain, field)})
 
 
 def _with_shorter_faults(plan: Plan) -> Iterator[Plan]:

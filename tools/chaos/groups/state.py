@@ -1,38 +1,42 @@
 """The replicated state of a run: the set of the messages that were applied, as bits that are spread over a few rows.
 
 So the state shows exactly which messages it contains, and the oracle can judge it as it judges deliveries.
+A large payload also gets a row of its own, so that a copy of the state takes time.
 """
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final
 
-from causalcast import Delivered, MembershipChanged
-from chaos.groups.oracle import NUMBER_BYTES
+from causalcast import Delivered, MembershipChanged, Stable
+from chaos.groups.plan import OVERLAYS
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from causalcast import Event, Message, State
-    from chaos.groups.members import Run
-    from chaos.groups.oracle import Life, Oracle
+    from chaos.groups.members import Run, World
+    from chaos.groups.oracle import Life
 
 ROWS: Final = 12
+LARGE_BYTES: Final = 10_000
 
 
 class StateKeeper:
-    """The callbacks of one process with `apply` and `merge`."""
+    """The callbacks of one process with `apply`, and on an overlay `merge`."""
 
-    def __init__(self, run: Run, oracle: Oracle, enter: Callable[[], Life]) -> None:
+    def __init__(self, run: Run, world: World, enter: Callable[[], Life]) -> None:
         """`enter` begins the life of the process."""
         self._run = run
-        self._oracle = oracle
+        self._world = world
+        self._oracle = world.oracle
         self._enter = enter
 
     @property
     def callbacks(self) -> dict[str, Any]:
         """The arguments for `causalcast.open`."""
-        return {"apply": self._apply, "merge": _merge, "observe": self._observe, "load": self._load}
+        callbacks: dict[str, Any] = {"apply": self._apply, "observe": self._observe, "load": self._load}
+        return callbacks | {"merge": _merge} if self._world.plan.system in OVERLAYS else callbacks
 
     @property
     def _state(self) -> State:
@@ -41,11 +45,13 @@ class StateKeeper:
 
     def _load(self) -> None:
         if self._run.process.alive:
-            self._judge(self._enter())
+            self._oracle.found_state(self._enter(), self._contained())
 
     def _apply(self, message: Message) -> None:
         run = self._run
-        number = int.from_bytes(message.payload[:NUMBER_BYTES])
+        number = self._oracle.number_of(message.payload)
+        if len(message.payload) >= LARGE_BYTES:
+            self._state[f"payload {number}"] = message.payload
         key = f"row {number % ROWS}"
         self._state[key] = _merge(key, self._state.get(key, b""), _packed(1 << number))
         if run.life is not None and run.process.alive and message.tag.origin != run.life.identity:
@@ -53,12 +59,19 @@ class StateKeeper:
             self._oracle.took(run.life, Delivered(message))
 
     def _observe(self, event: Event) -> None:
-        if isinstance(event, MembershipChanged) and event.missed and self._run.life and self._run.process.alive:
+        life = self._run.life
+        if life is None or not self._run.process.alive:
+            return
+        if isinstance(event, Stable):
+            self._world.judge_stable(self._run, life, event)
+        elif isinstance(event, MembershipChanged) and event.missed:
+            contained = self._contained()
             self._oracle.counts["merges"] += 1
-            self._judge(self._run.life)
+            self._oracle.gaps.judge(life, contained & ~life.has)
+            self._oracle.found_state(life, contained)
 
-    def _judge(self, life: Life) -> None:
-        self._oracle.found_state(life, sum(map(int.from_bytes, self._state.values())))
+    def _contained(self) -> int:
+        return sum(int.from_bytes(self._state.get(f"row {row}", b"")) for row in range(ROWS))
 
 
 def _merge(_: str, mine: bytes, theirs: bytes) -> bytes:

@@ -1,0 +1,101 @@
+"""The reasons for which the manual lets a member miss a message that it is owed. Any other gap is a failure.
+
+| System | Reason |
+|---|---|
+| TCB | None. |
+| Overlays | A fault has held the message up until it was too old, or until too many others had been sent. |
+| LoCaMu | A fault has held the message up while more was sent than a node keeps. |
+| VCube-PS | The member has subscribed during a fault, and the message is no longer retained. |
+| VCube-PS | Its application was stuck while more was sent than its queue holds. |
+
+Load is no fault here, and neither is a line that is fast enough to pace the senders.
+"""
+
+from __future__ import annotations
+
+import math
+from typing import TYPE_CHECKING, Final
+
+from causalcast.protocols.dissemination.retention import DEFAULT_RETENTION
+from causalcast.protocols.pubsub.messages import BYTES_PER_PUBLICATION
+from causalcast.protocols.tree import locamu
+from causalcast.runtime import limits
+from chaos.groups.plan import FAST_LINE, LOADS, OVERLAYS
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from chaos.groups.oracle import Life, Oracle, Sent
+    from chaos.groups.plan import Fault, Plan
+
+OVERLAY_KEEPS_S: Final = 150.0
+CUBE_KEEPS_S: Final = 290.0
+"""Five minutes, less two of the periods in which publications age."""
+AFTERMATH_S: Final = 60.0
+"""For so long after a fault, members may still be looking for each other."""
+
+
+class GapReasons:
+    """The gaps that the faults so far allow."""
+
+    def __init__(self, plan: Plan, oracle: Oracle, now: Callable[[], float]) -> None:
+        self._plan = plan
+        self._oracle = oracle
+        self._now = now
+        self._ends: dict[Fault, float] = {}
+        """The faults that have begun, in that order, each with the end of its aftermath."""
+
+    def began(self, fault: Fault) -> None:
+        """Record that `fault` strikes now."""
+        if fault.kind not in LOADS and not (fault.kind == "slow-line" and fault.size >= FAST_LINE):
+            self._ends[fault] = math.inf
+
+    def ended(self, fault: Fault) -> None:
+        """Record that `fault` is over. A lost member stays absent."""
+        if fault in self._ends and fault.kind != "loss":
+            self._ends[fault] = self._now() + AFTERMATH_S
+
+    def judge(self, life: Life, missed: int) -> None:
+        """Fail unless `life` has a reason to miss the messages `missed`, of which the newest needs the best one.
+
+        With a state, the oldest decides, since a merge brings the newer ones along.
+        """
+        if not missed:
+            return
+        oracle = self._oracle
+        number = (missed & -missed if self._plan.has_state else missed).bit_length() - 1
+        sent = oracle.messages[number]
+        oracle.counts["gaps judged"] += 1
+        if not self._has_reason(life, sent):
+            what = f"{oracle.describe(1 << number)}, sent {self._now() - sent.at:.0f} s ago"
+            oracle.fail("gap", f"{life.identity} has no reason to miss {missed.bit_count()} messages, such as {what}")
+
+    def _has_reason(self, life: Life, sent: Sent) -> bool:
+        system = self._plan.system
+        if system == "tcb-dynamic" or all(end < sent.at for end in self._ends.values()):
+            return False
+        age_s = self._now() - sent.at
+        # Older messages displace this one too, if a fault has made them arrive after it.
+        since = self._last_calm(sent.at)
+        sizes = [each.size for each in self._oracle.messages if each.at >= since]
+        if system in OVERLAYS:
+            kept = DEFAULT_RETENTION
+            return age_s >= OVERLAY_KEEPS_S or len(sizes) > 2 * kept.messages or sum(sizes) > kept.payload_bytes
+        if system == "locamu":
+            return sum(sizes) + len(sizes) * locamu.BYTES_PER_COPY > locamu.KEPT_BYTES
+        memory = sum(sizes) + len(sizes) * BYTES_PER_PUBLICATION
+        if self._stuck_s(life.name, since) >= limits.STUCK_S and memory > limits.QUEUED_BYTES:
+            return True
+        has_subscribed_in_fault = self._oracle.messages[life.since[sent.topic]].at >= since
+        return has_subscribed_in_fault and (age_s >= CUBE_KEEPS_S or memory > limits.RETAINED_BYTES)
+
+    def _last_calm(self, at: float) -> float:
+        """Return the latest time up to `at` at which no fault had an effect."""
+        for fault, end in reversed(self._ends.items()):
+            if end >= at:
+                at = min(at, fault.at - limits.SILENCE_S)
+        return at
+
+    def _stuck_s(self, name: str, since: float) -> float:
+        own = (fault for fault, end in self._ends.items() if name in fault.names and end >= since)
+        return sum(fault.seconds for fault in own if fault.kind in ("stuck", "freeze"))
