@@ -81,7 +81,7 @@ def test_mutants_are_drawn_from_every_area_and_compile():
     for area in mutants.AREAS.values():
         assert all(any(mutants.PRODUCT.glob(pattern)) for pattern in area.files)
         assert all((mutants.ROOT / "tests" / folder).is_dir() for folder in area.tests)
-    for mutant in mutants.draw_mutants(["merges", "repair"], 20, 1):
+    for mutant in mutants.draw_mutants([mutants.AREAS["merges"], mutants.AREAS["repair"]], 20, 1):
         assert mutant.fault.wrong != mutant.fault.right
         compile(mutant.fault.wrong, mutant.fault.file, "exec")
 

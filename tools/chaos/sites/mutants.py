@@ -5,7 +5,8 @@ one at a time. It prints each mutant with who has found it. A survivor may be ha
 read the survivors, and give each kind that can change an answer or lose data a check.
 
 A *survey* first runs all plans and tests once, with `probes` in place of the mutants. A mutant then gets only runs
-in which it changes a step, and only until one of these fails.
+in which it changes a step, and only until one of these fails. `chaos.groups.mutants` runs the same command with
+its own `Simulator`.
 """
 
 from __future__ import annotations
@@ -35,7 +36,7 @@ from chaos.sites.planted import PRODUCT, Planted, environment_with, outcomes, pl
 from harness.processes import ROOT, RunError
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Callable, Iterator
 
 TESTS_S: Final = 8
 """A mutant gets the quickest of its tests, as many as took so long in the survey."""
@@ -67,9 +68,19 @@ class Mutant(NamedTuple):
         return (PRODUCT / self.fault.file).with_suffix(".pxd").exists()
 
 
+class Simulator(NamedTuple):
+    """A simulator, with the code that it tests."""
+
+    module: str
+    areas: dict[str, Area]
+    plans: Callable[[], Iterator[msgspec.Struct]]
+    """Yields the plans of a survey."""
+
+
 class Survey(NamedTuple):
     """The plans and the tests that pass without a mutant, each with its hits."""
 
+    module: str
     plans: dict[Path, dict[str, int]]
     tests: list[dict[str, Any]]
 
@@ -124,11 +135,11 @@ def mutants_of(file: Path, area: Area) -> Iterator[Mutant]:
             yield Mutant(Planted(name, path, source, before + new + after), probes.span_of(node), new, area)
 
 
-def draw_mutants(areas: list[str], count: int, seed: int) -> list[Mutant]:
+def draw_mutants(areas: list[Area], count: int, seed: int) -> list[Mutant]:
     """Draw mutants of different nodes, from each area in turn."""
     chance = random.Random(seed)
     stocks = []
-    for area in map(AREAS.__getitem__, areas):
+    for area in areas:
         files = sorted(file for pattern in area.files for file in PRODUCT.glob(pattern))
         stock = [mutant for file in files for mutant in mutants_of(file, area)]
         chance.shuffle(stock)
@@ -153,7 +164,7 @@ def _pytest(product: Path, *arguments: str, timeout: float | None = None) -> int
     return subprocess.run(line, cwd=ROOT, env=environment, capture_output=True, timeout=timeout, check=False).returncode
 
 
-def survey(mutants: list[Mutant], plans: list[Path], *, with_tests: bool) -> Survey:
+def survey(module: str, mutants: list[Mutant], plans: list[Path], *, with_tests: bool) -> Survey:
     """Run plans and tests on a copy of the product that has a probe for each mutant."""
     with tempfile.TemporaryDirectory() as name:
         folder = Path(name)
@@ -161,7 +172,7 @@ def survey(mutants: list[Mutant], plans: list[Path], *, with_tests: bool) -> Sur
         for file in {each.fault.file for each in mutants}:
             mutations = {each.span: (each.fault.name, each.replacement) for each in mutants if each.fault.file == file}
             (folder / PRODUCT.name / file).write_text(probes.probed((PRODUCT / file).read_text(), mutations))
-        results = zip(plans, outcomes(folder, *plans) if plans else [], strict=True)
+        results = zip(plans, outcomes(folder, *plans, module=module) if plans else [], strict=True)
         hits = {}
         for plan, outcome in results:
             if outcome["failures"]:
@@ -174,7 +185,7 @@ def survey(mutants: list[Mutant], plans: list[Path], *, with_tests: bool) -> Sur
         if with_tests:
             folders = sorted({f"tests/{each}" for mutant in mutants for each in mutant.area.tests})
             _pytest(folder, "-p", probes.__name__, *folders)
-        return Survey(hits, [json.loads(line) for line in (folder / "report").read_text().splitlines()])
+        return Survey(module, hits, [json.loads(line) for line in (folder / "report").read_text().splitlines()])
 
 
 def _ask_simulator(name: str, product: Path, surveyed: Survey, most_plans: int) -> tuple[bool, str]:
@@ -184,7 +195,7 @@ def _ask_simulator(name: str, product: Path, surveyed: Survey, most_plans: int) 
     if not chosen:
         return False, "no plan reaches it"
     try:
-        results = outcomes(product, "--until-failure", *chosen)
+        results = outcomes(product, "--until-failure", *chosen, module=surveyed.module)
     except RunError:
         return True, "the simulator cannot start"
     failures = results[-1]["failures"]
@@ -207,12 +218,12 @@ def _ask_tests(name: str, product: Path, surveyed: Survey) -> tuple[bool, str]:
         return True, f"{how} hang"
 
 
-def _parser() -> argparse.ArgumentParser:
-    parser = argparse.ArgumentParser(prog="python -m chaos.sites.mutants", description=__doc__)
+def _parser(simulator: Simulator) -> argparse.ArgumentParser:
+    parser = argparse.ArgumentParser(prog=f"python -m {simulator.module}.mutants", description=__doc__)
     add = parser.add_argument
     add("--count", type=int, default=60, help="how many mutants are drawn")
     add("--seed", type=int, default=1, help="another seed draws fresh mutants")
-    add("--area", action="append", choices=AREAS, help="draw only from this; repeatable")
+    add("--area", action="append", choices=simulator.areas, help="draw only from this; repeatable")
     add("--survey", type=int, default=24, help="the plans of the survey; a third as many for the compiled core")
     add("--plans", type=int, default=3, help="the most runs of the simulator for each mutant")
     add("--only", help="of the mutants that are drawn, run those whose name has a match of this regular expression")
@@ -235,19 +246,20 @@ def _judge(mutant: Mutant, surveyed: Survey, options: argparse.Namespace) -> lis
     return finders
 
 
-def main() -> int:
+def main(simulator: Simulator) -> int:
     """Run the command, and return its exit status."""
-    options = _parser().parse_args()
-    mutants = draw_mutants(options.area or list(AREAS), options.count, options.seed)
+    options = _parser(simulator).parse_args()
+    areas = [simulator.areas[name] for name in options.area or simulator.areas]
+    mutants = draw_mutants(areas, options.count, options.seed)
     mutants = [each for each in mutants if re.search(options.only or "", each.fault.name)]
     totals = Counter[str]()
     with tempfile.TemporaryDirectory() as folder, ThreadPoolExecutor(options.workers) as pool:
         plans = [Path(folder, f"{seed}.json") for seed in range(1, options.survey + 1)]
-        for file, plan in zip(plans, short_plans(), strict=False):
+        for file, plan in zip(plans, simulator.plans(), strict=False):
             file.write_bytes(msgspec.json.encode(plan))
         for is_in_core, own_plans in ((False, plans), (True, plans[: len(plans) // 3])):
             if group := [each for each in mutants if each.is_in_core == is_in_core]:
-                surveyed = survey(group, own_plans, with_tests=not options.no_tests)
+                surveyed = survey(simulator.module, group, own_plans, with_tests=not options.no_tests)
                 for finders in pool.map(_judge, group, itertools.repeat(surveyed), itertools.repeat(options)):
                     totals.update(finders)
     by_tests = "" if options.no_tests else f", and the tests {totals['the tests']}"
@@ -256,4 +268,4 @@ def main() -> int:
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    sys.exit(main(Simulator("chaos.sites", AREAS, short_plans)))

@@ -482,9 +482,9 @@ def environment_with(product: Path) -> dict[str, str]:
     return os.environ | {"PYTHONPATH": os.pathsep.join(map(str, (product, ROOT / "tools"))), "PYTHONHASHSEED": "0"}
 
 
-def outcomes(product: Path, *arguments: object) -> list[dict[str, Any]]:
+def outcomes(product: Path, *arguments: object, module: str = "chaos.sites") -> list[dict[str, Any]]:
     """Run the simulator with the package in `product`. Raises `RunError` if it fails, and no run is the cause."""
-    line = [sys.executable, "-m", "chaos.sites", "--json", "--workers=1", *map(str, arguments)]
+    line = [sys.executable, "-m", module, "--json", "--workers=1", *map(str, arguments)]
     process = subprocess.run(line, cwd=ROOT, env=environment_with(product), capture_output=True, check=False)
     found = [msgspec.json.decode(each) for each in process.stdout.splitlines()]
     if process.returncode and not any(each["failures"] for each in found):
