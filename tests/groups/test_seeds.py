@@ -13,10 +13,17 @@ from chaos.groups.plan import FAULTS, SYSTEMS, Plan, draw
 from tests.effort import examples
 from tests.sites.simulator import simulating
 
-SEEDS = range(examples(gate=15, full=200))
+SEEDS = sorted({*range(examples(gate=15, full=200)), 710, 1849})
+"""The further seeds have the kinds of fault that the first ones lack."""
 PLANS = sorted(Path(__file__).with_name("plans").glob("*.json"))
 
-KNOWN_FAULTS = {}
+KNOWN_FAULTS = {
+    3: {"memory"},
+    8: {"memory"},
+    "a_leaver_of_a_tree_is_cut_off": {"leave"},
+    "a_state_crosses_a_slow_line": {"catching up"},
+    "a_loop_of_broadcasts_fills_the_line_between_two_sites": {"gap"},
+}
 """By seed or plan, the kinds of failure that it shows until the product is fixed. Each must show."""
 
 
@@ -27,16 +34,20 @@ def outcome_of(tmp_path_factory):
         yield function
 
 
+def read(file):
+    return msgspec.json.decode(file.read_bytes(), type=Plan)
+
+
 def check(name, outcome):
     known = KNOWN_FAULTS.get(name, set())
     assert {kind: text for kind, text in outcome["failures"].items() if kind not in known} == {}, name
     assert outcome["failures"].keys() == known, f"{name} no longer shows its known fault: remove the mark"
 
 
-def test_the_gates_seeds_have_every_system_and_every_fault():
-    plans = [draw(seed) for seed in SEEDS]
+def test_the_gates_runs_have_every_system_and_every_fault():
+    plans = [draw(seed) for seed in SEEDS] + [read(file) for file in PLANS]
     assert {plan.system for plan in plans} == set(SYSTEMS)
-    assert {fault.kind for plan in plans for fault in plan.faults} == set(FAULTS)
+    assert {fault.kind for plan in plans for fault in plan.faults} == {*FAULTS, "catch-up"}
 
 
 @pytest.mark.parametrize("seed", SEEDS, ids=lambda seed: f"{seed}-{SYSTEMS[seed % len(SYSTEMS)]}")
@@ -50,4 +61,4 @@ def test_each_system_keeps_its_promises_under_random_faults(outcome_of, seed):
 
 @pytest.mark.parametrize("file", PLANS, ids=lambda file: file.stem)
 def test_a_plan_that_once_failed(outcome_of, file):
-    check(file.stem, outcome_of(msgspec.json.decode(file.read_bytes(), type=Plan)))
+    check(file.stem, outcome_of(read(file)))
