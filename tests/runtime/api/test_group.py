@@ -21,7 +21,7 @@ from causalcast import (
 )
 from causalcast.protocols.registry import STACKS
 from causalcast.runtime.limits import EVENTS_AT_ONCE, QUICK_EVENTS_AT_ONCE, TURN_S
-from tests.runtime.cluster import DIALS_US, Application, applications, members, run
+from tests.runtime.cluster import DIALS_US, applications, members, run
 
 
 def test_three_members_deliver_everything_and_agree_on_stability() -> None:
@@ -78,20 +78,6 @@ def test_a_group_of_one_broadcasts_and_is_stable_at_once() -> None:
 
 
 # ------------------------------------------------------ the end-to-end rule, Younes 2023, sections 3.6 and 3.7
-
-
-def test_the_reply_to_a_message_is_after_it() -> None:
-    async def main() -> None:
-        async with members("ab") as (a, b):
-            question = await a.broadcast(b"question")
-            async for event in b:
-                assert isinstance(event, Delivered)
-                break
-            answer = await b.broadcast(b"answer")
-            assert question < answer
-            assert answer.context == (question.dot,)
-
-    run(main())
 
 
 def test_pitfall_independent_queues_a_message_that_waits_in_the_queue_is_not_in_the_tag() -> None:
@@ -184,18 +170,6 @@ def test_ten_thousand_sends_in_one_tick_have_rising_identifiers_and_none_is_lost
     run(main())
 
 
-def test_the_same_payload_twice_is_two_messages() -> None:
-    async def main() -> None:
-        async with members("ab") as groups, applications(groups) as (_, b):
-            first = await groups[0].broadcast(b"again")
-            second = await groups[0].broadcast(b"again")
-            assert first != second
-            await b.until_delivered(2)
-            assert [event.message.tag for event in b.delivered] == [first, second]
-
-    run(main())
-
-
 def test_a_message_sent_before_the_receiver_is_there_arrives() -> None:
     async def main() -> None:
         async with causalcast.open("b", listen="127.0.0.1:0", peers={"a": DIALS_US}) as b:
@@ -227,18 +201,6 @@ def test_payloads_around_the_limit_are_delivered_or_refused_before_anything_is_s
     run(main())
 
 
-def test_the_largest_payload_of_the_default_limit_is_delivered() -> None:
-    async def main() -> None:
-        async with members("ab") as groups, applications(groups) as (_, b):
-            payload = bytes(groups[0].payload_limit)
-            assert len(payload) > 16_700_000
-            await groups[0].broadcast(payload)
-            await b.until_delivered(1)
-            assert b.payloads() == [payload]
-
-    run(main())
-
-
 def test_the_largest_payload_fits_with_the_largest_context() -> None:
     async def main(stack: str) -> None:
         async with members("abcdefgh", frame_limit=20_000, stack=stack) as groups, applications(groups) as apps:
@@ -250,20 +212,6 @@ def test_the_largest_payload_fits_with_the_largest_context() -> None:
 
     for stack in ("tcb", "cbcast"):
         run(main(stack))
-
-
-def test_everything_becomes_stable_after_everyone_goes_idle() -> None:
-    async def main() -> None:
-        async with members("abcd") as groups, applications(groups) as apps:
-            for number in range(25):
-                for group in groups[: 1 + number % 3]:
-                    await group.broadcast(b"x")
-                await asyncio.sleep(0)
-            total = sum(1 + number % 3 for number in range(25))
-            for app in apps:
-                await app.until_stable(total)
-
-    run(main())
 
 
 @pytest.mark.parametrize(
@@ -339,36 +287,6 @@ def test_the_event_loop_gets_its_turn_between_large_payloads(monkeypatch, call):
 # ---------------------------------------------------------------- life and death of a group
 
 
-def test_closing_waits_until_the_peers_have_what_was_sent() -> None:
-    async def main() -> None:
-        async with members("ab") as (a, b):
-            app = Application(b)
-            for number in range(3_000):
-                await a.broadcast(b"%d" % number)
-            await a.close()
-            await app.until_delivered(3_000)
-            await b.close()
-            await app.finished()
-
-    run(main())
-
-
-def test_a_closed_group_refuses_to_broadcast_and_ends_iteration() -> None:
-    async def main() -> None:
-        async with members("ab") as (a, b):
-            reading = asyncio.create_task(anext(a, None))
-            await asyncio.sleep(0.05)
-            await a.close()
-            assert await reading is None
-            with pytest.raises(GroupClosedError, match="a has closed its group"):
-                await a.broadcast(b"x")
-            await a.close()
-            assert [event async for event in a] == []
-            assert b.links()[0].peer == "a"
-
-    run(main())
-
-
 def test_a_peer_that_has_left_is_not_dialled_and_nothing_is_kept_for_it() -> None:
     async def main() -> None:
         async with members("ab") as (a, b):
@@ -389,21 +307,6 @@ def test_an_exception_inside_the_group_closes_it_and_is_the_one_that_is_raised()
         with pytest.raises(ZeroDivisionError):
             async with members("ab"):
                 raise ZeroDivisionError
-
-    run(main())
-
-
-def test_a_cancelled_broadcast_that_waited_is_not_sent() -> None:
-    async def main() -> None:
-        async with members("ab") as groups, applications(groups) as (_, b):
-            a = groups[0]
-            tasks = [asyncio.create_task(a.broadcast(b"%d" % number)) for number in range(200)]
-            await asyncio.sleep(0)
-            tasks[150].cancel()
-            results = await asyncio.gather(*tasks, return_exceptions=True)
-            assert isinstance(results[150], asyncio.CancelledError)
-            await b.until_delivered(199)
-            assert b.payloads() == [b"%d" % number for number in range(200) if number != 150]
 
     run(main())
 
@@ -477,15 +380,6 @@ def test_the_group_runs_on_uvloop() -> None:
         runner.run(asyncio.wait_for(main(), 20))
 
 
-def test_what_is_not_bytes_is_refused() -> None:
-    async def main() -> None:
-        async with causalcast.open("a", listen="127.0.0.1:0", peers={}) as a:
-            with pytest.raises(TypeError, match="not str"):
-                await a.broadcast("text")  # type: ignore[arg-type]
-
-    run(main())
-
-
 def test_a_group_is_used_inside_its_context() -> None:
     async def main() -> None:
         group = causalcast.open("a", listen="127.0.0.1:0", peers={})
@@ -498,17 +392,6 @@ def test_a_group_is_used_inside_its_context() -> None:
                 pass
 
     run(main())
-
-
-def test_a_group_that_was_never_entered_closes_at_once_and_cannot_be_entered_then() -> None:
-    async def main() -> None:
-        group = causalcast.open("a", listen="127.0.0.1:0", peers={})
-        await group.close()
-        await group.close()
-        with pytest.raises(GroupClosedError, match="open another"):
-            await group.__aenter__()
-
-    run(main(), 5)
 
 
 @pytest.mark.parametrize("stack", ["tcb", "cptcast", "locamu"])

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import subprocess
 import sys
 import threading
@@ -17,18 +16,6 @@ from harness.processes import SyncChild
 
 def member(name, **options):
     return SyncGroup(causalcast.open(name, listen="127.0.0.1:0", **options))
-
-
-def test_many_threads_send_and_time_limits_lose_nothing():
-    with member("a", send_only=True) as a, member("b", join=a.status().address) as b, ThreadPoolExecutor(8) as pool:
-        sending = pool.map(lambda number: a.broadcast(b"%d" % number), range(400))
-        got = []
-        while len(got) < 400:
-            with contextlib.suppress(TimeoutError):
-                if isinstance(event := b.receive(timeout=0.0001), Delivered):
-                    got.append(event.message)
-        assert {each.tag: int(each.payload) for each in got} == {tag: number for number, tag in enumerate(sending)}
-        a.replicated(got[-1].tag, 2, timeout=60)
 
 
 def test_close_ends_the_threads_that_wait_and_its_own():

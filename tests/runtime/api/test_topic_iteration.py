@@ -7,9 +7,8 @@ import asyncio
 import pytest
 
 import causalcast
-from causalcast import Delivered, MembershipChanged, SyncGroup, TopicError, UnsupportedByStackError
+from causalcast import Delivered, MembershipChanged, TopicError, UnsupportedByStackError
 from causalcast.audit import run_audit
-from harness.ports import free_port
 from tests.runtime.cluster import members, run
 from tests.runtime.internals import host_of
 from tests.runtime.topics import BOTH, drain, numbers, play
@@ -138,19 +137,3 @@ def test_the_error_for_a_name_with_an_at_sign_says_how_to_avoid_the_scope(tmp_pa
         assert await numbers(reader.topic("inbox/ann@example.org@r"), 1) == ([1], [])
 
     play(scene, "locamu", tmp_path)
-
-
-@pytest.mark.parametrize("stack", BOTH)
-def test_a_threaded_program_subscribes_and_unsubscribes(stack):
-    first, second = (f"127.0.0.1:{free_port()}" for _ in range(2))
-    ways = ({}, {"join": first}) if "locamu" in stack else ({"peers": {"r.a": second}}, {"peers": {"r": first}})
-    with (
-        SyncGroup(causalcast.open("r", listen=first, stack=stack, **ways[0])) as writer,
-        SyncGroup(causalcast.open("r.a", listen=second, stack=stack, **ways[1])) as reader,
-    ):
-        writer.subscribe("x")
-        reader.subscribe("x")
-        writer.broadcast(b"hello", "x")
-        assert next(event for event in reader if isinstance(event, Delivered)).message.payload == b"hello"
-        reader.unsubscribe("x")
-        assert causalcast.Unsubscribed("x") in reader

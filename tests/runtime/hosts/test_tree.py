@@ -82,10 +82,11 @@ def test_the_tree_forgets_a_leaf_that_leaves_and_tells_one_that_was_evicted(play
         await until(lambda: not top.links() and not any(top.status().tables.values()))
         assert list(top.members) == ["r"]
         [absent] = await tree.start("r.b")
-        with pytest.raises(causalcast.EvictedError, match="remove its journal"):
+        with pytest.raises(causalcast.EvictedError, match="evicted; start it again"):
             await heard(absent, 2)
-        with pytest.raises(causalcast.JournalError, match="remove its journal"):
-            await tree.start("r.a")
+        await absent.close()
+        [again] = await tree.start("r.b")
+        assert again.identity.startswith("r.b+")
 
     play(scene)
 

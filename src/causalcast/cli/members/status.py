@@ -133,7 +133,14 @@ def _report(answer: dict[str, Any], *, json: bool, check: bool, tables: bool) ->
 def _has_trouble(state: Status) -> bool:
     # A member of an overlay that has lost all its neighbours has no links left that could be down.
     is_out_of_reach = state.alone or any(peer.state in DOWN for peer in state.peers.values())
-    return bool(why_not_ready(state) or is_out_of_reach or state.silent or state.conflict or state.difference)
+    return bool(
+        why_not_ready(state)
+        or state.full_queue
+        or is_out_of_reach
+        or state.silent
+        or state.conflict
+        or state.difference
+    )
 
 
 def _show(state: Status, *, tables: bool) -> None:
@@ -151,6 +158,7 @@ def _show(state: Status, *, tables: bool) -> None:
         ("isolated", state.isolation and f"{state.isolation}; see `causalcast moved --help`"),
         ("exposed", state.exposure),
         ("difference", state.difference),
+        ("full queue", state.full_queue),
         *(("given up", f"{gap.origin}:{gap.first} to {gap.last}") for gap in state.given_up),
         ("alone", "it has no neighbour, and looks for others" if state.alone else ""),
         ("lagging", ", ".join(state.lagging)),

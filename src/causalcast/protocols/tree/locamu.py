@@ -46,7 +46,7 @@ from causalcast.protocols.tree.messages import Copy, Heard, PathCopy, Refresh, R
 from causalcast.protocols.tree.shape import UP, fork, hops_to_scope, is_within, on_way, parent
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Mapping
+    from collections.abc import Callable, Collection, Iterable, Mapping
 
     from causalcast.model import ProcessId
     from causalcast.protocols.port import BroadcastMessage, Port, Timer, WireMessage
@@ -271,6 +271,15 @@ class LoCaMu(Dissemination):
         """The last kept message of each of this node's own rows."""
         latest = (self.log.kept[positions[-1]] for positions in self.log.positions.values())
         return [copy for copy in latest if copy.origin == self._port.name]
+
+    def own_counts(self) -> dict[Row, int]:
+        """For each of this node's own rows that has a kept message, the last number."""
+        return {copy.row: copy.counter for copy in self._latest_own()}
+
+    def have_reported(self, peers: Collection[ProcessId], counts: Mapping[Row, int]) -> bool:
+        """Whether for each row, one of the near nodes `peers` has reported its count, unless nobody lacks that."""
+        kept = (row for row in counts if self._count_up_to(row, counts[row]))
+        return all(any(LoCaMu._has(self, peer, row) >= counts[row] for peer in peers) for row in kept)
 
     def may_leave(self) -> bool:
         """Whether near nodes will have this node's messages once it has served them."""

@@ -14,6 +14,7 @@ if TYPE_CHECKING:
 
     from causalcast.model import CausalcastError, ProcessId
     from causalcast.runtime.api.group import Group
+    from causalcast.runtime.api.redelivery import Redelivery
     from causalcast.runtime.hosts.dynamic.host import DynamicHost
     from causalcast.runtime.links.clients import ClientLink
     from causalcast.runtime.links.clocks import PeerClocks
@@ -35,6 +36,11 @@ class GroupInternals:
     def failure(self) -> CausalcastError | None:
         """The error with which the member has stopped as if it was killed, if it has."""
         return self._group._running.failure
+
+    @property
+    def redelivery(self) -> Redelivery | None:
+        """The events that are not done, if the member has entered with `redeliver`."""
+        return self._group._redelivery
 
     def check_contacts(self, check: ContactCheck) -> None:
         """Have the member show a label, and check the answers of its contacts. Call this before entering."""

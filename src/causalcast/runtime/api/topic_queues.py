@@ -5,7 +5,15 @@ causes of the next message work as they do for one iteration. This module only k
 the order of their arrival, and files each number under the iteration that will take the event.
 
 It serves stacks without `Stable` events, whose processes let different topics be taken in any order. Taking an event
-costs O(log queue) steps, and beginning to iterate a topic O(queue).
+costs O(log queue) steps, and beginning to iterate a topic as much for each event since that topic's first.
+
+Events that no iteration may ever take would fill the queue, and the member would stop receiving. So they leave it:
+
+| Events | When | Where to |
+|---|---|---|
+| of an iterated topic that was unsubscribed | after `STUCK_S`, or if the queue is full | the application's `Topic` |
+| news, unless the group is iterated | beyond a quarter of the queue | nowhere |
+| broadcasts and other unsubscribed topics, likewise | at an eighth of the full queue | a `Gap` names the broadcasts |
 """
 
 from __future__ import annotations
@@ -15,24 +23,29 @@ from bisect import bisect_left
 from collections import deque
 from itertools import count, islice
 from typing import TYPE_CHECKING
+from weakref import WeakValueDictionary
 
 from causalcast.model import Delivered, MembershipChanged, Subscribed, Unsubscribed
-from causalcast.runtime.limits import QUEUED_EVENTS
+from causalcast.runtime.hosts.full_queue import weight_of
+from causalcast.runtime.hosts.stuck_reader import as_gaps, joined
+from causalcast.runtime.limits import QUEUED_BYTES, QUEUED_EVENTS, STUCK_S
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from causalcast.model import Event
+    from causalcast.model import Event, Gap
     from causalcast.runtime.hosts.base import BaseHost
 
 
 class TopicQueue:
     """The numbers of the events that one iteration has yet to take."""
 
-    __slots__ = ("arrived", "has_ended", "numbers")
+    __slots__ = ("__weakref__", "arrived", "has_ended", "left_over", "numbers")
 
     def __init__(self, arrived: asyncio.Event) -> None:
         self.numbers: deque[int] = deque()
+        self.left_over: deque[Event] = deque()
+        """The events ahead of the `numbers`, which are no longer in the host's queue."""
         self.arrived = arrived
         """Set when an event has come, or none will come any more."""
         self.has_ended = False
@@ -52,25 +65,44 @@ class TopicQueues:
         self._counter = count()
         self._numbers: deque[int] = deque()
         self._topics: dict[str, TopicQueue] = {}
+        self._released: WeakValueDictionary[str, TopicQueue] = WeakValueDictionary()
+        """The queues of unsubscribed topics that have only `left_over`. They last as long as a `Topic` has them."""
+        self._discarded: list[Gap] = []
+        """The messages that the group's iteration will lack, should it begin after all."""
+        self._has_stopped = False
         self._rest = TopicQueue(host.arrived)
         """The events of the topics that are not iterated."""
+        self._first_in_rest: dict[str, int] = {}
+        """By topic, a number at or before its first event in `_rest`. An entry lasts until `_rest` is empty."""
         self._news: deque[int] = deque()
         """The events of no topic. The group's iteration takes them together with `_rest`."""
         self._keeps_news = False
         """Whether the application iterates the group too. Otherwise old news is dropped before it fills the queue."""
         self._rewrites = host.queue_rewrites
         host.on_arrival = self._file_new
+        host.full_queue.make_room = self._make_room
 
     def of(self, topic: str) -> TopicQueue:
         """Return the queue of `topic`, which gets all the topic's untaken events until it has ended."""
-        if topic not in self._topics:
-            self._topics[topic] = TopicQueue(asyncio.Event())
-            self._forget()
-        return self._topics[topic]
+        self._file_new()
+        queue = self._topics.get(topic) or self._released.get(topic)
+        if queue is None:
+            queue = TopicQueue(asyncio.Event())
+            self._topics[topic] = queue
+            # A new subscription has its events at the end, behind what may be thousands of broadcasts.
+            numbers = self._rest.numbers
+            first = self._first_in_rest.pop(topic, None)
+            count = 0 if first is None else len(numbers) - bisect_left(numbers, first)
+            for number in reversed([numbers.pop() for _ in range(count)]):
+                self._file(number, self._event(number))
+        return queue
 
     def rest(self) -> TopicQueue:
         """Return the queue of the group's own iteration."""
         self._keeps_news = True
+        if self._discarded:
+            self._rest.left_over.append(MembershipChanged(missed=tuple(self._discarded)))
+            self._discarded = []
         return self._rest
 
     def take(self, queue: TopicQueue) -> Event | None:
@@ -79,12 +111,13 @@ class TopicQueues:
         numbers = queue.numbers
         if queue is self._rest and self._news and (not numbers or self._news[0] < numbers[0]):
             numbers = self._news
-        if not numbers:
+        if not (numbers or queue.left_over):
             return None
-        event = self._take(numbers)
+        event = queue.left_over.popleft() if queue.left_over else self._take(numbers)
         # If more events follow, the application has subscribed again.
-        if type(event) is Unsubscribed and queue is not self._rest and not numbers:
-            del self._topics[event.topic]
+        if type(event) is Unsubscribed and queue is not self._rest and not (numbers or queue.left_over):
+            self._topics.pop(event.topic, None)
+            self._released.pop(event.topic, None)
             queue.has_ended = True
             queue.arrived.set()
         return event
@@ -92,8 +125,12 @@ class TopicQueues:
     def wake_all(self) -> None:
         """Wake every iteration, because the member has stopped."""
         self._keeps_news = True
+        self._has_stopped = True
         for queue in (self._rest, *self._topics.values()):
             queue.arrived.set()
+
+    def _event(self, number: int) -> Event:
+        return self._host.queue[bisect_left(self._numbers, number)]
 
     def _take(self, numbers: deque[int]) -> Event:
         position = 0 if numbers[0] == self._numbers[0] else bisect_left(self._numbers, numbers[0])
@@ -124,13 +161,61 @@ class TopicQueues:
         for event in reversed([*islice(reversed(host.queue), fresh)]):
             number = next(self._counter)
             self._numbers.append(number)
-            topic = _topic_of(event)
-            queue = self._rest if topic is None else self._topics.get(topic, self._rest)
-            (self._news if topic is None else queue.numbers).append(number)
-            queue.arrived.set()
+            self._file(number, event)
         if self._has_old_news:
             # Not at once: this may be the middle of an input.
             asyncio.get_running_loop().call_soon(self._drop_old_news)
+
+    def _file(self, number: int, event: Event) -> None:
+        topic = _topic_of(event)
+        if topic is not None and topic not in self._topics and (released := self._released.pop(topic, None)):
+            self._topics[topic] = released
+        queue = self._rest if topic is None else self._topics.get(topic, self._rest)
+        if topic is not None and queue is self._rest:
+            if not queue.numbers:
+                self._first_in_rest.clear()
+            self._first_in_rest.setdefault(topic, number)
+        (self._news if topic is None else queue.numbers).append(number)
+        queue.arrived.set()
+        if type(event) is Unsubscribed and queue is not self._rest:
+            asyncio.get_running_loop().call_later(STUCK_S, self._release, event.topic)
+
+    def _release(self, topic: str) -> None:
+        """Take the last events of `topic` off the host's queue, if it is unsubscribed."""
+        self._file_new()
+        queue = self._topics.get(topic)
+        if self._has_stopped or queue is None or not queue.numbers:
+            return
+        if type(self._event(queue.numbers[-1])) is Unsubscribed:
+            while queue.numbers:
+                queue.left_over.append(self._take(queue.numbers))
+            self._released[topic] = self._topics.pop(topic)
+
+    def _make_room(self) -> None:
+        """Remove from the full queue what no iteration is likely to take. That costs O(queue)."""
+        self._file_new()
+        for topic in [*self._topics]:
+            self._release(topic)
+        if not self._keeps_news:
+            self._discard_unwanted()
+        self._host.between_events()
+
+    def _discard_unwanted(self) -> None:
+        """Discard the events in `_rest` for which the application has no subscription of its own making."""
+        events = dict(zip(self._numbers, self._host.queue, strict=True))
+        topics = {number: _topic_of(events[number]) for number in self._rest.numbers}
+        is_wanted = {topic: bool(topic) and type(events[at]) is not Unsubscribed for at, topic in topics.items()}
+        unwanted = deque(number for number, topic in topics.items() if not is_wanted[topic])
+        if sum(weight_of(events[number]) for number in unwanted) < QUEUED_BYTES // 8:
+            return
+        self._rest.numbers = deque(number for number, topic in topics.items() if is_wanted[topic])
+        self._first_in_rest = {topic: first for topic, first in self._first_in_rest.items() if is_wanted.get(topic)}
+        taken = [self._take(unwanted) for _ in range(len(unwanted))]
+        # Nothing is owed of a topic that was unsubscribed, and its gaps would pile up.
+        broadcasts = [event for event in taken if not _topic_of(event)]
+        self._discarded = joined([*self._discarded, *(gap for event in broadcasts for gap in as_gaps(event))])
+        if gaps := joined(gap for event in broadcasts if type(event) is Delivered for gap in as_gaps(event)):
+            self._host.report_gaps(gaps, "filled its queue, since it iterates only topics and not the group")
 
     @property
     def _has_old_news(self) -> bool:

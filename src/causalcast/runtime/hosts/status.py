@@ -93,6 +93,8 @@ class Status(msgspec.Struct, frozen=True):
     """Whether the stack has `Stable` events. If it has none, `stable` and `unstable` say nothing."""
     missed: int = 0
     """Messages that the member will never get. Each is named by a `Gap` in `MembershipChanged.missed`."""
+    full_queue: str = ""
+    """What fills the queue of events, if it has been full for so long that the member is held up. Otherwise empty."""
 
     def keys(self) -> tuple[str, ...]:
         """Return the names of the fields. So `dict(status)` is plain data for JSON, and FastAPI can return a status."""

@@ -104,7 +104,7 @@ def shed(queue: deque[Event], size: int) -> list[Gap]:
     gaps: dict[str, list[Gap]] = {}
     dropped: list[Gap] = []
     for event in queue:
-        named = _as_gaps(event)
+        named = as_gaps(event)
         if not named or due.get(topic := named[0].topic, 0) <= 0:
             kept.append(event)
             continue
@@ -116,11 +116,11 @@ def shed(queue: deque[Event], size: int) -> list[Gap]:
             dropped += named
     queue.clear()
     for each in kept:
-        queue.append(MembershipChanged(missed=tuple(_joined(gaps[each]))) if isinstance(each, str) else each)
-    return _joined(dropped)
+        queue.append(MembershipChanged(missed=tuple(joined(gaps[each]))) if isinstance(each, str) else each)
+    return joined(dropped)
 
 
-def _as_gaps(event: Event) -> tuple[Gap, ...]:
+def as_gaps(event: Event) -> tuple[Gap, ...]:
     """Return the gaps that would stand for `event` if it were dropped. There are none for news of other kinds."""
     if type(event) is Delivered:
         tag = event.message.tag
@@ -128,16 +128,16 @@ def _as_gaps(event: Event) -> tuple[Gap, ...]:
     return event.missed if type(event) is MembershipChanged else ()
 
 
-def _joined(gaps: Iterable[Gap]) -> list[Gap]:
+def joined(gaps: Iterable[Gap]) -> list[Gap]:
     """Return `gaps` in order, with those that touch each other made one."""
-    joined: list[Gap] = []
+    result: list[Gap] = []
     for gap in sorted(gaps, key=lambda gap: (gap.topic, gap.origin, gap.first)):
-        last = joined[-1] if joined else None
+        last = result[-1] if result else None
         if last is not None and (last.topic, last.origin, last.last + 1) == (gap.topic, gap.origin, gap.first):
-            joined[-1] = Gap(gap.origin, last.first, gap.last, gap.topic)
+            result[-1] = Gap(gap.origin, last.first, gap.last, gap.topic)
         else:
-            joined.append(gap)
-    return joined
+            result.append(gap)
+    return result
 
 
 def _memory(message: Message) -> int:

@@ -59,6 +59,8 @@ class OwnMessages:
         """The counter of the latest own message that was handed to a session."""
         self.leavers = 0
         """How many callers wait for all messages to be confirmed."""
+        self.wants_answer = False
+        """Set by a leaver, so that the neighbours are asked even if all is confirmed. The next answer clears it."""
         self._sessions = sessions
         self._layer = layer
         self._say = say
@@ -97,8 +99,9 @@ class OwnMessages:
             self._confirm(self.written)
         elif not neighbours and not any(sessions.book.living()):
             self._release()
-        self._is_hurried = bool(self._sizes and self.leavers) or self._reaches(1 / 2)
-        if self._sizes:
+        self.wants_answer &= bool(neighbours) and neighbours == answering
+        self._is_hurried = self.wants_answer or bool(self._sizes and self.leavers) or self._reaches(1 / 2)
+        if self._sizes or self.wants_answer:
             self._timer = asyncio.get_running_loop().call_later(
                 CONFIRM_SOON_S if self._is_hurried else CONFIRM_S, self.ask
             )
@@ -112,7 +115,8 @@ class OwnMessages:
             self._say((peer,), CountAnswer(0 if self._layer is None else self._layer.count(message.origin)))
             return
         self._asked.discard(peer)
-        has_progressed = message.count > self._confirmed
+        has_progressed = message.count > self._confirmed or self.wants_answer
+        self.wants_answer = False
         self._confirm(message.count)
         if has_progressed and (self._is_hurried or not self._sizes):
             self.ask()

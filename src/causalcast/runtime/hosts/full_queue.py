@@ -1,0 +1,79 @@
+"""`FullQueue` reports a queue of events that stays full. Its member receives nothing, and still looks well to peers."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections import Counter
+from typing import TYPE_CHECKING
+
+from causalcast.model import Delivered
+from causalcast.runtime.limits import QUEUED_BYTES, QUEUED_EVENTS, STALL_WARNING_S, WATCH_S
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from causalcast.model import Event
+    from causalcast.runtime.hosts.base import BaseHost
+
+
+class FullQueue:
+    """Looks at a host's queue from the moment at which it is full until it is half empty. A look costs O(queue)."""
+
+    def __init__(self, host: BaseHost) -> None:
+        self.report = ""
+        """For `Status.full_queue`."""
+        self.make_room: Callable[[], object] = int
+        """Called at each look, to remove the events that the application will not take."""
+        self._host = host
+        self._looking: asyncio.Handle | None = None
+        self._is_stopped = False
+
+    def watch(self) -> None:
+        """Begin to look, because the queue is full."""
+        if self._looking is None and not self._is_stopped:
+            self._looking = asyncio.get_running_loop().call_soon(self._look, 0)
+
+    def reset(self) -> None:
+        """Stop looking, because the queue has room again."""
+        if self._looking is not None:
+            self._looking.cancel()
+        self._looking = None
+        self.report = ""
+
+    def stop(self) -> None:
+        """Stop looking for good."""
+        self._is_stopped = True
+        self.reset()
+
+    def _look(self, looks: int) -> None:
+        host = self._host
+        self.make_room()
+        if not host.queue_reaches(1 / 2):
+            self.reset()
+            return
+        self._looking = asyncio.get_running_loop().call_later(WATCH_S, self._look, looks + 1)
+        if looks * WATCH_S < STALL_WARNING_S:
+            return
+        is_news = not self.report
+        weights = Counter[str]()
+        for event in host.queue:
+            weights[_kind_of(event)] += weight_of(event)
+        self.report = f"{len(host.queue):,} events, mostly {max(weights, key=weights.__getitem__, default='none')}"
+        if is_news:
+            host.log(
+                logging.WARNING,
+                f"its queue has been full for {STALL_WARNING_S:g} s, with {self.report}, which holds up all that it "
+                "receives; take these events in a task of their own, unsubscribe, or open it with send_only=True",
+            )
+
+
+def weight_of(event: Event) -> int:
+    """Return how much of `QUEUED_BYTES` an event uses up, by whichever of the queue's two bounds it takes more."""
+    return max(QUEUED_BYTES // QUEUED_EVENTS, len(event.message.payload) if type(event) is Delivered else 0, 1)
+
+
+def _kind_of(event: Event) -> str:
+    if type(event) is not Delivered:
+        return f"{type(event).__name__} events"
+    return f"messages of the topic {event.message.topic!r}" if event.message.topic else "broadcasts"
