@@ -13,11 +13,13 @@ import asyncio
 import concurrent.futures
 import os
 import select
+import stat
 import threading
+from collections import deque
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator
+    from collections.abc import AsyncIterator, Callable
 
 CHUNK_BYTES: Final = 1 << 16
 UNWRITTEN_BYTES: Final = 1 << 20
@@ -95,65 +97,97 @@ class LineReader:
 
 
 class LineWriter:
-    """Writes to a file descriptor in the order of the calls; `broken` is set when nobody reads it any more."""
+    """Writes to a file descriptor in the order of the calls; `broken` is set when nobody reads it any more.
 
-    def __init__(self, descriptor: int) -> None:
+    A pipe is given whole lines of at most `PIPE_BUF` bytes at a time, and only when it has room. Such a write neither
+    blocks nor ends in the middle, so `close` knows exactly which lines are written.
+    """
+
+    def __init__(self, descriptor: int, on_written: Callable[[int], object]) -> None:
+        """`on_written` is called in the event loop with the mark of the last line that is wholly written."""
         self.broken = asyncio.Event()
         self.error: OSError | None = None
         """Why nothing more can be written, if it is anything else than that nobody reads."""
         self._descriptor = descriptor
+        self._on_written = on_written
         self._loop = asyncio.get_running_loop()
-        self._buffer = bytearray()
+        self._lines: deque[tuple[bytes, int]] = deque()
+        """The lines that are not wholly written, each with its mark."""
+        self._size = 0
         self._ended = False
+        self._has_given_up = False
         self._changed = threading.Condition()
         self._room = asyncio.Event()
         self._thread = threading.Thread(target=self._run, name="stdout", daemon=True)
         self._thread.start()
 
-    async def write(self, line: bytes) -> None:
+    @property
+    def unwritten(self) -> int:
+        """How many lines are not wholly written."""
+        return len(self._lines)
+
+    async def write(self, line: bytes, mark: int) -> None:
         """Add a line; waits while too much is unwritten."""
         with self._changed:
-            self._buffer += line
-            self._buffer += b"\n"
-            full = len(self._buffer) > UNWRITTEN_BYTES
-            if full:
-                self._room.clear()
+            self._lines.append((line, mark))
+            self._size += len(line) + 1
             self._changed.notify()
-        if full:
+        if self._size > UNWRITTEN_BYTES:
+            self._room.clear()
             await self._room.wait()
 
     async def close(self, patience: float) -> None:
-        """Write what is left, for at most `patience` seconds."""
+        """Write what is left for at most `patience` seconds, and for as long again the rest of a long line."""
         with self._changed:
             self._ended = True
             self._changed.notify()
         await asyncio.to_thread(self._thread.join, patience)
+        self._has_given_up = True
+        await asyncio.to_thread(self._thread.join, patience)
 
     def _run(self) -> None:
+        try:
+            self._write_all()
+        except OSError as error:
+            self.error = None if isinstance(error, BrokenPipeError) else error
+            self._tell(self.broken.set)
+
+    def _write_all(self) -> None:
+        """Write lines until `close`. Raises `OSError`."""
+        is_file = stat.S_ISREG(os.fstat(self._descriptor).st_mode)
+        while not self._has_given_up and (lines := self._next_lines(UNWRITTEN_BYTES if is_file else select.PIPE_BUF)):
+            if not select.select([], [self._descriptor], [], IDLE_SECONDS)[1]:
+                continue
+            data = b"\n".join([*lines, b""])
+            left = memoryview(data)
+            while left:
+                left = left[self._write(left) :]
+            with self._changed:
+                marks = [self._lines.popleft()[1] for _ in lines]
+                self._size -= len(data)
+            self._tell(self._written, marks[-1])
+
+    def _next_lines(self, room: int) -> list[bytes]:
+        """Wait for a line, and return it with those that fit into `room` too; none after `close`."""
         poll = select.poll()
         poll.register(self._descriptor, 0)  # reports errors only: that the reader is gone
-        while True:
-            with self._changed:
-                while not self._buffer and not self._ended:
-                    self._changed.wait(IDLE_SECONDS)
-                    if poll.poll(0):
-                        self._tell(self.broken)
-                        return
-                if not self._buffer:
-                    return
-                left = memoryview(bytes(self._buffer))
-                self._buffer.clear()
-            self._tell(self._room)
-            try:
-                while left:
-                    left = left[self._write(left) :]
-            except BrokenPipeError:
-                self._tell(self.broken)
-                return
-            except OSError as error:
-                self.error = error
-                self._tell(self.broken)
-                return
+        lines: list[bytes] = []
+        with self._changed:
+            while not self._lines and not self._ended:
+                self._changed.wait(IDLE_SECONDS)
+                if poll.poll(0):
+                    raise BrokenPipeError
+            for line, _ in self._lines:
+                room -= len(line) + 1
+                if lines and room < 0:
+                    break
+                lines.append(line)
+        return lines
+
+    def _written(self, mark: int) -> None:
+        self._on_written(mark)
+        if self._size <= UNWRITTEN_BYTES // 2:
+            self._room.set()
 
     def _write(self, data: memoryview) -> int:
         while True:
@@ -162,8 +196,8 @@ class LineWriter:
             except BlockingIOError:  # whoever shares the descriptor has made it so
                 select.select([], [self._descriptor], [])
 
-    def _tell(self, event: asyncio.Event) -> None:
+    def _tell(self, callback: Callable[..., object], *arguments: object) -> None:
         try:
-            self._loop.call_soon_threadsafe(event.set)
+            self._loop.call_soon_threadsafe(callback, *arguments)
         except RuntimeError:  # the loop has ended, and nobody waits
             return

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import base64
 import contextlib
+import json
 import os
 import signal
 import subprocess
@@ -13,12 +14,13 @@ from unittest import mock
 
 import pytest
 
+import causalcast
 from causalcast.trace import read_jsonl
 from harness.fork_server import AFRESH
 from harness.ports import free_ports
 from harness.processes import SyncChild
 from tests.cli.command import COMMAND, ENVIRONMENT, Node, assert_one_line, run
-from tests.waiting import PATIENCE_S
+from tests.waiting import PATIENCE_S, wait_until
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -128,6 +130,32 @@ def test_a_reader_that_stops_does_not_keep_the_node_from_ending() -> None:
         process.send_signal(signal.SIGTERM)
         assert process.wait(PATIENCE_S) == 0
     os.close(reading)
+
+
+@pytest.mark.parametrize("end", [signal.SIGTERM, signal.SIGKILL])
+def test_with_a_journal_the_lines_that_a_slow_reader_has_not_got_come_after_the_restart(end, tmp_path) -> None:
+    count = 1500  # far more than a pipe holds
+    with causalcast.SyncGroup(causalcast.open("source", listen="127.0.0.1:0", send_only=True)) as source:
+        line = [COMMAND, "node", "sink", "--listen=127.0.0.1:0", f"--join={source.group.address}"]
+        line.append(f"--journal={tmp_path / 'journal'}")
+        with SyncChild(line, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as node:
+            assert b"joined" in node.stdout.readline()
+            tags = source.call(lambda: [source.group.send(b"%-100d" % number) for number in range(count)])
+            source.replicated(tags[-1], 2, timeout=PATIENCE_S)
+            node.stdin.write(b"own\n")
+            node.stdin.flush()
+            wait_until(lambda: source.status().deliveries)
+            node.send_signal(end)
+            assert node.wait(PATIENCE_S) == (0 if end == signal.SIGTERM else -end)
+            events = [*map(json.loads, node.stdout)]
+        assert len(events) < count
+        with SyncChild(line, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE) as node:
+            while events[-1].get("payload") != "own":
+                events.append(json.loads(node.stdout.readline()))
+            node.kill()
+    assert (events[-1]["event"], events[-1]["again"]) == ("broadcast", True)
+    numbers = [int(event["payload"]) for event in events if event["event"] == "delivered"]
+    assert (numbers if end == signal.SIGTERM else [*dict.fromkeys(numbers)]) == [*range(count)]
 
 
 @pytest.mark.parametrize(

@@ -6,7 +6,7 @@ import pytest
 
 from causalcast import Gap, MembershipChanged
 from causalcast.audit import run_audit
-from causalcast.cli.members.node import event_line
+from causalcast.cli.members.node_output import event_line
 from causalcast.model import Roster
 from causalcast.runtime.journal.snapshot import decode_state, encode_state, events
 from causalcast.trace import JsonLinesWriter, TraceEvent, read_jsonl

@@ -17,7 +17,7 @@ from causalcast import (
     TopicError,
     UnsupportedByStackError,
 )
-from causalcast.cli.members.node import event_line
+from causalcast.cli.members.node_output import event_line
 from causalcast.model import Roster
 from causalcast.trace import read_jsonl
 from tests.runtime.cluster import applications, members, proxies, run

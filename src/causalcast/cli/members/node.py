@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import base64
 import contextlib
 import logging
 import math
@@ -13,7 +12,6 @@ import sys
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, Final, Literal, cast
 
-import msgspec
 import typer
 
 import causalcast
@@ -23,28 +21,18 @@ from causalcast.cli.common.settings import Config
 from causalcast.cli.common.tolerance import Tolerance, tolerating
 from causalcast.cli.members.credentials import tls_from
 from causalcast.cli.members.keeper import Keeper, check_files
+from causalcast.cli.members.node_output import NodeOutput
 from causalcast.daemon.control import answering
 from causalcast.daemon.health import notifying, serving
 from causalcast.daemon.lines import LineError, PublishLine, SubscribeLine, UnsubscribeLine, parse_line
-from causalcast.daemon.pipes import LineReader, LineWriter
+from causalcast.daemon.pipes import LineReader
 from causalcast.extras import require
 from causalcast.model import (
     CausalcastError,
-    Delivered,
-    Dropped,
-    EvictedError,
-    Held,
-    Lost,
-    MembershipChanged,
     NotAMemberError,
     PayloadTooLargeError,
-    Skipped,
-    Stable,
-    Subscribed,
     TopicError,
-    Unsubscribed,
     UnsupportedByStackError,
-    Voided,
 )
 from causalcast.protocols import stack
 from causalcast.protocols.registry import refusal
@@ -60,7 +48,6 @@ if TYPE_CHECKING:
     from prometheus_client.registry import Collector
 
     from causalcast.datatypes import Replica
-    from causalcast.model import Dot, Event, Tag
     from causalcast.mqtt.server import MqttServer
     from causalcast.runtime import Durability, Group
 
@@ -69,10 +56,6 @@ STDOUT = 1
 
 LONGEST_COMMAND: Final = len("pub  ") + MAX_TOPIC_BYTES
 """What a line about a topic adds to its payload."""
-
-
-LAST_WORDS_SECONDS: Final = 2.0
-"""How long a node that ends waits for the reader of its output."""
 
 
 def node(  # noqa: PLR0913, PLR0917 - the options of the command
@@ -282,7 +265,7 @@ def node(  # noqa: PLR0913, PLR0917 - the options of the command
         keeper = Keeper(
             causalcast.datatypes.open(name, holds=holds, followers=followers, **options), load, export, copied
         )
-    member = keeper.replica.group if keeper else causalcast.open(name, redeliver=bool(mqtt and kept), **options)
+    member = keeper.replica.group if keeper else causalcast.open(name, redeliver=kept is not None, **options)
     broker = None
     if mqtt:
         from causalcast.mqtt.listener import MqttAccess  # noqa: PLC0415 - other commands start faster without it
@@ -348,7 +331,7 @@ async def _run(  # noqa: PLR0912 - the ways in which a node ends
     loop = asyncio.get_running_loop()
     for number in (signal.SIGINT, signal.SIGTERM):
         loop.add_signal_handler(number, stop.set)
-    output = LineWriter(STDOUT)
+    output = NodeOutput(member, STDOUT)
     async with contextlib.AsyncExitStack() as exits:
         # Before the group: a node that waits to join is alive, and can say what it waits for.
         if control is not None:
@@ -372,28 +355,30 @@ async def _run(  # noqa: PLR0912 - the ways in which a node ends
         if broker is not None:
             work = [broker.run()]
         else:
-            work = [keeper.work()] if keeper else [_tell(group, output), _speak(group, output, stop, by_topic=by_topic)]
+            work = (
+                [keeper.work()] if keeper else [output.print_events(), _speak(group, output, stop, by_topic=by_topic)]
+            )
         leaving = keeper.wait_to_leave(leave) if keeper else leave.wait()
-        tasks = [asyncio.create_task(task) for task in (*work, stop.wait(), output.broken.wait(), leaving)]
+        tasks = [asyncio.create_task(task) for task in (*work, stop.wait(), output.writer.broken.wait(), leaving)]
         done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
         for task in tasks:
             task.cancel()
         if broker is not None:
             await asyncio.wait(tasks[:1])  # its last round needs the open group
+        await output.close(is_for_good=tasks[-1] in done)
         for task in done:
             await task
         if tasks[-1] in done:
             await (group if keeper is None else keeper.replica).leave()
         if keeper is not None and tasks[0] not in done:
             keeper.check_ended_early()
-    await output.close(LAST_WORDS_SECONDS)
     if group.evicted:
         raise CommandError(
             f"{group.name} was evicted, or has given way to another member; start it again to have it join anew",
             EXIT_EVICTED,
         )
-    if output.error is not None:
-        raise CommandError(f"cannot write to standard output: {output.error.strerror}", 2)
+    if output.writer.error is not None:
+        raise CommandError(f"cannot write to standard output: {output.writer.error.strerror}", 2)
 
 
 async def _enter(member: Group | Replica, exits: contextlib.AsyncExitStack, *ends: asyncio.Event) -> bool:
@@ -419,7 +404,7 @@ def _reason(error: OSError) -> str:
     return error.strerror or str(error)
 
 
-async def _speak(group: Group, output: LineWriter, stop: asyncio.Event, *, by_topic: bool) -> None:
+async def _speak(group: Group, output: NodeOutput, stop: asyncio.Event, *, by_topic: bool) -> None:
     """Do what every line of standard input asks for; at its end go on listening."""
     number = 0
     async for line in LineReader(STDIN, group.payload_limit + (LONGEST_COMMAND if by_topic else 0)):
@@ -432,57 +417,9 @@ async def _speak(group: Group, output: LineWriter, stop: asyncio.Event, *, by_to
                     group.unsubscribe(topic)
                 case PublishLine(payload, topic):
                     tag = await group.broadcast(payload, topic)
-                    await output.write(_message_line("broadcast", tag, payload, topic))
+                    await output.print_sent(tag, payload, topic)
         except PayloadTooLargeError as error:
             print(f"causalcast: not sent: {error}", file=sys.stderr)
         except (LineError, TopicError, NotAMemberError, UnsupportedByStackError) as error:
             print(f"causalcast: line {number}: {error}", file=sys.stderr)
     await stop.wait()
-
-
-async def _tell(group: Group, output: LineWriter) -> None:
-    """Print every event as a line, and after an eviction the messages that may be lost."""
-    try:
-        async for event in group:
-            await output.write(event_line(event))
-    except EvictedError as error:
-        for lost in error.unconfirmed:
-            await output.write(event_line(lost))
-
-
-def event_line(event: Event) -> bytes:
-    """Return an event as one JSON object."""
-    match event:
-        case Delivered(message):
-            return _message_line("delivered", message.tag, message.payload, message.topic)
-        case Stable(tag, topic):
-            return msgspec.json.encode(_fields("stable", tag, topic))
-        case MembershipChanged(joined, left, evicted):
-            changes = {"event": "membership", "joined": joined, "left": left, "evicted": evicted}
-            more = {key: getattr(event, key) for key in ("silent", "back", "lagging", "alone", "missed")}
-            return msgspec.json.encode(changes | {key: value for key, value in more.items() if value})
-        case Lost(dot, payload, topic, certain):
-            proof = {"certain": certain, "stamp": event.stamp}
-            return msgspec.json.encode(_fields("lost", dot, topic) | _payload(payload) | proof)
-        case Skipped(tag, topic) | Voided(tag, topic):
-            return msgspec.json.encode(_fields(type(event).__name__.lower(), tag, topic))
-        case Subscribed(topic) | Unsubscribed(topic) | Held(topic) | Dropped(topic):
-            return msgspec.json.encode({"event": type(event).__name__.lower(), "topic": topic})
-
-
-def _fields(event: str, tag: Tag | Dot, topic: str) -> dict[str, object]:
-    fields: dict[str, object] = {"event": event, "origin": tag.origin, "counter": tag.counter}
-    if topic:
-        fields["topic"] = topic
-    return fields
-
-
-def _message_line(event: str, tag: Tag, payload: bytes, topic: str = "") -> bytes:
-    return msgspec.json.encode(_fields(event, tag, topic) | _payload(payload) | {"context": tag.context})
-
-
-def _payload(payload: bytes) -> dict[str, object]:
-    try:
-        return {"payload": payload.decode()}
-    except UnicodeDecodeError:
-        return {"payload_base64": base64.b64encode(payload).decode()}

@@ -9,7 +9,7 @@ import pytest
 
 import causalcast
 from causalcast import Gap, MembershipChanged
-from causalcast.cli.members.node import event_line
+from causalcast.cli.members.node_output import event_line
 from causalcast.runtime.transport.frames import EARLY, LinkError
 from harness.ports import free_ports
 from tests.clock import until

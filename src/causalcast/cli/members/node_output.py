@@ -1,0 +1,124 @@
+"""The standard output of `causalcast node`: one JSON object for each event, and for each message that it sends."""
+
+from __future__ import annotations
+
+import base64
+import sys
+from typing import TYPE_CHECKING, Final
+
+import msgspec
+
+from causalcast.daemon.pipes import LineWriter
+from causalcast.model import (
+    Delivered,
+    Dropped,
+    EvictedError,
+    Held,
+    Lost,
+    MembershipChanged,
+    Skipped,
+    Stable,
+    Subscribed,
+    Unsubscribed,
+    Voided,
+)
+from causalcast.runtime.api.internals import GroupInternals
+
+if TYPE_CHECKING:
+    from causalcast.model import Dot, Event, Tag
+    from causalcast.runtime import Group
+
+LAST_WORDS_SECONDS: Final = 2.0
+"""How long a node that ends waits for the reader of its output."""
+
+
+class NodeOutput:
+    """Prints the events of a member. With a journal, an event is done only once its line is written.
+
+    So a node that is stopped in order prints each line exactly once, the rest after its restart. One that is killed
+    may repeat its last lines. Each line that is left from an earlier process has the field `again`.
+    """
+
+    def __init__(self, group: Group, descriptor: int) -> None:
+        self.writer = LineWriter(descriptor, self._written)
+        self._group = group
+        self._internals = GroupInternals(group)
+        self._is_closed = False
+
+    async def print_events(self) -> None:
+        """Print every event, and after an eviction the messages that may be lost."""
+        try:
+            async for event in self._group:
+                await self._print(self._line_again(event) if getattr(event, "again", False) else event_line(event))
+        except EvictedError as error:
+            for lost in error.unconfirmed:
+                await self._print(event_line(lost))
+
+    async def print_sent(self, tag: Tag, payload: bytes, topic: str) -> None:
+        """Print that the member has just sent a message."""
+        await self._print(_message_line("broadcast", tag, payload, topic))
+
+    async def close(self, *, is_for_good: bool) -> None:
+        """Give the reader a moment for the last lines, and say if any are lost. The group must still be open."""
+        writer = self.writer
+        await writer.close(LAST_WORDS_SECONDS)
+        self._is_closed = True
+        will_come_again = self._internals.redelivery is not None and not is_for_good
+        if writer.unwritten and not (will_come_again or writer.broken.is_set()):
+            print(
+                f"causalcast: {writer.unwritten + self._group.untaken:,} events are not printed, because the reader of "
+                "standard output is behind; only a node that returns with its --journal prints the rest",
+                file=sys.stderr,
+            )
+
+    def _line_again(self, event: Event) -> bytes:
+        fields = msgspec.json.decode(event_line(event)) | {"again": True}
+        if type(event) is Delivered and event.message.tag.origin == self._group.identity:
+            fields["event"] = "broadcast"
+        return msgspec.json.encode(fields)
+
+    async def _print(self, line: bytes) -> None:
+        redelivery = self._internals.redelivery
+        await self.writer.write(line, 0 if redelivery is None else redelivery.position)
+
+    def _written(self, position: int) -> None:
+        if (redelivery := self._internals.redelivery) is not None and not self._is_closed:
+            redelivery.done_before(position)
+
+
+def event_line(event: Event) -> bytes:
+    """Return an event as one JSON object."""
+    match event:
+        case Delivered(message):
+            return _message_line("delivered", message.tag, message.payload, message.topic)
+        case Stable(tag, topic):
+            return msgspec.json.encode(_fields("stable", tag, topic))
+        case MembershipChanged(joined, left, evicted):
+            changes = {"event": "membership", "joined": joined, "left": left, "evicted": evicted}
+            more = {key: getattr(event, key) for key in ("silent", "back", "lagging", "alone", "missed")}
+            return msgspec.json.encode(changes | {key: value for key, value in more.items() if value})
+        case Lost(dot, payload, topic, certain):
+            proof = {"certain": certain, "stamp": event.stamp}
+            return msgspec.json.encode(_fields("lost", dot, topic) | _payload(payload) | proof)
+        case Skipped(tag, topic) | Voided(tag, topic):
+            return msgspec.json.encode(_fields(type(event).__name__.lower(), tag, topic))
+        case Subscribed(topic) | Unsubscribed(topic) | Held(topic) | Dropped(topic):
+            return msgspec.json.encode({"event": type(event).__name__.lower(), "topic": topic})
+
+
+def _fields(event: str, tag: Tag | Dot, topic: str) -> dict[str, object]:
+    fields: dict[str, object] = {"event": event, "origin": tag.origin, "counter": tag.counter}
+    if topic:
+        fields["topic"] = topic
+    return fields
+
+
+def _message_line(event: str, tag: Tag, payload: bytes, topic: str = "") -> bytes:
+    return msgspec.json.encode(_fields(event, tag, topic) | _payload(payload) | {"context": tag.context})
+
+
+def _payload(payload: bytes) -> dict[str, object]:
+    try:
+        return {"payload": payload.decode()}
+    except UnicodeDecodeError:
+        return {"payload_base64": base64.b64encode(payload).decode()}
