@@ -39,7 +39,7 @@ CAPABILITIES: Final[dict[Capability, str]] = {
     "evict": "eviction by `evict`",
     "auto-evict": "eviction by rule: `evict_after`, `grace_period`, `backlog_limit`",
     "state": "replicated state: `apply`, `give_state`, `resync`",
-    "merge": "state that merges: `apply` with `merge`",
+    "merge": "state that merges: `apply` with `merge`, which a `journal` saves",
     "replicated": "counts of who has a message: `replicated`, `stored`",
     "calls": "calls between members",
     "multicast": "multicast: `multicast`, `hold`",
@@ -49,6 +49,7 @@ CAPABILITIES: Final[dict[Capability, str]] = {
 INSTEAD: Final[dict[Capability, tuple[Capability, str]]] = {
     "peers": ("join", "give the address of a running member as `join`"),
     "join": ("peers", "list the members in `peers`, and `close` instead of leaving"),
+    "journal": ("merge", "give `apply` and `merge=`, whose state a journal can save"),
     "state": ("merge", "give `apply` together with `merge=`"),
     "merge": ("state", "leave `merge` out, since `apply` gets every message"),
     "replicated": ("stability", "wait for `Stable`"),

@@ -199,6 +199,7 @@ class SafeLinks(Dissemination):
         "_room",
         "_rows",
         "_safe",
+        "_saved",
         "_searches",
     )
 
@@ -218,6 +219,8 @@ class SafeLinks(Dissemination):
         self._rows: Rows | None = None
         self._pace: Pace | None = None
         self._room = 0
+        self._saved: dict[ProcessId, int] = {}
+        """The counts that `restore` has given, until this process is in a group."""
         self._searches = Search(port)
         self._max_size = BUFFER
         self._max_attempts = MAX_ATTEMPTS
@@ -236,6 +239,23 @@ class SafeLinks(Dissemination):
         """Keep a state. Call this before `start`. The counts say what the rows contain, so no origin is forgotten."""
         self._rows = rows
         self._ledger = Ledger(replace(self._retention, dormant=sys.maxsize))
+
+    def restore(self, counts: dict[ProcessId, int]) -> None:
+        """Note that the rows come from a disk, and contain the messages of `counts`. Call this before `start`."""
+        self._saved = counts
+
+    def count_restored(self) -> None:
+        """Count the restored messages as delivered. A join does this itself, and a founder's host must.
+
+        If the contact lacks some, the link to it is not safe after all. It is opened anew, which gives it the rows.
+        """
+        ahead = {origin: end for origin, end in self._saved.items() if end > self._ledger.count(origin)}
+        self._saved = {}
+        if ahead:
+            self._ledger.skip(ahead)
+            self._age_later()
+            for peer in list(self._safe):
+                self._reopen(peer)
 
     def hold_beyond(self, confirmed: int) -> None:
         """Keep the own messages beyond the count `confirmed` until a later call says that another member has them."""
@@ -477,6 +497,12 @@ class SafeLinks(Dissemination):
         """Count the link to `peer` as unsafe, and drop what waits on it."""
         self._safe.pop(peer, None)
 
+    def _reopen(self, peer: ProcessId) -> None:
+        """Count the safe link to `peer` as unsafe, and ask what `peer` has."""
+        self._close_outgoing(peer)
+        self._opening[peer] = Opening((), attempts=MAX_WAYS)
+        self._attempt(peer)
+
     def _attempt(self, peer: ProcessId) -> None:
         """Begin the next attempt to make the link to `peer` safe: by a known way, by a search, or by asking."""
         opening = self._opening[peer]
@@ -577,6 +603,7 @@ class SafeLinks(Dissemination):
         if self._membership.member or sender not in self._safe:
             return
         self._ledger.take_over(counts)
+        self.count_restored()
         self._age_later()
         self._membership.settle()
         for peer in list(self._opening):
@@ -604,9 +631,7 @@ class SafeLinks(Dissemination):
                     self._behind(peer, Skip(tuple(lost.items()), changed))
                 else:
                     # Later messages must not overtake so many rows, so the link is opened anew with the whole state.
-                    self._close_outgoing(peer)
-                    self._opening[peer] = Opening((), attempts=MAX_WAYS)
-                    self._attempt(peer)
+                    self._reopen(peer)
         self._skipped(sender, dict(counts))
         # A buffer cannot tell of the gap inside it.
         for peer in [peer for peer, opening in self._opening.items() if lost and opening.buffer is not None]:

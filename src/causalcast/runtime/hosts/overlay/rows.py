@@ -313,7 +313,11 @@ class ReplicatedRows:
 
     def _set_aside(self, incoming: _IncomingCopy, rows: dict[str, bytes]) -> None:
         if self.is_joining:
-            self.table.load(rows.items())
+            if self._state.recording:
+                # The table has the journal's rows. Nobody sees or saves it yet, so the merge need not be one step.
+                self._merge_rows(rows)
+            else:
+                self.table.load(rows.items())
             return
         # A row that equals this member's has nothing new, also if this member's changes before the merge.
         for key, value in rows.items():
@@ -328,6 +332,16 @@ class ReplicatedRows:
         Returns the rows that have changed, encoded, or `None` if these are too many for one frame.
         """
         theirs = _decode_rows(rows) if rows else self._copy_from(peer).differing
+        changed = self._merge_rows(theirs)
+        if not rows:
+            self._discard(peer)
+        most = min(FORWARDED_ROWS_BYTES, self._sessions.me.frame_limit // 4)
+        if sum(map(len, changed.values())) > most or len(encoded := msgspec.msgpack.encode(changed)) > most:
+            return None
+        return encoded
+
+    def _merge_rows(self, theirs: dict[str, bytes]) -> dict[str, bytes]:
+        """Merge these rows into the state, and return those that have changed. Raises `ApplyError`."""
         changed: dict[str, bytes] = {}
 
         def merge_all() -> None:
@@ -340,12 +354,7 @@ class ReplicatedRows:
                     changed[key] = merged
 
         self._call(merge_all)
-        if not rows:
-            self._discard(peer)
-        most = min(FORWARDED_ROWS_BYTES, self._sessions.me.frame_limit // 4)
-        if sum(map(len, changed.values())) > most or len(encoded := msgspec.msgpack.encode(changed)) > most:
-            return None
-        return encoded
+        return changed
 
     def forget_ended(self) -> None:
         """Discard the copies whose session has ended."""
