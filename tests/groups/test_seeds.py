@@ -13,16 +13,14 @@ from chaos.groups.plan import FAULTS, SYSTEMS, Plan, draw
 from tests.effort import examples
 from tests.sites.simulator import simulating
 
-SEEDS = sorted({*range(examples(gate=15, full=200)), 710, 1849})
-"""The further seeds have the kinds of fault that the first ones lack."""
+SEEDS = sorted({*range(examples(gate=15, full=200)), 32, 710, 1849})
+"""The further seeds have the saved state and the kinds of fault that the first ones lack."""
 PLANS = sorted(Path(__file__).with_name("plans").glob("*.json"))
 
 KNOWN_FAULTS = {
     3: {"memory"},
     8: {"memory"},
     "a_leaver_of_a_tree_is_cut_off": {"leave"},
-    "a_state_crosses_a_slow_line": {"catching up"},
-    "a_loop_of_broadcasts_fills_the_line_between_two_sites": {"gap"},
 }
 """By seed or plan, the kinds of failure that it shows until the product is fixed. Each must show."""
 

@@ -4,6 +4,7 @@
 |---|---|
 | TCB | None. |
 | Overlays | A fault has held the message up until it was too old, or until too many others had been sent. |
+| Overlays | A member has restored its effect from a journal, which has no messages. |
 | LoCaMu | A fault has held the message up while more was sent than a node keeps. |
 | VCube-PS | The member has subscribed during a fault, and the message is no longer retained. |
 | VCube-PS | Its application was stuck while more was sent than its queue holds. |
@@ -39,6 +40,8 @@ class GapReasons:
     """The gaps that the faults so far allow."""
 
     def __init__(self, plan: Plan, oracle: Oracle, now: Callable[[], float]) -> None:
+        self.restored = 0
+        """The messages that members of an overlay may have had from their journals at a start."""
         self._plan = plan
         self._oracle = oracle
         self._now = now
@@ -60,7 +63,7 @@ class GapReasons:
 
         With a state, the oldest decides, since a merge brings the newer ones along.
         """
-        if not missed:
+        if not missed or missed & self.restored:
             return
         oracle = self._oracle
         number = (missed & -missed if self._plan.has_state else missed).bit_length() - 1
