@@ -17,11 +17,7 @@ SEEDS = sorted({*range(examples(gate=15, full=200)), 32, 710, 1849})
 """The further seeds have the saved state and the kinds of fault that the first ones lack."""
 PLANS = sorted(Path(__file__).with_name("plans").glob("*.json"))
 
-KNOWN_FAULTS = {
-    3: {"memory"},
-    8: {"memory"},
-    "a_leaver_of_a_tree_is_cut_off": {"leave"},
-}
+KNOWN_FAULTS = {}
 """By seed or plan, the kinds of failure that it shows until the product is fixed. Each must show."""
 
 
