@@ -5,22 +5,35 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import Counter
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Protocol
 
 from causalcast.model import Delivered
 from causalcast.runtime.limits import QUEUED_BYTES, QUEUED_EVENTS, STALL_WARNING_S, WATCH_S
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Collection
 
     from causalcast.model import Event
-    from causalcast.runtime.hosts.base import BaseHost
+
+
+class QueueOwner(Protocol):
+    """What a `FullQueue` needs of its host."""
+
+    @property
+    def queue(self) -> Collection[Event]:
+        """The events that the application has not taken."""
+
+    def queue_reaches(self, share: float) -> bool:
+        """Return whether the queue has this share of one of its bounds."""
+
+    def log(self, level: int, text: str) -> None:
+        """Write one line that names the member and its group."""
 
 
 class FullQueue:
     """Looks at a host's queue from the moment at which it is full until it is half empty. A look costs O(queue)."""
 
-    def __init__(self, host: BaseHost) -> None:
+    def __init__(self, host: QueueOwner) -> None:
         self.report = ""
         """For `Status.full_queue`."""
         self.make_room: Callable[[], object] = int
