@@ -1,11 +1,13 @@
 """What `Group` and the systems' guides promise of sending, receiving and state."""
 
 import asyncio
+import random
 
 import pytest
 
 import causalcast
 from causalcast import Stable
+from causalcast.testing.bottleneck import Bottleneck
 from tests.runtime.contract.scene import got, named, next_message, promise, until
 
 
@@ -104,6 +106,20 @@ async def test_both_sides_of_a_partition_go_on_and_then_get_what_they_have_misse
     await asyncio.sleep(30)
     assert (got(first), got(second), got(apart)) == ([*range(5, 10)], [*range(10)], [*range(5)])
     assert named(apart, "missed") == []
+
+
+@promise()
+async def test_a_message_that_takes_minutes_on_a_slow_line_is_never_begun_again(scene):
+    groups = await scene.start_all(compression="always")
+    *_, heard = scene.read(*groups)
+    line = Bottleneck(scene.network.loop, 5000)
+    scene.network.bottlenecks |= {("r", "r.b"): line, ("r.a", "r.b"): line}
+    payload = random.randbytes(400_000)
+    await groups[0].broadcast(payload, scene.topic)
+    await until(lambda: groups[2].status().deliveries, 300)
+    assert [event.message.payload for event in heard if isinstance(event, causalcast.Delivered)] == [payload]
+    assert "is down" not in scene.log.text
+    assert max(scene.network.carried.values()) < 1.1 * len(payload)
 
 
 @promise()

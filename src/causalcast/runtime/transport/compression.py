@@ -64,44 +64,63 @@ class Deflater:
 
 
 class Inflater:
-    """The receiving side. It buffers at most one record, and none yields more than `RECORD_BYTES`."""
+    """The receiving side. No record yields more than `RECORD_BYTES`.
+
+    A record is unpacked as its bytes come. On a slow line it takes longer than a link may be silent, and a link that
+    saw no progress meanwhile would be given up, and begin its frame again.
+    """
 
     def __init__(self) -> None:
         self._buffer = bytearray()
         self._plain = False
+        self._is_deflated = False
+        self._lacking = 0
+        """How many bytes of the present record's body are still to come."""
+        self._room = 0
+        """How many more bytes the present record may inflate to."""
 
     @cached_property
     def _stream(self) -> zlib._Decompress:
         return zlib.decompressobj(-zlib.MAX_WBITS)
 
     def unpack(self, data: bytes) -> bytes:
-        """Return the content of the records that are complete now. Raises `LinkError`."""
+        """Return the content of the records, as far as they have come. Raises `LinkError`."""
         buffer = self._buffer
         parts = list[bytes | bytearray]()
         buffer += data
-        while not self._plain and len(buffer) >= _WORD.size:
-            (word,) = _WORD.unpack_from(buffer)
-            end = _WORD.size + word % _DEFLATED
-            if not word & _RECORD:
-                self._plain = True
-            elif end > 2 * RECORD_BYTES:
-                raise LinkError(f"a record of {end:,} bytes exceeds the limit of {2 * RECORD_BYTES:,}")
-            elif len(buffer) < end:
-                break
-            else:
-                body = buffer[_WORD.size : end]
-                parts.append(self._inflate(body) if word & _DEFLATED else body)
-                del buffer[:end]
+        while buffer and (self._lacking or self._begin_record()):
+            body = buffer[: self._lacking]
+            del buffer[: self._lacking]
+            self._lacking -= len(body)
+            parts.append(self._inflate(body) if self._is_deflated else body)
         if self._plain:
             parts.append(buffer)
             self._buffer = bytearray()
         return b"".join(parts)
 
+    def _begin_record(self) -> bool:
+        """Take the word of the next record from the buffer, and return whether there is one."""
+        if self._plain or len(self._buffer) < _WORD.size:
+            return False
+        (word,) = _WORD.unpack_from(self._buffer)
+        if not word & _RECORD:
+            self._plain = True
+            return False
+        size = _WORD.size + word % _DEFLATED
+        if size > 2 * RECORD_BYTES:
+            raise LinkError(f"a record of {size:,} bytes exceeds the limit of {2 * RECORD_BYTES:,}")
+        del self._buffer[: _WORD.size]
+        self._is_deflated = bool(word & _DEFLATED)
+        self._lacking = word % _DEFLATED
+        self._room = RECORD_BYTES
+        return True
+
     def _inflate(self, body: bytearray) -> bytes:
         try:
-            data = self._stream.decompress(body, RECORD_BYTES + 1)
+            data = self._stream.decompress(body, self._room + 1)
         except zlib.error as error:
             raise LinkError(f"a record cannot be inflated: {error}") from None
-        if len(data) > RECORD_BYTES or self._stream.eof:
+        self._room -= len(data)
+        if self._room < 0 or self._stream.eof:
             raise LinkError(f"a record ends its stream, or inflates to more than {RECORD_BYTES:,} bytes")
         return data
