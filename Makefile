@@ -31,7 +31,7 @@ demo-pubsub: $(VENV)/.has-audit $(VENV)/.has-java ## Sixteen processes, topics w
 demo-store: $(VENV)/.has-clients compile ## Celery, a rate limiter, sessions and a place on three sites of the store, one cut off and killed
 	@$(BIN)/python -m demo.store
 
-conformance: $(VENV)/.has-dev $(VENV)/.has-clients $(VENV)/.has-redis build/node/package.json build/arq compile ## The audit on RabbitMQ and Celery; the web examples on real servers; MQTT under real clients; the store under real clients and the suites of Redis, redis-py and nine libraries (Debian 12, tclsh, npm, Maven, Go, unshare, ip, micromamba, mosquitto-clients)
+conformance: $(VENV)/.has-dev $(VENV)/.has-clients $(VENV)/.has-redis build/node/package.json build/arq compile browser ## The audit on RabbitMQ and Celery; the web examples on real servers; MQTT under real clients; the store under real clients and the suites of Redis, redis-py and nine libraries (Debian 12, tclsh, npm, Maven, Go, unshare, ip, micromamba, mosquitto, mosquitto-clients, Chromium)
 	@$(BIN)/python tools/scripts/system_packages.py sidekiq rabbitmq
 	@$(BIN)/python tools/scripts/validators.py
 	$(BIN)/pytest -n 3 --dist loadfile tools/conformance
@@ -114,7 +114,7 @@ compile: $(VENV)/.has-tools ## Compile the store's core, if there is a C compile
 OLDEST_TESTS := tests/audit/engine/test_engines.py::test_a_violation_is_shown_with_status_1_and_a_report \
 	tests/audit/mapping/test_shapes.py::test_a_dataframe_is_mapped_in_the_order_of_its_rows \
 	tests/audit/queues/test_database.py tests/trace/test_files.py tests/cli/test_commands.py tests/audit/mapping/test_blocks.py tests/audit/mapping/test_patterns.py \
-	tests/audit/reading/test_writers.py::test_libraries tests/audit/reading/test_writers.py::test_columns_of_parquets_type_json \
+	tests/mqtt/test_websocket.py tests/audit/reading/test_writers.py::test_libraries tests/audit/reading/test_writers.py::test_columns_of_parquets_type_json \
 	tests/cli/members/test_status.py::test_prometheus_gets_counters_tables_and_links \
 	tests/audit/queues/test_rules.py::test_a_consumer_alone_is_judged_by_its_offsets tests/audit/broadcasts/test_verdicts.py tests/lab/verdicts/test_compare.py
 test-oldest: $(VENV)/.has-dev $(VENV)/.has-java $(VENV)/.has-oldest ## A quick part of the tests on the oldest libraries that pyproject.toml allows

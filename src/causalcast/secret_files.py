@@ -16,12 +16,15 @@ class SecretError(CausalcastError, ValueError):
     """A file of secrets cannot be used. The text names the file, and never shows its content."""
 
 
-def read_private(path: str | os.PathLike[str]) -> bytes:
-    """Return the content of a file that not all users can read, less a byte order mark. Raises `SecretError`."""
+def read_private(path: str | os.PathLike[str], *, is_secret: bool = True) -> bytes:
+    """Return the content of a file that not all users can read, less a byte order mark. Raises `SecretError`.
+
+    Unless it `is_secret`, its permissions do not matter.
+    """
     name = os.fspath(path)
     try:
         with open(name, "rb") as file:
-            if os.fstat(file.fileno()).st_mode & (stat.S_IROTH | stat.S_IWOTH):
+            if is_secret and os.fstat(file.fileno()).st_mode & (stat.S_IROTH | stat.S_IWOTH):
                 raise SecretError(f"{name} holds passwords and is open to all users: run `chmod 600 {name}`")
             data = file.read(SECRET_FILE_BYTES + 1)
     except OSError as error:

@@ -8,8 +8,9 @@ import shutil
 from typing import NamedTuple
 
 import causalcast
-from causalcast.mqtt.listener import MqttAccess
+from causalcast.mqtt.access import MqttAccess
 from causalcast.mqtt.server import MqttServer
+from causalcast.mqtt.settings import MqttPort, MqttSettings
 from harness import mqtt_packets
 from harness.ports import HOST, free_port
 from tests.runtime.cluster import run
@@ -26,6 +27,14 @@ class Got(NamedTuple):
     number: int
     retain: bool
     dup: bool
+
+
+def parse_publish(first, body):
+    assert first >> 4 == 3
+    qos = first >> 1 & 3
+    end = 2 + int.from_bytes(body[:2])
+    start = end + 2 * bool(qos)
+    return Got(body[2:end], body[start:], qos, int.from_bytes(body[end:start]), bool(first & 1), bool(first & 8))
 
 
 class RawClient:
@@ -68,13 +77,8 @@ class RawClient:
         assert await self.ask(mqtt_packets.publish(topic, payload, **options)) == (PUBACK, b"\0\1")
 
     async def message(self, *, acknowledge=True):
-        first, body = await self.read()
-        assert first >> 4 == 3
-        qos = first >> 1 & 3
-        end = 2 + int.from_bytes(body[:2])
-        start = end + 2 * bool(qos)
-        got = Got(body[2:end], body[start:], qos, int.from_bytes(body[end:start]), bool(first & 1), bool(first & 8))
-        if acknowledge and qos == 1:
+        got = parse_publish(*await self.read())
+        if acknowledge and got.qos == 1:
             self.acknowledge(PUBACK, got.number)
         return got
 
@@ -88,11 +92,15 @@ class RawClient:
 
 
 class MqttNode:
-    def __init__(self, name, folder, join, access):
+    def __init__(self, name, folder, join, *, tls=None, access=None, **settings):
         self.name = name
         self.folder = folder / name
         self.listen = f"{HOST}:{free_port()}"
-        self.access = MqttAccess(HOST, free_port(), **access)
+        self.port = free_port()
+        self.web_port = free_port()
+        ports = [MqttPort(HOST, self.port, tls), MqttPort(HOST, self.web_port, tls, is_websocket=True)]
+        self.settings = MqttSettings(ports, **settings)
+        self.access = access or MqttAccess()
         self.join = join
         self.clients = []
         self.task = None
@@ -102,7 +110,7 @@ class MqttNode:
         journal = self.folder / "journal"
         options = {"stack": "locamu", "join": self.join, "journal": journal, "redeliver": True}
         self.group = await causalcast.open(self.name, listen=self.listen, **options).__aenter__()
-        self.server = MqttServer(self.group, self.access, journal)
+        self.server = MqttServer(self.group, self.settings, self.access, journal)
         self.task = asyncio.create_task(self.server.run())
         serving = asyncio.create_task(self.server.is_serving.wait())
         await asyncio.wait([self.task, serving], return_when=asyncio.FIRST_COMPLETED)
@@ -135,7 +143,7 @@ class MqttNode:
         await self.start()
 
     async def dial(self, **options):
-        self.clients.append(RawClient(*await asyncio.open_connection(HOST, self.access.port, **options)))
+        self.clients.append(RawClient(*await asyncio.open_connection(HOST, self.port, **options)))
         return self.clients[-1]
 
     async def client(self, name, *patterns, **options):
@@ -151,9 +159,9 @@ def play(scene, folder):
     """Run `scene` on the jumping clock. Its argument starts a node, which joins through its parent."""
     nodes = {}
 
-    async def start(name="hq", **access):
+    async def start(name="hq", **options):
         parent = nodes.get(name.rpartition(".")[0])
-        nodes[name] = MqttNode(name, folder, [parent.listen] if parent else [], access)
+        nodes[name] = MqttNode(name, folder, [parent.listen] if parent else [], **options)
         return await nodes[name].start()
 
     async def main():

@@ -9,8 +9,11 @@ import ssl
 
 import pytest
 
+from causalcast.cli.common.errors import CommandError
+from causalcast.cli.members.mqtt import parse_ports
 from causalcast.client_tls import renewing_context
 from causalcast.mqtt import limits as bounds
+from causalcast.mqtt.access import MqttAccess
 from causalcast.mqtt.filters import FilterTree, is_filter
 from fuzz import mqtt as fuzzed
 from harness.mqtt_packets import connect, field, framed, publish, subscribe
@@ -32,7 +35,7 @@ def test_a_password_is_demanded_over_tls_and_can_be_renewed(tmp_path):
             client = await node.dial(ssl=context, server_hostname="localhost")
             return (await client.ask(connect("a", **options)))[1][1]
 
-        node = await start(password_file=secret, tls=renewing_context(tls.certificate, tls.key, None))
+        node = await start(access=MqttAccess(secret), tls=renewing_context(tls.certificate, tls.key, None))
         assert [await answer(password=each) for each in (None, b"wrong", b"first")] == [4, 4, 0]
         secret.write_text("the second\n")
         assert await answer(password=b"first", properties=b"") == 0x86
@@ -47,6 +50,11 @@ def test_a_password_is_demanded_over_tls_and_can_be_renewed(tmp_path):
     ("options", "words"),
     [
         (["--stack", "locamu", "--mqtt", "0.0.0.0:0"], "--mqtt-password-file"),
+        (["--stack", "locamu", "--mqtt", "http://127.0.0.1:0"], "none of mqtt, mqtts, ws, wss"),
+        (["--stack", "locamu", "--mqtt", "wss://127.0.0.1:0"], "needs --client-tls-certificate"),
+        (["--stack", "locamu", "--mqtt", "127.0.0.1:0", "--mqtt-up", "a#"], "'a#' is invalid"),
+        (["--stack", "locamu(routed=true)", "--mqtt", "127.0.0.1:0", "--mqtt-up", "#"], "not routed"),
+        (["--stack", "locamu", "--mqtt-window", "5"], "need --mqtt"),
         (["--mqtt", "127.0.0.1:0"], "--stack locamu"),
         (["--stack", "locamu", "--mqtt-allow-anonymous"], "need --mqtt"),
         (["--stack", "locamu", "--journal", "was"], "was.mqtt has MQTT sessions"),
@@ -58,14 +66,23 @@ def test_the_command_refuses_an_open_port_and_options_that_do_not_fit(options, w
     assert_one_line(run("node", "hq", "--listen", "127.0.0.1:0", *options), 2, words)
 
 
+def test_client_certificates_guard_only_the_listeners_with_tls():
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    tls.verify_mode = ssl.CERT_REQUIRED
+    ports = parse_ports([":1", "wss://:2", "ws://[::1]:3", "mqtt://localhost:4"], tls, may_be_public=False)
+    assert ports == [("", 1, tls, False), ("", 2, tls, True), ("::1", 3, None, True), ("localhost", 4, None, False)]
+    with pytest.raises(CommandError, match="ws://:2 would be open"):
+        parse_ports([":1", "ws://:2"], tls, may_be_public=False)
+
+
 def test_each_limit_has_a_clear_refusal(tmp_path, limits):
-    limits(bounds, CONNECTIONS=3, SESSIONS=3, SESSION_SUBSCRIPTIONS=2, SUBSCRIPTIONS=3, RETAINED_BYTES=1_000)
+    limits(bounds, CONNECTIONS=3, SESSIONS=3, SUBSCRIPTIONS=4)
 
     async def scene(start):
-        node = await start()
+        node = await start(retained_bytes=1_000)
         old = await node.client("old")
         new = await node.client("new", properties=b"")
-        assert await old.subscribe(b"a", b"b/#/c", b"b", b"c", b"a") == [2, 0x80, 2, 0x80, 2]
+        assert await old.subscribe(b"a", b"b/#/c", b"b", b"c", b"a") == [2, 0x80, 2, 2, 2]
         assert await new.subscribe(b"$share/x/y", b"x+", b"x", b"y", properties=b"") == [0x9E, 0x8F, 2, 0x97]
         await new.publish(b"r", bytes(600), retain=True, properties=b"")
         assert await new.ask(publish(b"s", bytes(600), retain=True, properties=b"")) == (PUBACK, b"\0\1\x97")

@@ -10,7 +10,7 @@ from functools import partial
 
 import pytest
 
-from causalcast.mqtt.storage import MqttStorageError
+from causalcast.mqtt.storage import MqttStorage, MqttStorageError
 from causalcast.protocols.tree import locamu
 from harness.mqtt_packets import framed, publish
 from tests.compat.conftest import STORED
@@ -134,7 +134,7 @@ def test_a_new_node_gets_the_retained_messages_in_order_and_all_agree_after_a_pa
         await asyncio.sleep(20)
         for node in (root, site):
             assert await retained(node) == [(b"a", b"of the site"), (b"b", b"with a wrong clock")]
-        assert not site.server.broker.copier.lacks
+        assert not site.server.broker.node.lacks_retained
 
     play(scene, tmp_path)
 
@@ -297,9 +297,23 @@ def test_a_file_of_format_1_opens_and_a_later_format_is_refused(tmp_path):
         assert await (await node.client("new", b"#")).payloads(1) == [b"on"]
         await node.stop()
         database = sqlite3.connect(file)
-        database.execute("PRAGMA user_version = 2")
+        database.execute("PRAGMA user_version = 3")
         database.close()
         with pytest.raises(MqttStorageError, match="upgrade causalcast"):
             await node.start()
 
     play(scene, tmp_path)
+
+
+def test_a_file_of_format_2_opens_whole(tmp_path):
+    async def main():
+        MqttStorage(shutil.copy(STORED.with_name("sessions-2.mqtt"), tmp_path), found.append).close()
+
+    found = []
+    asyncio.run(main())
+    [records] = found
+    assert [(each.name, each.user) for each in records.sessions.values()] == [("lamp", "boss")]
+    assert [(key[1], each.qos, each.identifiers) for key, each in records.subscriptions.items()] == [(b"#", 2, b"\v\7")]
+    [delivery] = records.deliveries.values()
+    assert (records.messages[delivery.message].payload, delivery.identifiers) == (b"on", b"\v\7")
+    assert (records.retained[b"state"].payload, records.retained[b"state"].reach) == (b"on", "@..")

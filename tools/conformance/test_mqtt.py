@@ -1,17 +1,19 @@
-"""Mosquitto's command-line clients and aiomqtt at two nodes of a tree."""
+"""Others' programs at the nodes of a tree: Mosquitto's bridge, clients and password tool, aiomqtt, and MQTT.js."""
 
 from __future__ import annotations
 
 import asyncio
 import shutil
+import subprocess
 from typing import TYPE_CHECKING
 
 import aiomqtt
 import pytest
 
-from harness.mqtt import mqtt_node
+from harness.mqtt import MOSQUITTO, mosquitto, mqtt_node
 from harness.ports import HOST, free_port
-from harness.processes import Child
+from harness.processes import ROOT, Child
+from tests.browser import chromium
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
@@ -79,3 +81,123 @@ def test_aiomqtt(tmp_path: Path, version: aiomqtt.ProtocolVersion) -> None:
         assert [(each.payload, each.qos) for each in got] == [(b"%d" % number, 2 - number % 3) for number in range(60)]
 
     at_two_nodes(tmp_path, scene)
+
+
+needs_mosquitto = pytest.mark.skipif(MOSQUITTO is None, reason="needs Debian's mosquitto")
+
+
+async def take(client: aiomqtt.Client, count: int) -> list[tuple[str, object]]:
+    messages = [await anext(client.messages) for _ in range(count)]
+    return [(each.topic.value, each.payload) for each in messages]
+
+
+@needs_mosquitto
+@pytest.mark.parametrize("setting", ["", "bridge_protocol_version mqttv50"], ids=["default", "mqttv50"])
+def test_a_mosquitto_bridges_into_a_tree(tmp_path: Path, setting: str) -> None:
+    commands = [(f"lamp/{number}", b"TOGGLE") for number in range(20)]
+    targets = [(f"target/{number}", b"21") for number in range(20)]
+
+    async def scene(first: int, second: int) -> None:
+        bridge = ("connection up", f"address {HOST}:{second}", "topic # both 2", setting)
+        async with (
+            mosquitto("site", tmp_path, *bridge, "remote_username site", "remote_password secret") as site,
+            aiomqtt.Client(HOST, first, username="ann", password="secret") as office,
+            aiomqtt.Client(HOST, site.port) as lamp,
+        ):
+            await office.publish("ready", b"1", 2, retain=True)
+            await office.subscribe("lamp/#", 2)
+            await lamp.subscribe("#", 2)
+            await take(lamp, 1)
+            for command in commands:
+                await lamp.publish(*command, 2)
+            assert await take(office, 20) == commands
+            for target in targets:
+                await office.publish(*target, 2, retain=True)
+            assert await take(lamp, 40) == commands + targets  # an echo would come between the two
+            await lamp.subscribe("target/#", 2)
+            assert set(await take(lamp, 20)) == set(targets)
+
+    at_two_nodes(tmp_path, scene)
+
+
+def passwd(*arguments: object) -> None:
+    subprocess.run(["mosquitto_passwd", *map(str, arguments)], check=True, umask=0o077)
+
+
+@needs_mosquitto
+def test_files_of_mosquitto_passwd_and_an_acl_mean_what_they_mean_to_mosquitto(tmp_path: Path) -> None:
+    users = tmp_path / "users"
+    acl = tmp_path / "acl"
+    passwd("-c", "-b", users, "boss", "pä ss:1")
+    passwd("-H", "sha512", "-b", users, "ann", "older hash")
+    acl.write_text(
+        "user boss\ntopic #\ntopic deny a b\nuser ann\ntopic read news\npattern of/%u/#\npattern deny of/%u/%c\n"
+    )
+    topics = ("news", "a b", "of/ann", "of/ann/id", "of/boss/x", "command", "of/ann/end")
+
+    async def heard(port: int) -> list[tuple[str, object]]:
+        async with (
+            aiomqtt.Client(HOST, port, username="boss", password="pä ss:1") as boss,
+            aiomqtt.Client(HOST, port, username="ann", password="older hash", identifier="id") as ann,
+        ):
+            for client in (boss, ann):
+                await client.subscribe("#", 1)
+            for client, payload in ((boss, b"boss"), (ann, b"ann")):
+                for topic in topics:
+                    await client.publish(topic, payload, 1)
+            return await take(boss, 8) + await take(ann, 5)
+
+    async def main() -> None:
+        options = ("--mqtt-password-file", str(users), "--mqtt-acl-file", str(acl))
+        async with (
+            asyncio.timeout(60),
+            mosquitto("model", tmp_path, f"password_file {users}", f"acl_file {acl}") as model,
+            mqtt_node("hq", tmp_path, f"{HOST}:{free_port()}", *options) as node,
+        ):
+            assert await heard(node.port) == await heard(model.port)
+            passwd("-D", users, "ann")
+            with pytest.raises(aiomqtt.MqttCodeError, match="Not authorized"):
+                await heard(node.port)
+
+    asyncio.run(main())
+
+
+IN_THE_BROWSER = """
+const [urls, protocolVersion, done] = arguments;
+(async () => {
+  const [writer, reader] = await Promise.all(urls.map(url => mqtt.connectAsync(url, {protocolVersion})));
+  const got = [];
+  reader.on("message", (topic, payload, packet) => {
+    got.push([topic, payload.length, packet.qos, packet.properties?.subscriptionIdentifier ?? null]);
+    if (got.length === 300) done(got);
+  });
+  await reader.subscribeAsync("küche/#", {qos: 2, properties: {subscriptionIdentifier: 300}});
+  for (let number = 0; number < 300; number++)
+    await writer.publishAsync(`küche/${number}`, "x".repeat(number || 1200000), {qos: number % 3});
+})().catch(error => done(String(error)));
+"""
+
+
+@pytest.mark.parametrize("version", [4, 5])
+def test_mqtt_js_in_chromium_over_websocket(tmp_path: Path, version: int) -> None:
+    root, child = (f"{HOST}:{free_port()}" for _ in range(2))
+    urls = [f"ws://{HOST}:{free_port()}" for _ in range(2)]
+    page = tmp_path / "page.html"
+    library = ROOT / "build/node/node_modules/mqtt/dist/mqtt.min.js"
+    page.write_text(f'<meta charset="utf-8"><script src="{library.as_uri()}"></script>')
+
+    def browse() -> object:
+        with chromium() as browser:
+            browser.set_script_timeout(60)
+            browser.get(page.as_uri())
+            return browser.execute_async_script(IN_THE_BROWSER, urls, version)
+
+    async def main() -> object:
+        async with (
+            mqtt_node("hq", tmp_path, root, "--mqtt", urls[0], "--mqtt-packet-bytes", "2000000"),
+            mqtt_node("hq.1", tmp_path, child, "--mqtt", urls[1], "--join", root),
+        ):
+            return await asyncio.to_thread(browse)
+
+    identifier = 300 if version == 5 else None
+    assert asyncio.run(main()) == [[f"küche/{each}", each or 1_200_000, each % 3, identifier] for each in range(300)]

@@ -11,10 +11,12 @@ from typing import TYPE_CHECKING, Any
 from causalcast.mqtt import messages
 from causalcast.mqtt.broker import MqttBroker
 from causalcast.mqtt.connection import MqttConnection
+from causalcast.mqtt.settings import MqttPort, MqttSettings
 from harness.mqtt_packets import connect, field, framed, publish, subscribe, unsubscribe
 
 if TYPE_CHECKING:
     from causalcast.mqtt.messages import NodeMessage
+    from causalcast.mqtt.packets import ConnectRequest
 
 
 class _Socket:
@@ -41,23 +43,31 @@ class _LoneNode:
     """Stands for the server and the tree."""
 
     identity = "node"
-    has_room = True
 
     def __init__(self) -> None:
-        self.broker = MqttBroker(self)
+        self.broker = MqttBroker(self, MqttSettings())
         self.waiting: list[MqttConnection] = []
 
     def go_on_soon(self, connection: MqttConnection) -> None:
         self.waiting.append(connection)
 
     def client(self) -> MqttConnection:
-        connection = MqttConnection(self)
+        connection = MqttConnection(self, MqttPort("", 0))
         socket: Any = _Socket()
         connection.connection_made(socket)
         connection.begin(socket)
         return connection
 
-    def send(self, message: NodeMessage) -> bool:
+    def admit(self, connection: MqttConnection, request: ConnectRequest) -> None:
+        connection.accept(request, None)
+
+    def has_room(self, reach: str) -> bool:
+        return True
+
+    def is_stranded(self) -> bool:
+        return False
+
+    def send(self, message: NodeMessage, reach: str = "") -> bool:
         assert messages.decode(messages.encode(message)) == message, "other nodes would not read it"
         return True
 
@@ -67,7 +77,7 @@ class _LoneNode:
     def _nothing(self, *_: Any, **__: Any) -> None:
         """Take the call, and do nothing."""
 
-    report = opened = admit = closed = schedule = wait_for_room = _nothing
+    report = opened = closed = schedule = wait_for_room = _nothing
 
 
 def run(data: bytes) -> None:
@@ -111,7 +121,7 @@ def seeds() -> list[bytes]:
         )
         talk = subscribe(b"a/+", b"#", b"$share/x", properties=of_others)
         talk += b"".join(publish(b"a/b", b"x", qos, retain=qos == 1, properties=of_publish) for qos in range(3))
-        talk += subscribe(b"a/#", options=1 if of_connect is None else 0x1D, properties=of_others)
+        talk += subscribe(b"a/#", options=1 if of_connect is None else 0x1D, properties=of_others and b"\x0b\x81\1")
         talk += acknowledgements + framed(0xC0) + unsubscribe(b"#", of_others)
         goodbye = framed(0xE0, b"" if of_connect is None else b"\x04\x05\x11\0\0\0\0")
         found += [bytes([step]) + hello + talk + end for step in (0, 9, 255) for end in (b"", goodbye)]

@@ -34,6 +34,10 @@ class BrokerChild(Child):
         super().__init__(name, line, folder)
         self.port = port
 
+    def add_options(self, *options: str) -> None:
+        """Give further options to the next start."""
+        self._line = [*self._line, *options]
+
     async def start(self) -> None:
         await super().start()
         deadline = time.monotonic() + START_S

@@ -22,23 +22,25 @@ def _block(properties: bytes | None) -> bytes:
     return b"" if properties is None else _length(len(properties)) + properties
 
 
-def connect(
+def connect(  # noqa: PLR0913 - the fields of the packet
     name: str,
     *,
     clean: bool = False,
     keep_alive: int = 0,
     will: tuple[bytes, bytes] | None = None,
+    user: bytes = b"user",
     password: bytes | None = None,
+    is_bridge: bool = False,
     properties: bytes | None = None,
     will_properties: bytes = b"",
 ) -> bytes:
     """Return CONNECT. Here and below, `properties` make it a packet of MQTT 5. A will has QoS 1, and is retained."""
     flags = clean << 1 | (0b101100 if will else 0) | (0 if password is None else 0b11000000)
-    body = field(b"MQTT") + bytes([4 if properties is None else 5, flags]) + keep_alive.to_bytes(2)
+    body = field(b"MQTT") + bytes([is_bridge << 7 | (4 if properties is None else 5), flags]) + keep_alive.to_bytes(2)
     body += _block(properties) + field(name.encode())
     if will:
         body += _block(None if properties is None else will_properties) + field(will[0]) + field(will[1])
-    return framed(0x10, body if password is None else body + field(b"user") + field(password))
+    return framed(0x10, body if password is None else body + field(user) + field(password))
 
 
 def publish(

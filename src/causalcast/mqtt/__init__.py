@@ -1,14 +1,18 @@
 """An MQTT 3.1.1 and 5 broker in a node of a tree. `docs/operate/mqtt.md` has its promise.
 
-Each publication is one broadcast of the group, so all MQTT topics share one causal order. Each node matches the filters
-of its own clients. The package uses only the public interface of the group.
+Each publication is one broadcast of the group, on one of three topics of the tree: its *reach*. Each node matches the
+filters of its own clients. The package uses only the public interface of the group.
+
+A mark such as [3.3.1-5] cites the normative statement MQTT-3.3.1-5 of MQTT 5.0 (OASIS 2019), and [v3 3.1.3-8] one of
+MQTT 3.1.1 (OASIS 2014). Sections and chapters are those of MQTT 5.0.
 
 | Module | Its job |
 |---|---|
 | `server` | the group's events, and the rule that nothing leaves before it is on the disk |
-| `listener` | the port: who may connect, and how many |
+| `settings`, `listener`, `websocket` | the ports, and how many may connect |
+| `access`, `passwords`, `acl` | who may connect, read and write |
 | `connection`, `packets` | one client's connection, and the wire format |
 | `broker`, `sessions`, `filters` | who gets a publication, and what each client has not acknowledged |
-| `retained`, `messages` | retained messages, and what nodes say to each other |
-| `storage` | the file beside the journal that keeps sessions and retained messages |
+| `retained`, `copier`, `messages` | retained messages, and what nodes say to each other |
+| `records`, `storage` | the file beside the journal that keeps sessions and retained messages |
 """

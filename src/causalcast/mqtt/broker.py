@@ -10,30 +10,31 @@ from __future__ import annotations
 import secrets
 import time
 from collections import deque
-from typing import TYPE_CHECKING, Final
+from functools import reduce
+from typing import TYPE_CHECKING, Final, TypeAlias
 
-from causalcast.mqtt.filters import FilterTree, is_filter
-from causalcast.mqtt.limits import (
-    BACKLOG_BYTES,
-    FILTER_LEVELS,
-    RETAINED_BYTES,
-    SESSION_BYTES,
-    SESSION_SUBSCRIPTIONS,
-    SESSIONS,
-    SUBSCRIPTIONS,
-    TOPIC_BYTES,
-)
-from causalcast.mqtt.messages import MqttPublication, RetainedCopied
-from causalcast.mqtt.packets import NEVER, NO_LOCAL, QOS_BITS, RETAIN_AS_PUBLISHED, PacketError, Reason
-from causalcast.mqtt.retained import RetainedCopier, RetainedMessages
+from msgspec.structs import replace
+
+from causalcast.mqtt.acl import WRITE
+from causalcast.mqtt.copier import RetainedCopier
+from causalcast.mqtt.filters import FILTER_RULE, FilterTree, is_filter
+from causalcast.mqtt.limits import BACKLOG_BYTES, RETAINED_BYTES, SESSION_BYTES, SESSIONS, SUBSCRIPTIONS
+from causalcast.mqtt.messages import ALL, HERE, REACHES, MqttPublication, RetainedCopied
+from causalcast.mqtt.packets import ALWAYS, IF_NEW, NEVER, NOT_AT_ALL, PacketError, Reason, SubscriptionOptions
+from causalcast.mqtt.records import BrokerRecords, SavedNode
+from causalcast.mqtt.retained import RetainedMessages, deletion_of, rank
 from causalcast.mqtt.sessions import MqttSession, SessionLedger, SharedMessage
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Collection, Mapping, Sequence
 
+    from causalcast.mqtt.acl import TopicAcl
     from causalcast.mqtt.messages import NodeMessage, TreeAccess
     from causalcast.mqtt.packets import ConnectRequest
     from causalcast.mqtt.sessions import SessionClient
+    from causalcast.mqtt.settings import MqttSettings
+
+Subscribers: TypeAlias = "Mapping[MqttSession, SubscriptionOptions]"
 
 EXPIRY_TICKS: Final = 60
 """Retained messages that have expired are freed once in so many ticks."""
@@ -42,33 +43,72 @@ EXPIRY_TICKS: Final = 60
 class MqttBroker:
     """The state of one node's broker."""
 
-    def __init__(self, tree: TreeAccess) -> None:
+    def __init__(self, tree: TreeAccess, settings: MqttSettings) -> None:
         self.tree = tree
+        self.settings = settings
+        self.node = SavedNode()
         self.ledger = SessionLedger()
         self.sessions: dict[str, MqttSession] = {}
-        self.retained = RetainedMessages()
-        self.copier = RetainedCopier(self.retained, tree)
+        self.retained = RetainedMessages(settings.retained_bytes)
+        self.copier = RetainedCopier(self.retained, tree, self.node)
         self.subscriptions = 0
-        self._filters = FilterTree[MqttSession]()
+        self._filters = FilterTree[MqttSession, SubscriptionOptions]()
+        self._reaches = FilterTree[str, None]()
+        for pattern, reach in settings.reaches:
+            self._reaches.add(pattern, reach, None)
+        self._acl: TopicAcl | None = None
+        # A session must be able to take all retained messages at once, also with QoS 0.
+        more = 2 * max(settings.retained_bytes - RETAINED_BYTES, 0)
+        self._session_bytes = SESSION_BYTES + more
+        self._backlog_bytes = BACKLOG_BYTES + more
         self._timed: dict[MqttSession, None] = {}
         """The sessions without a client that will expire, or whose will is not published yet."""
         self._wills: deque[MqttPublication] = deque()
         """The wills that are due, and not sent yet."""
         self._ticks = 0
 
+    def restore(self, records: BrokerRecords) -> None:
+        """Fill a new broker with what was saved."""
+        self.node = records.node
+        self.copier = RetainedCopier(self.retained, self.tree, self.node)
+        for publication in filter(None, records.retained.values()):
+            self.retained.put(publication)
+        self.retained.take_changes()
+        sessions = self.ledger.restore(records)
+        self.sessions = {session.name: session for session in sessions.values()}
+        for (row, pattern), options in records.subscriptions.items():
+            assert options is not None
+            self._add_subscription(sessions[row], pattern, options)
+
+    def take_changes(self) -> BrokerRecords:
+        """Return what has changed since the last call, for a save."""
+        self.node.saves += 1
+        changes = BrokerRecords(self.node, retained=self.retained.take_changes())
+        self.ledger.take_changes(changes)
+        return changes
+
+    def enforce(self, acl: TopicAcl | None, revoked: Collection[str] = ()) -> None:
+        """Apply `acl` from now on, also to wills and queued messages, and disconnect the `revoked` users."""
+        self._acl = acl
+        for session in [*self.sessions.values()]:
+            session.rights = None if acl is None else acl.rights(session.user or "", session.name)
+            if session.client is not None and session.user in revoked:
+                session.client.refuse(PacketError(Reason.NOT_AUTHORIZED, "the user's password holds no longer"))
+
     # ------------------------------------------------------------------ sessions
 
-    def connect(self, client: SessionClient, request: ConnectRequest) -> tuple[MqttSession, bool]:
+    def connect(self, client: SessionClient, request: ConnectRequest, user: str | None) -> tuple[MqttSession, bool]:
         """Return the session for a new connection, and whether it existed. Raises `PacketError`."""
-        name = request.client or f"auto-{secrets.token_hex(12)}"
+        name = request.client or f"auto-{secrets.token_hex(12)}"  # [3.1.3-6]
         if (former := self.sessions.get(name)) is not None:
-            if former.client is not None:
+            if former.client is not None:  # [3.1.4-3]
                 former.client.refuse(PacketError(Reason.TAKEN_OVER, "another connection has the same client id"))
             self._follow_clock(former, time.time())
-        if request.is_clean and name in self.sessions:
-            self._end(self.sessions[name])
+            has_other_owner = user is not None and former.user not in (None, user)
+            if (request.is_clean or has_other_owner) and name in self.sessions:  # [3.1.2-4]
+                self._end(former)
         session = self.sessions.get(name)
-        is_present = session is not None
+        is_present = session is not None  # [3.2.2-2, -3]
         if session is None:
             if len(self.sessions) >= SESSIONS:
                 raise PacketError(Reason.QUOTA_EXCEEDED, f"the node has {SESSIONS:,} sessions, which is the limit")
@@ -78,7 +118,11 @@ class MqttBroker:
         session.client = client
         session.left_at = None
         session.expiry_s = request.expiry_s
-        session.will = request.will
+        session.user = user
+        session.rights = None if self._acl is None else self._acl.rights(user or "", name)
+        session.will = None  # one that is still delayed is not sent [3.1.3-9]
+        if request.will is not None:
+            session.will = request.will._replace(version=self.retained.next_version(request.will.topic))
         session.touch(urgent=True)
         return session, is_present
 
@@ -93,9 +137,10 @@ class MqttBroker:
         """After a restart and the repetition of its broadcasts: the connections of the last run have ended."""
         for session in self.sessions.values():
             if session.left_at is None:
-                session.assume_sent()
+                session.assume_sent(self.node.window)
                 session.detach(time.time())
             self._timed[session] = None
+        self.node.window = max(self.node.window, self.settings.window)
 
     def tick(self) -> None:
         """Do what depends on the time. Call this once a second."""
@@ -105,17 +150,17 @@ class MqttBroker:
         self.copier.tick()
         self._ticks += 1
         if self._ticks % EXPIRY_TICKS == 0:
-            self.retained.expire(now)
+            self.retained.expire()
 
     def _follow_clock(self, session: MqttSession, now: float) -> None:
         """Publish the will of a session without a client, and end the session, if their times have come."""
         if session not in self._timed or session.left_at is None:
             return
         away_s = max(now - session.left_at, 0)
-        if session.expiry_s != NEVER and away_s >= session.expiry_s:
+        if session.expiry_s != NEVER and away_s >= session.expiry_s:  # [4.1.0-2]
             self._end(session)
             return
-        if session.will is not None and away_s >= session.will.delay_s:
+        if session.will is not None and away_s >= session.will.delay_s:  # [3.1.2-8]
             self._queue_will(session)
         if session.will is None and session.expiry_s == NEVER:
             self._timed.pop(session, None)
@@ -139,55 +184,62 @@ class MqttBroker:
             session.expiry_s = 0
             session.client.refuse(PacketError(Reason.QUOTA_EXCEEDED, f"the session has ended: {why}"))
 
-    def missed(self, why: str) -> None:
-        """React to broadcasts that this node will never get. Nobody knows their topics, so every subscriber is told."""
-        for session in [each for each in self.sessions.values() if each.subscriptions]:
+    def missed(self, why: str, *, is_file_wrong: bool = False) -> None:
+        """React to broadcasts that this node will never get. Nobody knows their topics, so every subscriber is told.
+
+        With a wrong file the other sessions end too: they may have subscribed since, or used an identifier again.
+        """
+        for session in [each for each in self.sessions.values() if each.subscriptions or is_file_wrong]:
             self._give_up(session, why)
         self.copier.begin()
+        self.copier.owe_ancestors()  # a request for them may be among the missed
 
     # ------------------------------------------------------------------ subscriptions
 
-    def subscribe(self, session: MqttSession, filters: Sequence[tuple[bytes, int]]) -> list[int]:
+    def subscribe(self, session: MqttSession, filters: Sequence[tuple[bytes, SubscriptionOptions]]) -> list[int]:
         """Add subscriptions, and queue their retained messages. Returns for each filter its QoS, or a `Reason`."""
         codes = []
         with_retained = {}
         for pattern, options in filters:
             is_new = pattern not in session.subscriptions
-            if (refusal := self._refusal(session, pattern, is_new=is_new)) is not None:
+            if (refusal := self._refusal(pattern, is_new=is_new)) is not None:
                 self.tree.report("refusals", f"refuses {session.name!r} the filter {pattern[:80]!r}: {refusal}")
                 codes.append(int(refusal.reason))
                 continue
-            self.add_subscription(session, pattern, options)
-            codes.append(options & QOS_BITS)
-            # Retain Handling: 0 is always, 1 is for a new subscription only, and 2 is never.
-            if options >> 4 <= is_new:
+            self._add_subscription(session, pattern, options)
+            if session.row:
+                session.changed_filters.add(pattern)
+            codes.append(options.qos)
+            if options.retain_handling == ALWAYS or (options.retain_handling == IF_NEW and is_new):
                 with_retained[pattern] = options
         session.touch(urgent=True)
-        for publication, qos in [*self.retained.matching(with_retained)]:
-            if session.client is not None:
-                self._deliver(publication, {session: qos | RETAIN_AS_PUBLISHED})
+        # Departing from [3.8.4-5], the filters get their values together and once: only that is a causal order.
+        wanted = FilterTree[None, SubscriptionOptions]()
+        for pattern, options in with_retained.items():
+            wanted.add(pattern, None, options)
+        for publication in self.retained.candidates(with_retained):
+            if session.client is not None and (found := [each[None] for each in wanted.matches(publication.topic)]):
+                self._deliver(publication, {session: reduce(SubscriptionOptions.merge, found)}, is_stored=True)
         return codes
 
-    def _refusal(self, session: MqttSession, pattern: bytes, *, is_new: bool) -> PacketError | None:
+    def _refusal(self, pattern: bytes, *, is_new: bool) -> PacketError | None:
         if not is_filter(pattern):
-            sizes = f"at most {FILTER_LEVELS} levels and {TOPIC_BYTES:,} bytes"
-            return PacketError(Reason.FILTER_INVALID, f"a filter has {sizes}, and wildcards only as whole levels")
+            return PacketError(Reason.FILTER_INVALID, FILTER_RULE)
         if pattern.startswith(b"$share/"):
             return PacketError(Reason.NO_SHARED_SUBSCRIPTIONS, "this server has no shared subscriptions")
-        if is_new and (len(session.subscriptions) >= SESSION_SUBSCRIPTIONS or self.subscriptions >= SUBSCRIPTIONS):
-            sizes = f"{SESSION_SUBSCRIPTIONS:,} subscriptions, and a node {SUBSCRIPTIONS:,}"
-            return PacketError(Reason.QUOTA_EXCEEDED, f"a session has at most {sizes}")
+        if is_new and self.subscriptions >= SUBSCRIPTIONS:
+            return PacketError(Reason.QUOTA_EXCEEDED, f"a node has at most {SUBSCRIPTIONS:,} subscriptions")
         return None
 
-    def add_subscription(self, session: MqttSession, pattern: bytes, options: int) -> None:
-        """Add or replace a subscription whose filter is valid."""
+    def _add_subscription(self, session: MqttSession, pattern: bytes, options: SubscriptionOptions) -> None:
+        """Add or replace a subscription whose filter is valid [3.8.4-3]."""
         self.subscriptions += pattern not in session.subscriptions
         session.subscriptions[pattern] = options
-        session.has_no_local |= bool(options & NO_LOCAL)
+        session.has_no_local |= options.no_local
         self._filters.add(pattern, session, options)
 
     def unsubscribe(self, session: MqttSession, patterns: Sequence[bytes]) -> list[int]:
-        """Remove subscriptions. Returns for each filter 0, or the `Reason` that there was none."""
+        """Remove subscriptions [3.10.4-1]. Returns for each filter 0, or the `Reason` that there was none."""
         codes = []
         for pattern in patterns:
             exists = session.subscriptions.pop(pattern, None) is not None
@@ -195,36 +247,74 @@ class MqttBroker:
             if exists:
                 self.subscriptions -= 1
                 self._filters.remove(pattern, session)
+                if session.row:
+                    session.changed_filters.add(pattern)
         session.touch(urgent=True)
         return codes
 
     # ------------------------------------------------------------------ publications
 
-    def publish(self, publication: MqttPublication, *, retain: bool) -> bool:
+    def reach_of(self, topic: bytes) -> str:
+        """Return how far this node sends a topic. The widest matching rule counts, and without one it goes to all."""
+        return min((reach for each in self._reaches.matches(topic) for reach in each), key=REACHES.index, default=ALL)
+
+    def publish(self, session: MqttSession, publication: MqttPublication, *, retain: bool) -> bool:
         """Broadcast and deliver a publication. Returns false if it must be tried again. Raises `PacketError`."""
+        topic = publication.topic
+        tree = self.tree
+        if session.rights is not None and not session.rights.allow(WRITE, topic):
+            raise PacketError(Reason.NOT_AUTHORIZED, f"the ACL does not let it write {topic[:80]!r}")
         if self._wills:
             # A client that has come back must not be overtaken by the will of its former connection.
             self.send_wills()
+        if self.settings.reaches:
+            publication.reach = self.reach_of(topic)
         if retain:
             if not self.retained.has_room_for(publication):
-                text = f"the retained messages take {RETAINED_BYTES:,} bytes, which is the limit; delete some"
-                raise PacketError(Reason.QUOTA_EXCEEDED, text)
-            publication.version = self.retained.next_version(publication.topic)
-        if self._wills or not (self.tree.has_room and self.tree.send(publication)):
+                text = f"the retained messages are at their limit of {self.settings.retained_bytes:,} bytes"
+                raise PacketError(Reason.QUOTA_EXCEEDED, f"{text}; delete some, or raise --mqtt-retained-bytes")
+            publication.version = self.retained.next_version(topic)
+            if session.will is not None and session.will.topic == topic:
+                publication.born_at = tree.identity
+        if not tree.has_room(publication.reach):
+            if publication.qos or retain or not (tree.has_room(HERE) and tree.is_stranded()):
+                return False
+            # Waiting would hold up the client's local messages for as long as the cut lasts.
+            publication.reach = HERE
+            tree.report("dropped", f"is cut off and full, so {topic[:80]!r} with QoS 0 reaches only its own clients")
+        return not self._wills and self._send(publication)
+
+    def _send(self, publication: MqttPublication) -> bool:
+        if not self.tree.send(publication, publication.reach):
             return False
         self._apply(publication, is_own=True)
         return True
 
+    def show_links(self, near: Collection[str], connected: Collection[str]) -> None:
+        """Retain for this node's clients whether each node that is or was near is connected, as a bridge does."""
+        self.node.links = sorted({*self.node.links, *near})
+        for name in self.node.links:
+            topic = f"$SYS/broker/connection/{name}/state".encode()
+            state = b"1" if name in connected else b"0"
+            value = MqttPublication(topic, state, 1, self.retained.next_version(topic), reach=HERE)
+            known = self.retained.get(topic)
+            if (known is None or known.payload != state) and self.retained.has_room_for(value, times=2):
+                self._send(value)
+
     def _queue_will(self, session: MqttSession) -> None:
         if (will := session.will) is None:
             return
-        session.will = None
+        session.will = None  # [3.1.2-10]
         session.touch()
-        publication = MqttPublication(will.topic, will.payload, will.qos, 0, will.properties)
+        topic = will.topic
+        if session.rights is not None and not session.rights.allow(WRITE, topic):
+            self.tree.report("refusals", f"drops the will of {session.name!r}, which may not write {topic[:80]!r}")
+            return
+        publication = MqttPublication(topic, will.payload, will.qos, 0, will.properties, reach=self.reach_of(topic))
         if will.expiry_s is not None:
             publication.expires_at = time.time() + will.expiry_s
         if will.retain:
-            publication.version = self.retained.next_version(will.topic)
+            publication.version = will.version or self.retained.next_version(topic)
         self._wills.append(publication)
 
     def send_wills(self) -> None:
@@ -232,70 +322,105 @@ class MqttBroker:
 
         They wait until then, since a will may overflow a session, which has a will in turn.
         """
-        while self._wills and self.tree.send(self._wills[0]):
-            self._apply(self._wills.popleft(), is_own=True)
+        while self._wills:
+            will = self._wills[0]
+            if will.version:
+                will.version = self.retained.version_of_will(will.topic, will.version, self.tree.identity)
+            if not self._send(will):
+                return
+            self._wills.popleft()
 
     def receive(self, origin: str, message: NodeMessage, *, again: bool) -> None:
         """Act on a broadcast. One that comes `again` after a restart may be this node's own, and gets no answer."""
         is_own = origin == self.tree.identity
         if isinstance(message, MqttPublication):
+            if message.has_expired and not again:
+                text = f"a message of {message.topic[:80]!r} from {origin} arrives expired"
+                self.tree.report("expired", f"{text}; unless it was delayed, compare the two nodes' clocks")
             self._apply(message, is_own=is_own)
         elif not is_own:
-            for publication in message.publications if isinstance(message, RetainedCopied) else ():
-                if self._retain(publication) and publication.payload:
-                    self._deliver(publication, self._subscribers(publication.topic, None))
+            if isinstance(message, RetainedCopied):
+                for publication in message.publications:
+                    self._merge(publication)
+            self.copier.note(origin, message)
             if not again:
                 self.copier.receive(origin, message)
+
+    def _merge(self, copied: MqttPublication) -> None:
+        """Take a value or deletion from a copy. Subscribers get it with the retain flag, since it is no news."""
+        known = self.retained.get(copied.topic)
+        if known is not None and rank(known) >= rank(copied):
+            return
+        self._retain(copied)
+        subscribers = self._subscribers(copied.topic, None)
+        if known is not None and known.payload:
+            self._correct(known, copied, subscribers, is_stored=True)
+        elif copied.payload:
+            willing = {each: options for each, options in subscribers.items() if options.retain_handling != NOT_AT_ALL}
+            self._deliver(copied, willing, is_stored=True)
 
     def _apply(self, publication: MqttPublication, *, is_own: bool) -> None:
         publisher = self.sessions.get(publication.client) if is_own and publication.client else None
         if publisher is not None and publication.packet_id:
             publisher.received.add(publication.packet_id)
             publisher.touch()
-        if publication.version:
-            self._retain(publication)
         if subscribers := self._subscribers(publication.topic, publisher):
             self._deliver(publication, subscribers)
+        if not publication.version:
+            return
+        known = self.retained.get(publication.topic)
+        if known is None or rank(known) < rank(publication):
+            self._retain(publication)
+        elif rank(known) > rank(publication):
+            # During a cut the hub retains "open", and then the site "closed". The site's valve gets "open" when the cut
+            # ends, since no publication is dropped. So it must get "closed" once more.
+            self._correct(publication, known, self._subscribers(publication.topic, None))
 
-    def _retain(self, publication: MqttPublication) -> bool:
-        """Retain `publication` unless its topic has a later value, and return whether it is the later one."""
-        if not self.retained.is_news(publication):
-            return False
+    def _correct(
+        self, loser: MqttPublication, winner: MqttPublication, subscribers: Subscribers, *, is_stored: bool = False
+    ) -> None:
+        """Deliver `winner` to those who may have `loser`: with at least its QoS, so that absent clients get it too."""
+        value = deletion_of(winner) if winner.has_expired else winner
+        self._deliver(replace(value, qos=max(loser.qos, winner.qos)), subscribers, is_stored=is_stored)
+
+    def _retain(self, publication: MqttPublication) -> None:
         if self.retained.has_room_for(publication, times=2):
             self.retained.put(publication)
         else:
-            self.retained.delete(publication)
+            self.retained.put(deletion_of(publication))
             self.tree.report("dropped", f"has no room to retain a message of {publication.topic[:80]!r}")
-        return True
 
-    def _subscribers(self, topic: bytes, publisher: MqttSession | None) -> dict[MqttSession, int]:
-        """Return who gets a publication, with the options that the matching subscriptions have together."""
-        merged: dict[MqttSession, int] = {}
-        for subscribers in self._filters.matches(topic):
+    def _subscribers(self, topic: bytes, publisher: MqttSession | None) -> Subscribers:
+        """Return who gets a publication now, with the options that the matching subscriptions have together."""
+        matches = self._filters.matches(topic)
+        if len(matches) == 1 and publisher is None:
+            return matches[0]
+        merged: dict[MqttSession, SubscriptionOptions] = {}
+        for subscribers in matches:
             for session, options in subscribers.items():
-                if session is publisher and options & NO_LOCAL:
-                    continue
-                if (other := merged.get(session)) is None:
-                    merged[session] = options
-                else:
-                    merged[session] = max(options & QOS_BITS, other & QOS_BITS) | (options | other) & ~QOS_BITS
+                if not (session is publisher and options.no_local):  # [3.8.3-3]
+                    merged[session] = merged[session].merge(options) if session in merged else options
         return merged
 
-    def _deliver(self, publication: MqttPublication, subscribers: dict[MqttSession, int]) -> None:
-        """Queue `publication` for all `subscribers`, and then end the sessions that have become too large."""
+    def _deliver(self, publication: MqttPublication, subscribers: Subscribers, *, is_stored: bool = False) -> None:
+        """Queue `publication` for all `subscribers` [4.5.0-1], and then end the sessions that have become too large.
+
+        A value that `is_stored` has the retain flag [v3 3.3.1-8]. A live one has it only on request [3.3.1-12, -13].
+        """
         message = SharedMessage(publication, publication.memory, self.ledger.round)
-        is_retained = bool(publication.version)
+        is_retained = publication.version > 0
         too_large = []
         for session, options in subscribers.items():
-            qos = min(options & QOS_BITS, publication.qos)
-            if qos or (session.client is not None and session.size < SESSION_BYTES // 2):
-                session.add(message, qos, retain=is_retained and bool(options & RETAIN_AS_PUBLISHED))
-                if session.size > SESSION_BYTES:
+            qos = min(options.qos, publication.qos)  # [3.8.4-8]
+            if qos or (session.client is not None and session.size < self._session_bytes // 2):
+                retain = is_retained and (is_stored or options.retain_as_published)
+                session.add(message, qos, options.identifiers, retain=retain)
+                if session.size > self._session_bytes:
                     too_large.append(session)
             elif session.client is not None:
                 self.tree.report("dropped", f"drops a message with QoS 0 for {session.name!r}, which is too slow")
         for session in too_large:
-            self._give_up(session, f"more than {SESSION_BYTES:,} bytes wait for it")
-        while self.ledger.size > BACKLOG_BYTES and self.sessions:
+            self._give_up(session, f"more than {self._session_bytes:,} bytes wait for it")
+        while self.ledger.size > self._backlog_bytes and self.sessions:
             largest = max(self.sessions.values(), key=lambda each: each.size)
-            self._give_up(largest, f"more than {BACKLOG_BYTES:,} bytes wait for all clients, and most for this one")
+            self._give_up(largest, f"more than {self._backlog_bytes:,} bytes wait for clients, and most for this one")

@@ -5,33 +5,47 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import time
+from enum import Enum, auto
 from typing import TYPE_CHECKING, Final, Protocol, cast
 
+from msgspec.structs import replace
+
 from causalcast.mqtt import packets
-from causalcast.mqtt.limits import CONNECT_BYTES, HANDSHAKE_S, PACKET_BYTES, RECEIVE_MAXIMUM, WINDOW, WRITE_BYTES
+from causalcast.mqtt.limits import CONNECT_BYTES, HANDSHAKE_S, RECEIVE_MAXIMUM, WRITE_BYTES
 from causalcast.mqtt.messages import MqttPublication
-from causalcast.mqtt.packets import (
-    CONNECT,
-    PUBACK,
-    PUBCOMP,
-    PUBLISH,
-    PUBREC,
-    PUBREL,
-    V3,
-    V5,
-    PacketError,
-    PacketReader,
-    Reason,
-)
+from causalcast.mqtt.packets import PUBACK, PUBCOMP, PUBLISH, PUBREC, PUBREL, V5, PacketError, PacketReader, Reason
 
 if TYPE_CHECKING:
     from causalcast.mqtt.broker import MqttBroker
     from causalcast.mqtt.packets import ConnectRequest
     from causalcast.mqtt.sessions import MqttSession
+    from causalcast.mqtt.settings import MqttPort
 
 _PLAIN_PUBACK: Final = bytes([PUBACK << 4, 2])
 _FAILURE: Final = 0x80
 """Reason codes from this one on are failures. It is also the only failure in a SUBACK of MQTT 3.1.1."""
+
+
+class MqttState(Enum):
+    """The states of a connection. It has a session in `OPEN` and `PAUSED`, and any state can lead to `CLOSING`."""
+
+    PENDING = auto()
+    """The node is to act: on the TLS handshake or on room for a will, which lead to `NEW`, or on the password."""
+    NEW = auto()
+    """CONNECT is awaited, which leads through `PENDING` to `OPEN`."""
+    OPEN = auto()
+    PAUSED = auto()
+    """The input waits for room or for its turn, and then the connection is `OPEN` again."""
+    CLOSING = auto()
+    """The last replies wait for their round. Input is discarded [3.1.4-6]."""
+    CLOSED = auto()
+    """The last bytes are written."""
+
+
+PENDING, NEW, OPEN, PAUSED, CLOSING, CLOSED = MqttState
+_HANDLING: Final = (OPEN, NEW)
+_WAITING: Final = (PAUSED, PENDING)
+_ENDING: Final = (CLOSING, CLOSED)
 
 
 class ConnectionHome(Protocol):
@@ -43,7 +57,7 @@ class ConnectionHome(Protocol):
         """Take a new connection, and have its `begin` called once any TLS handshake is complete."""
 
     def admit(self, connection: MqttConnection, request: ConnectRequest) -> None:
-        """Raise `PacketError` if the client may not connect."""
+        """Call `accept` or raise `PacketError`; or later call `accept` and `go_on`, or `fail`."""
 
     def closed(self, connection: MqttConnection) -> None:
         """Forget a connection. It may be forgotten already."""
@@ -54,41 +68,43 @@ class ConnectionHome(Protocol):
     def go_on_soon(self, connection: MqttConnection) -> None:
         """Call `go_on` in the next turn of the event loop."""
 
-    def wait_for_room(self, connection: MqttConnection) -> None:
-        """Call `go_on` when the node takes publications again."""
+    def wait_for_room(self, connection: MqttConnection, reach: str) -> None:
+        """Call `go_on` when the node takes publications of this reach again."""
 
 
 class MqttConnection(asyncio.Protocol):
     """One connection. Its memory is bounded by a packet and a read of input, and by a few `WRITE_BYTES` of output."""
 
-    def __init__(self, home: ConnectionHome) -> None:
-        self.version = V3
-        self.window = WINDOW
+    def __init__(self, home: ConnectionHome, port: MqttPort) -> None:
+        self.port = port
+        self.version = packets.V3
+        self.state = PENDING
+        self.window = home.broker.settings.window
+        self.input_limit = CONNECT_BYTES
+        """The largest packet that the client may send now."""
         self.packet_bytes = packets.NEVER
         self.transport: asyncio.Transport
         self._home = home
         self._broker = home.broker
         self._session: MqttSession | None = None
         self._who = ""
+        self._is_bridge = False
         self._input = bytearray()
         self._needed = 2
         """The first packet in `_input` has at least so many bytes."""
         self._replies = bytearray()
         self._unread = 0
         """The bytes of the replies that were written although the transport was full."""
+        self._woken_for = 0
+        """The latest round that was asked to make its output."""
         self._quiet_until = 0
-        """The round that sends the latest CONNACK or PUBREL, which no delivery may pass."""
+        """The round that sends the latest CONNACK or PUBREL, which no delivery may pass [3.2.0-1]."""
         self._silent_s = 0
         self._patience_s = float(HANDSHAKE_S)
         """The connection ends after so many ticks of silence, unless this is 0."""
-        self._is_scheduled = False
-        self._is_waiting = True
-        """Whether the input waits for the node: for the end of the TLS handshake, for room, or for its turn."""
-        self._is_reading = True
+        self.is_reading = True
         self._is_writable = True
-        self._is_closing = False
-        self._has_ended = False
-        """Whether the last bytes are written."""
+        """With `is_reading`, the flow control of the transport, which is independent of the state."""
 
     # ------------------------------------------------------------------ the transport
 
@@ -116,28 +132,22 @@ class MqttConnection(asyncio.Protocol):
         self._deliver()
 
     def data_received(self, data: bytes) -> None:
-        if self._is_closing:
+        if self.state in _ENDING:
             return
         if self._session is not None:
             self._silent_s = 0
         self._input += data
-        if not self._is_waiting and len(self._input) >= self._needed:
+        if self.state in _HANDLING and len(self._input) >= self._needed:
             self.go_on()
 
     def go_on(self) -> None:
         """Handle the complete packets that have come."""
-        self._is_waiting = False
-        has_more = False
+        if self.state in _WAITING:
+            self.state = NEW if self._session is None else OPEN
         try:
-            has_more = self._handle_input()
+            self._handle_input()
         except PacketError as error:
-            self._broker.tree.report("refusals", f"disconnects {self._who}: {error}")
-            self.refuse(error)
-        if self._is_waiting:
-            self._home.wait_for_room(self)
-        elif has_more:
-            self._is_waiting = True
-            self._home.go_on_soon(self)
+            self.fail(error)
         self._update_reading()
         # Most reads of a subscriber bring only acknowledgements, which need no round.
         if self._replies:
@@ -146,9 +156,9 @@ class MqttConnection(asyncio.Protocol):
             self._deliver()
 
     def _update_reading(self) -> None:
-        may_read = not self._is_waiting and len(self._replies) + self._unread < WRITE_BYTES
-        if may_read != self._is_reading and not self.transport.is_closing():
-            self._is_reading = may_read
+        may_read = self.state not in _WAITING and len(self._replies) + self._unread < WRITE_BYTES
+        if may_read != self.is_reading and not self.transport.is_closing():
+            self.is_reading = may_read
             if may_read:
                 self.transport.resume_reading()
             else:
@@ -156,7 +166,7 @@ class MqttConnection(asyncio.Protocol):
 
     def tick(self) -> None:
         """End the connection if it has been silent for too long. Call this once a second."""
-        if self._is_waiting and self._session is not None:
+        if self.state is PAUSED:
             return
         self._silent_s += 1
         if not 0 < self._patience_s < self._silent_s:
@@ -168,37 +178,38 @@ class MqttConnection(asyncio.Protocol):
 
     def wake(self) -> None:
         """Have this connection's output made in the next round."""
-        if not self._is_scheduled:
-            self._is_scheduled = True
+        if self._woken_for != self._broker.ledger.round:
+            self._woken_for = self._broker.ledger.round
             self._home.schedule(self)
 
     def output(self) -> tuple[bytes, bool]:
         """Return the replies so far, and whether the connection ends behind that."""
-        self._is_scheduled = False
         data = bytes(self._replies)
         self._replies.clear()
         if not self._is_writable:
             self._unread += len(data)
         self._update_reading()
-        return data, self._is_closing
+        return data, self.state is CLOSING
 
     def write(self, data: bytes, is_last: bool) -> None:
         """Send the result of `output`, and the deliveries that are due."""
-        if self._has_ended or self.transport.is_closing():
+        if self.state is CLOSED or self.transport.is_closing():
             return
         self._deliver(data)
-        self._has_ended = is_last
+        if not is_last:
+            return
+        self.state = CLOSED
         # Closing a socket that still gets input would reset it, and the client might never read why it was refused.
-        if is_last and self.transport.can_write_eof():
+        if self.transport.can_write_eof():
             with contextlib.suppress(OSError):
                 self.transport.write_eof()
-        elif is_last:
+        else:
             self.transport.close()
 
     def _deliver(self, replies: bytes = b"") -> None:
         """Write `replies`, and then deliveries for as long as the transport takes them."""
-        while not self.transport.is_closing():
-            session = self._session
+        session = self._session
+        while (replies or (session is not None and session.queue)) and not self.transport.is_closing():
             is_due = self._is_writable and self._broker.ledger.secured >= self._quiet_until
             deliveries = session.output(self, self._broker.tree) if session is not None and is_due else ()
             if not (replies or deliveries):
@@ -206,9 +217,15 @@ class MqttConnection(asyncio.Protocol):
             self.transport.write(b"".join((replies, *deliveries)))
             replies = b""
 
+    def fail(self, error: PacketError) -> None:
+        """Log and count what the client has done wrong, and end the connection [4.13.1-1]."""
+        if self.state not in _ENDING:
+            self._broker.tree.report("refusals", f"disconnects {self._who}: {error}")
+            self.refuse(error)
+
     def refuse(self, error: PacketError) -> None:
-        """End the connection, and tell the client why if its version allows that."""
-        if self._is_closing:
+        """End the connection, and tell the client why if its version allows that [3.14.0-1], [3.14.2-3]."""
+        if self.state in _ENDING:
             return
         if self.version == V5:
             kind, head = (packets.CONNACK, b"\0") if self._session is None else (packets.DISCONNECT, b"")
@@ -224,8 +241,8 @@ class MqttConnection(asyncio.Protocol):
         """Handle no more input, and have the transport closed behind the replies so far."""
         session = self._session
         self._session = None
-        self._is_closing = True
-        self._is_waiting = False
+        if self.state is not CLOSED:
+            self.state = CLOSING
         self._silent_s = 0
         self._patience_s = HANDSHAKE_S
         self._input.clear()
@@ -235,13 +252,11 @@ class MqttConnection(asyncio.Protocol):
 
     # ------------------------------------------------------------------ packets
 
-    def _handle_input(self) -> bool:
-        """Handle packets, and return whether some are left for the next turn of the event loop."""
+    def _handle_input(self) -> None:
         data = bytes(self._input)
         at = 0
-        has_more = False
         self._needed = 2
-        while len(data) - at >= 2 and not (self._is_closing or has_more):
+        while len(data) - at >= 2 and self.state in _HANDLING:
             # Most packets are a plain PUBACK, which needs no reader.
             if data.startswith(_PLAIN_PUBACK, at) and len(data) - at >= 4 and self._session is not None:
                 self._session.acknowledge(PUBACK, data[at + 2] << 8 | data[at + 3], is_refusal=False)
@@ -252,27 +267,30 @@ class MqttConnection(asyncio.Protocol):
                 break
             size, start = found
             end = start + size
-            if (self._session is None) != (data[at] == CONNECT << 4):
+            if (self._session is None) != (data[at] == packets.CONNECT << 4):  # [3.1.0-1, -2]
                 raise PacketError(Reason.PROTOCOL_ERROR, "CONNECT comes first, and only once; does the client use TLS?")
-            if end - at > (limit := CONNECT_BYTES if self._session is None else PACKET_BYTES):
-                raise PacketError(Reason.TOO_LARGE, f"a packet has {end - at:,} bytes, and the limit is {limit:,}")
+            if end - at > self.input_limit:  # [3.2.2-15]
+                limit = "the limit" if self._session is None else "--mqtt-packet-bytes"
+                text = f"a packet has {end - at:,} bytes, and {limit} is {self.input_limit:,}"
+                raise PacketError(Reason.TOO_LARGE, text)
             if end > len(data):
                 self._needed = end - at
                 break
-            self._handle(data[at] >> 4, data[at] & 15, PacketReader(data[start:end], self.version))
-            if self._is_waiting:
+            if not self._handle(data[at] >> 4, data[at] & 15, PacketReader(data[start:end], self.version)):
                 break
-            # A subscription may look at every retained message, so many in a row would hold up other clients.
-            has_more = data[at] >> 4 == packets.SUBSCRIBE and end < len(data)
+            # A subscription may get every retained message, so many in a row would hold up other clients.
+            if data[at] >> 4 == packets.SUBSCRIBE and end < len(data) and self.state is OPEN:
+                self.state = PAUSED
+                self._home.go_on_soon(self)
             at = end
         del self._input[:at]
-        return has_more
 
-    def _handle(self, kind: int, flags: int, fields: PacketReader) -> None:
+    def _handle(self, kind: int, flags: int, fields: PacketReader) -> bool:
+        """Handle a packet. Returns false if it waits for room, and must be handled again."""
         session = self._session
         if session is None:
-            self._connect(fields)
-        elif kind == PUBLISH:
+            return self._connect(fields)
+        if kind == PUBLISH:
             self._publish(session, flags, fields)
         elif flags != packets.FLAGS.get(kind, 0):
             raise PacketError(Reason.MALFORMED, f"a packet of the type {kind} cannot have the flags {flags:04b}")
@@ -282,36 +300,44 @@ class MqttConnection(asyncio.Protocol):
             self._subscription(session, kind, fields)
         elif kind == packets.PINGREQ:
             fields.end()
-            self._replies += packets.packet(packets.PINGRESP)
+            self._replies += packets.packet(packets.PINGRESP)  # [3.12.4-1]
         elif kind == packets.DISCONNECT:
             self._disconnect(session, fields)
         else:
             raise PacketError(Reason.PROTOCOL_ERROR, f"a client cannot send a packet of the type {kind}")
+        return self.state is not PAUSED
 
-    def _connect(self, fields: PacketReader) -> None:
+    def _connect(self, fields: PacketReader) -> bool:
         try:
             request = packets.read_connect(fields)
         finally:
             self.version = fields.version
-        # Wills are sent even without room, so clients that come and go must not add ever more of them.
-        self._is_waiting = request.will is not None and not self._broker.tree.has_room
-        if self._is_waiting:
-            return
-        self.window = min(WINDOW, request.receive_maximum)
+        self.state = PENDING
         self.packet_bytes = request.packet_bytes
+        # Wills are sent even without room, so clients that come and go must not add ever more of them.
+        if request.will and not self._broker.tree.has_room(reach := self._broker.reach_of(request.will.topic)):
+            self._home.wait_for_room(self, reach)
+            return False
         self._home.admit(self, request)
-        session, is_present = self._broker.connect(self, request)
+        return True
+
+    def accept(self, request: ConnectRequest, user: str | None) -> None:
+        """Give an admitted client its session, and answer its CONNECT [3.1.4-5]. Raises `PacketError`."""
+        session, is_present = self._broker.connect(self, request, user)
+        self.state = OPEN
+        self.window = min(self.window, request.receive_maximum)
+        self.input_limit = self._broker.settings.packet_bytes
+        self._is_bridge = request.is_bridge
         self._session = session
         self._who = repr(session.name)
         self._silent_s = 0
-        self._patience_s = 1.5 * request.keep_alive_s
+        self._patience_s = 1.5 * request.keep_alive_s  # [3.1.2-22]
         body = bytes([is_present, 0])
         if self.version == V5:
-            # That there are no topic aliases goes without saying.
+            # By default there are subscription identifiers, and no topic aliases [3.2.2-18].
             declared = {
                 packets.RECEIVE_MAXIMUM_ID: RECEIVE_MAXIMUM,
-                packets.MAXIMUM_PACKET_SIZE: PACKET_BYTES,
-                packets.HAS_SUBSCRIPTION_IDS: 0,
+                packets.MAXIMUM_PACKET_SIZE: self.input_limit,
                 packets.HAS_SHARED_SUBSCRIPTIONS: 0,
             }
             name = b"" if request.client else packets.text_property(packets.ASSIGNED_CLIENT_ID, session.name)
@@ -321,7 +347,7 @@ class MqttConnection(asyncio.Protocol):
 
     def _publish(self, session: MqttSession, flags: int, fields: PacketReader) -> None:
         qos = flags >> 1 & 3
-        if qos > 2 or (flags & 8 and not qos):
+        if qos > 2 or (flags & 8 and not qos):  # [3.3.1-2, -4]
             raise PacketError(Reason.MALFORMED, f"PUBLISH cannot have the flags {flags:04b}")
         topic = fields.topic()
         packet_id = fields.packet_id() if qos else 0
@@ -334,23 +360,34 @@ class MqttConnection(asyncio.Protocol):
         if qos == 2 or session.has_no_local:
             publication.client = session.name
         if qos == 2:
-            if packet_id in session.received:
+            if packet_id in session.received:  # [4.3.3-10]
                 self._replies += packets.acknowledgement(PUBREC, packet_id)
                 return
-            if self.version == V5 and len(session.received) >= RECEIVE_MAXIMUM:
+            if self.version == V5 and len(session.received) >= RECEIVE_MAXIMUM:  # [3.3.4-7]
                 raise PacketError(Reason.RECEIVE_MAXIMUM_EXCEEDED, f"{RECEIVE_MAXIMUM:,} publications lack PUBREL")
             publication.packet_id = packet_id
         kind = PUBACK if qos == 1 else PUBREC
         try:
-            self._is_waiting = not self._broker.publish(publication, retain=bool(flags & 1))
+            is_taken = self._broker.publish(session, publication, retain=bool(flags & 1))
         except PacketError as error:
-            if self.version != V5 or not qos:
-                raise
-            self._broker.tree.report("refusals", f"refuses a publication of {self._who}: {error}")
-            self._replies += packets.packet(kind, packet_id.to_bytes(2) + bytes([error.reason]))
+            self._refuse_publication(error, kind, packet_id)
             return
-        if qos and not (self._is_waiting or self._is_closing):
-            self._replies += packets.acknowledgement(kind, packet_id)
+        if self.state is not OPEN:  # the publication has overflowed the client's own session
+            return
+        if not is_taken:
+            self.state = PAUSED
+            self._home.wait_for_room(self, publication.reach)
+        elif qos:
+            self._replies += packets.acknowledgement(kind, packet_id)  # [3.3.4-1]
+
+    def _refuse_publication(self, error: PacketError, kind: int, packet_id: int) -> None:
+        # What is forbidden is acknowledged [v3 3.3.5-2], as by Mosquitto: the client would send it again for ever.
+        if error.reason != Reason.NOT_AUTHORIZED and not (self.version == V5 and packet_id):
+            raise error
+        self._broker.tree.report("refusals", f"refuses a publication of {self._who}: {error}")
+        if packet_id:
+            reason = bytes([error.reason]) if self.version == V5 else b""
+            self._replies += packets.packet(kind, packet_id.to_bytes(2) + reason)
 
     def _ending(self, fields: PacketReader, allowed: frozenset[int]) -> tuple[int, dict[int, int]]:
         """Read the reason code and the properties with which a packet of MQTT 5 may end."""
@@ -365,7 +402,7 @@ class MqttConnection(asyncio.Protocol):
         packet_id = fields.packet_id()
         reason, _ = self._ending(fields, packets.OF_ACKNOWLEDGEMENT)
         if kind == PUBREL:
-            # After PUBCOMP the client may use the identifier for a new message.
+            # After PUBCOMP the client may use the identifier for a new message [4.3.3-12].
             session.received.discard(packet_id)
             session.touch(urgent=True)
             self._replies += packets.acknowledgement(PUBCOMP, packet_id)
@@ -376,23 +413,25 @@ class MqttConnection(asyncio.Protocol):
     def _subscription(self, session: MqttSession, kind: int, fields: PacketReader) -> None:
         head = fields.packet_id().to_bytes(2)
         filters = packets.read_filters(fields, with_options=kind == packets.SUBSCRIBE)
+        if self._is_bridge:  # it must not get its own messages back, and retains what was retained here
+            filters = [(each, replace(options, no_local=True, retain_as_published=True)) for each, options in filters]
         if kind == packets.SUBSCRIBE:
             codes = self._broker.subscribe(session, filters)
         else:
             codes = self._broker.unsubscribe(session, [pattern for pattern, _ in filters])
         if self.version == V5:
-            head += bytes([0, *codes])
+            head += bytes([0, *codes])  # [3.9.3-1], [3.11.3-1]
         elif kind == packets.SUBSCRIBE:
             head += bytes(min(code, _FAILURE) for code in codes)
-        if not self._is_closing:
+        if self.state is OPEN:
             self._replies += packets.packet(kind + 1, head)
 
     def _disconnect(self, session: MqttSession, fields: PacketReader) -> None:
         reason, numbers = self._ending(fields, packets.OF_DISCONNECT)
         expiry_s = numbers.get(packets.SESSION_EXPIRY, session.expiry_s)
-        if expiry_s and not session.expiry_s:
+        if expiry_s and not session.expiry_s:  # section 3.14.2.2.2
             raise PacketError(Reason.PROTOCOL_ERROR, "DISCONNECT cannot make a session persistent")
         session.expiry_s = expiry_s
-        if not reason:
+        if not reason:  # [3.14.4-3]
             session.will = None
         self._stop()

@@ -2,34 +2,39 @@
 
 from __future__ import annotations
 
-from typing import Generic, TypeVar
+from typing import Final, Generic, TypeVar
 
 from causalcast.mqtt.limits import FILTER_LEVELS, TOPIC_BYTES
 
 K = TypeVar("K")
+V = TypeVar("V")
+
+FILTER_RULE: Final = f"a filter has at most {FILTER_LEVELS} levels and {TOPIC_BYTES:,} bytes; + is a level, # the last"
+INDEXED_LEVELS: Final = 8
+"""Only so many levels of a topic are indexed, which bounds the memory of a topic with hundreds."""
 
 
 def is_filter(pattern: bytes) -> bool:
     """Return whether `pattern` is a filter within the limits: a wildcard is a whole level, and `#` is the last."""
     levels = pattern.split(b"/")
     return (
-        0 < len(pattern) <= TOPIC_BYTES
+        0 < len(pattern) <= TOPIC_BYTES  # [4.7.3-1]
         and len(levels) <= FILTER_LEVELS
-        and b"#" not in levels[:-1]
-        and all(len(level) == 1 or not (b"+" in level or b"#" in level) for level in levels)
+        and b"#" not in levels[:-1]  # [4.7.1-1]
+        and all(len(level) == 1 or not (b"+" in level or b"#" in level) for level in levels)  # [4.7.1-2]
     )
 
 
-class FilterTree(Generic[K]):
-    """A trie of filters, with a node for each level. A filter has subscribers, each with the byte of its options."""
+class FilterTree(Generic[K, V]):
+    """A trie of filters, with a node for each level. A filter has subscribers, each with its options."""
 
     __slots__ = ("_below", "_subscribers")
 
     def __init__(self) -> None:
-        self._below: dict[bytes, FilterTree[K]] = {}
-        self._subscribers: dict[K, int] = {}
+        self._below: dict[bytes, FilterTree[K, V]] = {}
+        self._subscribers: dict[K, V] = {}
 
-    def add(self, pattern: bytes, subscriber: K, options: int) -> None:
+    def add(self, pattern: bytes, subscriber: K, options: V) -> None:
         """Add a subscription, or replace its options."""
         node = self
         for level in pattern.split(b"/"):
@@ -51,11 +56,11 @@ class FilterTree(Generic[K]):
             if not (node._below or node._subscribers):
                 del above._below[level]
 
-    def matches(self, topic: bytes) -> list[dict[K, int]]:
+    def matches(self, topic: bytes) -> list[dict[K, V]]:
         """Return the subscribers of each filter that matches `topic`. The cost is that of the nodes that match."""
         found = []
         nodes = [self]
-        takes_wildcards = not topic.startswith(b"$")  # only the first level is concerned
+        takes_wildcards = not topic.startswith(b"$")  # only the first level is concerned [4.7.2-1]
         for level in topic.split(b"/"):
             following = []
             for node in nodes:
@@ -76,3 +81,36 @@ class FilterTree(Generic[K]):
             if b"#" in node._below:  # `a/#` matches `a` too
                 found.append(node._below[b"#"]._subscribers)
         return found
+
+
+class TopicIndex:
+    """An inverted index of topics: by each level with its position, and by the number of levels.
+
+    A filter costs as much as there are topics with its rarest level. A trie would visit every device for `+/command`.
+    """
+
+    def __init__(self) -> None:
+        self._topics: dict[object, set[bytes]] = {}
+
+    def add(self, topic: bytes) -> None:
+        """Add a topic."""
+        for key in _keys(topic):
+            self._topics.setdefault(key, set()).add(topic)
+
+    def remove(self, topic: bytes) -> None:
+        """Remove a topic that was added."""
+        for key in _keys(topic):
+            self._topics[key].remove(topic)
+            if not self._topics[key]:
+                del self._topics[key]
+
+    def candidates(self, pattern: bytes) -> set[bytes]:
+        """Return the topics that `pattern` matches, and perhaps more: those with `$`, or of another depth."""
+        return set.intersection(*sorted((self._topics.get(key, set()) for key in _keys(pattern)), key=len))
+
+
+def _keys(name: bytes) -> list[object]:
+    """Return the keys of a topic, or those that all topics of a filter have. Every topic has the key `None`."""
+    levels = name.split(b"/")
+    keys = [(at, level) for at, level in enumerate(levels[:INDEXED_LEVELS]) if level not in (b"+", b"#")]
+    return [None, *keys] if levels[-1] == b"#" else [None, len(levels), *keys]

@@ -3,7 +3,9 @@
 from typing import Final
 
 PACKET_BYTES: Final = 2**20
-"""The largest packet that a client may send."""
+"""The largest packet that a client may send, by default."""
+LARGEST_PACKET_BYTES: Final = 15 * 2**20
+"""The most that the operator may allow. With the rest of a copy of retained messages, it fits a frame of the tree."""
 CONNECT_BYTES: Final = 72 * 1024
 """The largest CONNECT packet, which comes before the client has shown a password. A will of 64 KiB fits."""
 TOPIC_BYTES: Final = 1_024
@@ -17,10 +19,10 @@ HANDSHAKES: Final = 1_000
 """The most connections without an accepted CONNECT. A further one ends the oldest."""
 HANDSHAKE_S: Final = 10
 """The time in which a new connection must send CONNECT, and in which a closing one must take its last bytes."""
+HASH_ITERATIONS: Final = 2_000_000
+"""The most iterations of a password's hash, which must be computed within the handshake."""
 SESSIONS: Final = 20_000
 """The most sessions, those of absent clients included."""
-SESSION_SUBSCRIPTIONS: Final = 1_000
-"""The most subscriptions of one session."""
 SUBSCRIPTIONS: Final = 100_000
 """The most subscriptions of all sessions together."""
 
@@ -38,7 +40,9 @@ DELETIONS: Final = 10_000
 """How many deletions of retained messages are remembered, so that a late, older value does not bring one back."""
 
 WINDOW: Final = 256
-"""The most deliveries with QoS 1 or 2 that are on their way to one client."""
+"""The most deliveries with QoS 1 or 2 that are on their way to one client, by default."""
+PACKET_IDS: Final = 65_535
+"""How many packet identifiers there are, and so the largest window."""
 RECEIVE_MAXIMUM: Final = 1_024
 """The most publications with QoS 2 that a client of MQTT 5 may leave unreleased."""
 WRITE_BYTES: Final = 256 * 1024

@@ -1,86 +1,33 @@
-"""The port of the broker: who may connect, and how many."""
+"""`MqttListener` has the ports of the broker, leads connections through their handshakes, and limits their number."""
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
-import hmac
-import ipaddress
-import logging
 import resource
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from causalcast import CausalcastError, SecretError
-from causalcast.mqtt.connection import MqttConnection
+from causalcast import CausalcastError
+from causalcast.mqtt.connection import PENDING, MqttConnection
 from causalcast.mqtt.limits import CONNECTIONS, HANDSHAKE_S, HANDSHAKES
 from causalcast.mqtt.packets import PacketError, Reason
-from causalcast.secret_files import Watch, read_private
 
 if TYPE_CHECKING:
     import ssl
     from collections.abc import Callable
-    from pathlib import Path
 
+    from causalcast.mqtt.access import MqttAccess
     from causalcast.mqtt.broker import MqttBroker
     from causalcast.mqtt.packets import ConnectRequest
-
-logger = logging.getLogger("causalcast")
+    from causalcast.mqtt.websocket import WebSocketLayer
 
 RESERVED_FILES: Final = 256
 """So many of the files that the process may open are left to the node's links and journal."""
 
 
 class MqttListenError(CausalcastError):
-    """The broker cannot or must not listen at its address."""
-
-
-class MqttAccess:
-    """Where the broker listens, and what a client must show."""
-
-    def __init__(
-        self,
-        host: str,
-        port: int,
-        *,
-        password_file: Path | None = None,
-        tls: ssl.SSLContext | None = None,
-        allow_anonymous: bool = False,
-    ) -> None:
-        """Raises `SecretError`, and `MqttListenError` if strangers would be let in without `allow_anonymous`."""
-        self.host = host
-        self.port = port
-        self.tls = tls
-        self._file = password_file
-        self._watch = Watch(*filter(None, [password_file]))
-        self._password = None if password_file is None else _read_password(password_file)
-        demands_certificate = tls is not None and tls.verify_mode
-        if not (password_file or demands_certificate or allow_anonymous or _is_loopback(host)):
-            raise MqttListenError(
-                f"MQTT at {host or 'every address'} would be open to everybody who reaches it: give "
-                "--mqtt-password-file or --client-tls-authority, or else --mqtt-allow-anonymous"
-            )
-
-    def accepts(self, password: bytes | None) -> bool:
-        """Return whether a client with this password may connect. A file that has changed is read again."""
-        if self._file is not None and self._watch.changed():
-            try:
-                self._password = _read_password(self._file)
-            except SecretError as error:
-                logger.warning("keeps its earlier password for MQTT: %s", error)
-        return self._password is None or hmac.compare_digest(self._password, password or b"")
-
-
-def _read_password(path: Path) -> bytes:
-    if not (password := read_private(path).rstrip(b"\r\n")):
-        raise SecretError(f"{path} is empty: write the password into it")
-    return password
-
-
-def _is_loopback(host: str) -> bool:
-    try:
-        return ipaddress.ip_address(host).is_loopback
-    except ValueError:
-        return host == "localhost"
+    """The broker cannot listen at an address."""
 
 
 def _spare_files() -> int:
@@ -102,33 +49,40 @@ class MqttListener:
         self.broker = broker
         self.clients: dict[MqttConnection, None] = {}
         self.scheduled: list[MqttConnection] = []
-        self.waiting: dict[MqttConnection, None] = {}
-        """The connections that wait for room."""
+        self.waiting: dict[MqttConnection, str] = {}
+        """The connections that wait for room, each with the reach that it needs."""
         self._access = access
         self._wake = wake
         self._strangers: dict[MqttConnection, asyncio.Task[None] | None] = {}
-        """The connections that are not admitted, oldest first, each with the task of its TLS handshake."""
-        self._server: asyncio.Server | None = None
+        """The connections that are not admitted, oldest first, each with the task of its TLS or password."""
+        self._servers: list[asyncio.Server] = []
         files = _spare_files()
         self._most_strangers = max(min(HANDSHAKES, files // 8), 1)
         self._most_clients = min(CONNECTIONS, files - self._most_strangers)
 
     async def start(self) -> None:
         """Listen. Raises `MqttListenError`."""
-        host = self._access.host
-        port = self._access.port
-        try:
-            loop = asyncio.get_running_loop()
-            self._server = await loop.create_server(lambda: MqttConnection(self), host or None, port)
-        except OSError as error:
-            raise MqttListenError(f"cannot serve MQTT on {host}:{port}: {error.strerror or error}") from error
+        loop = asyncio.get_running_loop()
+        for each in self.broker.settings.ports:
+            accept = partial(MqttConnection, self, each)
+            try:
+                self._servers.append(await loop.create_server(accept, each.host or None, each.port))
+            except OSError as error:
+                self.stop()
+                why = error.strerror or error
+                raise MqttListenError(f"cannot serve MQTT on {each.host}:{each.port}: {why}") from error
+
+    async def refresh(self) -> None:
+        """Take up changed passwords and a changed ACL."""
+        await self._access.refresh(lambda revoked: self.broker.enforce(self._access.acl, revoked))
 
     def stop(self) -> None:
         """Accept no more connections, and have the present ones end in the next round."""
-        if self._server is not None:
-            self._server.close()
+        for server in self._servers:
+            server.close()
         for connection in [*self._strangers]:
             connection.transport.abort()
+            self.closed(connection)
         for connection in [*self.clients]:
             connection.refuse(PacketError(Reason.SHUTTING_DOWN, "the node is shutting down"))
 
@@ -144,19 +98,27 @@ class MqttListener:
             self.broker.tree.report("refusals", f"ends the oldest of {self._most_strangers:,} unfinished handshakes")
             oldest.transport.abort()
             self.closed(oldest)
-        if self._access.tls is None:
+        layer: MqttConnection | WebSocketLayer = connection
+        if connection.port.is_websocket:
+            from causalcast.mqtt import websocket  # noqa: PLC0415 - needs the extra
+
+            layer = websocket.WebSocketLayer(connection)
+            connection.transport.set_protocol(layer)
+        if connection.port.tls is None:
             self._strangers[connection] = None
-            connection.begin(connection.transport)
+            layer.begin(connection.transport)
         else:
             # The server's own TLS would hide a connection until its handshake is over, so no limit would count it.
             connection.transport.pause_reading()
-            self._strangers[connection] = asyncio.create_task(self._secure(connection, self._access.tls))
+            self._strangers[connection] = asyncio.create_task(self._secure(connection, layer, connection.port.tls))
 
-    async def _secure(self, connection: MqttConnection, tls: ssl.SSLContext) -> None:
+    async def _secure(
+        self, connection: MqttConnection, layer: MqttConnection | WebSocketLayer, tls: ssl.SSLContext
+    ) -> None:
         plain = connection.transport
         try:
             loop = asyncio.get_running_loop()
-            secured = await loop.start_tls(plain, connection, tls, server_side=True, ssl_handshake_timeout=HANDSHAKE_S)
+            secured = await loop.start_tls(plain, layer, tls, server_side=True, ssl_handshake_timeout=HANDSHAKE_S)
         except OSError as error:
             self.broker.tree.report("refusals", f"a TLS handshake has failed: {error or type(error).__name__}")
             secured = None
@@ -166,16 +128,34 @@ class MqttListener:
         if secured is None:
             self.closed(connection)
         else:
-            connection.begin(secured)
+            layer.begin(secured)
 
     def admit(self, connection: MqttConnection, request: ConnectRequest) -> None:
-        """Raise `PacketError` if the client may not connect."""
-        if not self._access.accepts(request.password):
-            raise PacketError(Reason.BAD_PASSWORD, "the password is wrong")
+        """Accept the client or raise `PacketError`, or leave the decision to a task [3.1.4-2]."""
+        if self._access.is_slow():
+            self._strangers[connection] = asyncio.create_task(self._verify(connection, request))
+        else:
+            self._decide(connection, request, is_verified=False)
+
+    async def _verify(self, connection: MqttConnection, request: ConnectRequest) -> None:
+        await self.refresh()
+        is_verified = await self._access.verify(request)
+        try:
+            if connection.state is PENDING:
+                self._decide(connection, request, is_verified=is_verified)
+        except PacketError as error:
+            connection.fail(error)
+        connection.go_on()
+
+    def _decide(self, connection: MqttConnection, request: ConnectRequest, *, is_verified: bool) -> None:
+        user = self._access.user_of(request, is_verified=is_verified)
         former = self.broker.sessions.get(request.client)
+        if former is not None and user not in (None, former.user) and self._access.has_user(former.user):
+            raise PacketError(Reason.NOT_AUTHORIZED, f"the session {request.client[:80]!r} belongs to another user")
         # A client must be able to replace its own dead connection.
         if len(self.clients) >= self._most_clients + (former is not None and former.client is not None):
             raise PacketError(Reason.BUSY, f"the node has {self._most_clients:,} clients, which is its limit")
+        connection.accept(request, user)
         self._strangers.pop(connection, None)
         self.clients[connection] = None
 
@@ -195,7 +175,14 @@ class MqttListener:
         """Have `connection` go on when the others have had their turn."""
         asyncio.get_running_loop().call_soon(connection.go_on)
 
-    def wait_for_room(self, connection: MqttConnection) -> None:
-        """Have `connection` go on when the node takes publications again."""
-        self.waiting[connection] = None
+    def wait_for_room(self, connection: MqttConnection, reach: str) -> None:
+        """Have `connection` go on when the node takes publications of this reach again."""
+        self.waiting[connection] = reach
         self._wake()
+
+    def resume(self, *, everybody: bool) -> None:
+        """Let the connections go on that have room again, or let `everybody` try."""
+        for connection, reach in [*self.waiting.items()]:
+            if everybody or self.broker.tree.has_room(reach):
+                self.waiting.pop(connection, None)
+                connection.go_on()

@@ -6,11 +6,18 @@ other programs may share the tree, and a later release may add kinds.
 
 from __future__ import annotations
 
+import time
 from typing import Annotated, Final, Protocol, TypeAlias
 
 import msgspec
 
 from causalcast.mqtt.limits import MESSAGE_OVERHEAD
+
+ALL: Final = ""
+UP: Final = "@.."
+HERE: Final = "@."
+REACHES: Final = (ALL, UP, HERE)
+"""The tree's topics for all nodes, for a node and its ancestors, and for one node. The widest comes first."""
 
 
 class MqttPublication(msgspec.Struct, array_like=True, omit_defaults=True, gc=False, tag="mqtt"):
@@ -29,6 +36,14 @@ class MqttPublication(msgspec.Struct, array_like=True, omit_defaults=True, gc=Fa
     """The publisher, where its own node needs that to repeat the publication after a crash: for QoS 2 and No Local."""
     packet_id: int = 0
     """With QoS 2, the identifier by which that node knows a second copy from the client."""
+    reach: str = ALL
+    born_at: str = ""
+    """For a birth message, which a client retains on the topic of its own will: the node of that client."""
+
+    @property
+    def has_expired(self) -> bool:
+        """Whether its time is up."""
+        return self.expires_at is not None and self.expires_at < time.time()
 
     @property
     def memory(self) -> int:
@@ -47,6 +62,8 @@ class RetainedOffered(msgspec.Struct, array_like=True, tag="mqtt offered"):
     """The origin has retained messages for `asker`."""
 
     asker: str
+    is_whole: bool = True
+    """Whether the origin lacks none itself."""
 
 
 class RetainedOrdered(msgspec.Struct, array_like=True, tag="mqtt ordered"):
@@ -63,8 +80,15 @@ class RetainedCopied(msgspec.Struct, array_like=True, tag="mqtt copied"):
     is_last: bool
 
 
-CopyMessage: TypeAlias = RetainedWanted | RetainedOffered | RetainedOrdered | RetainedCopied
-NodeMessage: TypeAlias = MqttPublication | CopyMessage
+class SaveMark(msgspec.Struct, array_like=True, tag="mqtt saved"):
+    """A node's note in its own journal: its file has had so many saves, and the journal has forgotten their events."""
+
+    saves: int
+
+
+NodeMessage: TypeAlias = (
+    MqttPublication | RetainedWanted | RetainedOffered | RetainedOrdered | RetainedCopied | SaveMark
+)
 
 encode: Final = msgspec.msgpack.Encoder().encode
 _decode: Final = msgspec.msgpack.Decoder(NodeMessage).decode
@@ -86,14 +110,16 @@ class TreeAccess(Protocol):
     def identity(self) -> str:
         """The origin of this node's broadcasts."""
 
-    @property
-    def has_room(self) -> bool:
-        """Whether the node takes more publications now."""
+    def has_room(self, reach: str) -> bool:
+        """Return whether the node takes more publications of this reach now."""
+
+    def is_stranded(self) -> bool:
+        """Return whether the node can keep no more for others, and is cut off, perhaps with the nodes below it."""
 
     def is_near(self, identity: str) -> bool:
         """Return whether that node is one of the near ones."""
 
-    def send(self, message: NodeMessage) -> bool:
+    def send(self, message: NodeMessage, reach: str = ALL) -> bool:
         """Broadcast `message`, even without room. Returns false, and does nothing, if it cannot be written down."""
 
     def report(self, kind: str, text: str) -> None:

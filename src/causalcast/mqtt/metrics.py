@@ -16,7 +16,8 @@ if TYPE_CHECKING:
 
 _INCIDENTS: Final = {
     "sessions_ended": "Sessions that the node has ended, after a gap or an overflow.",
-    "dropped": "Messages that a client or the retained messages had no room for, although no session has ended.",
+    "dropped": "Messages that a client, the tree or the retained values had no room for, without ending a session.",
+    "expired": "Messages that had expired when they came from another node.",
     "refusals": "Connections, subscriptions and publications that were refused.",
     "failed_saves": "Attempts to write the journal or the sessions that have failed.",
 }

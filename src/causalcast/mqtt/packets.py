@@ -12,13 +12,15 @@ import re
 from enum import IntEnum
 from typing import Final, NamedTuple
 
+import msgspec
+
 from causalcast import CausalcastError
 from causalcast.mqtt.limits import TOPIC_BYTES
 
 CONNECT, CONNACK, PUBLISH, PUBACK, PUBREC, PUBREL, PUBCOMP = range(1, 8)
 SUBSCRIBE, SUBACK, UNSUBSCRIBE, UNSUBACK, PINGREQ, PINGRESP, DISCONNECT = range(8, 15)
 FLAGS: Final = {PUBREL: 2, SUBSCRIBE: 2, UNSUBSCRIBE: 2}
-"""The lower four bits of a packet's first byte where they are not 0. Those of PUBLISH vary."""
+"""The lower four bits of a packet's first byte where they are not 0 [2.1.3-1]. Those of PUBLISH vary."""
 
 V3: Final = 4
 """The protocol level of MQTT 3.1.1."""
@@ -26,10 +28,10 @@ V5: Final = 5
 NEVER: Final = 2**32 - 1
 """The expiry interval of a session that does not expire."""
 
-QOS_BITS: Final = 3
-NO_LOCAL: Final = 4
-RETAIN_AS_PUBLISHED: Final = 8
-"""With the two above, the bits of a subscription's options. The next two bits say when retained messages are sent."""
+BRIDGE_BIT: Final = 0x80
+"""A bridge of Mosquitto adds this to its protocol level. No standard has it."""
+ALWAYS, IF_NEW, NOT_AT_ALL = range(3)
+"""The values of Retain Handling: when a subscription gets the retained messages [3.3.1-9, -10, -11]."""
 
 
 class Reason(IntEnum):
@@ -41,6 +43,8 @@ class Reason(IntEnum):
     UNSUPPORTED_VERSION = 0x84
     CLIENT_ID_INVALID = 0x85
     BAD_PASSWORD = 0x86
+    NOT_AUTHORIZED = 0x87
+    UNAVAILABLE = 0x88
     BUSY = 0x89
     SHUTTING_DOWN = 0x8B
     BAD_AUTHENTICATION_METHOD = 0x8C
@@ -53,7 +57,6 @@ class Reason(IntEnum):
     TOO_LARGE = 0x95
     QUOTA_EXCEEDED = 0x97
     NO_SHARED_SUBSCRIPTIONS = 0x9E
-    NO_SUBSCRIPTION_IDS = 0xA1
 
 
 V3_REFUSALS: Final = {
@@ -61,9 +64,11 @@ V3_REFUSALS: Final = {
     Reason.CLIENT_ID_INVALID: 2,
     Reason.BUSY: 3,
     Reason.QUOTA_EXCEEDED: 3,
+    Reason.UNAVAILABLE: 3,
     Reason.BAD_PASSWORD: 4,
+    Reason.NOT_AUTHORIZED: 5,
 }
-"""The return codes of CONNACK in MQTT 3.1.1. For any other reason the connection just ends."""
+"""The return codes of CONNACK in MQTT 3.1.1. For any other reason the connection just ends [v3 3.2.2-6]."""
 
 PAYLOAD_FORMAT, MESSAGE_EXPIRY, CONTENT_TYPE = range(1, 4)
 RESPONSE_TOPIC: Final = 8
@@ -76,7 +81,6 @@ REASON_STRING: Final = 31
 RECEIVE_MAXIMUM_ID, TOPIC_ALIAS_MAXIMUM, TOPIC_ALIAS = range(33, 36)
 USER_PROPERTY: Final = 38
 MAXIMUM_PACKET_SIZE: Final = 39
-HAS_SUBSCRIPTION_IDS: Final = 41
 HAS_SHARED_SUBSCRIPTIONS: Final = 42
 
 _FLAG_PROPERTIES: Final = frozenset((PAYLOAD_FORMAT, WANTS_PROBLEMS, WANTS_RESPONSE))
@@ -87,7 +91,7 @@ _WIDTHS: Final = {
 }
 """The bytes of the properties that are numbers of a fixed size."""
 _FORWARDED: Final = frozenset((PAYLOAD_FORMAT, CONTENT_TYPE, RESPONSE_TOPIC, CORRELATION_DATA, USER_PROPERTY))
-OF_PUBLISH: Final = _FORWARDED | {MESSAGE_EXPIRY, TOPIC_ALIAS}
+OF_PUBLISH: Final = _FORWARDED | {MESSAGE_EXPIRY, TOPIC_ALIAS}  # and no subscription identifier [3.3.4-6]
 OF_ACKNOWLEDGEMENT: Final = frozenset((REASON_STRING, USER_PROPERTY))
 OF_DISCONNECT: Final = OF_ACKNOWLEDGEMENT | {SESSION_EXPIRY}
 _OF_WILL: Final = _FORWARDED | {MESSAGE_EXPIRY, WILL_DELAY}
@@ -116,7 +120,7 @@ class PacketProperties(NamedTuple):
     numbers: dict[int, int]
     """By identifier, the value of a property that is a number, and 0 for any other that is there."""
     forwarded: bytes
-    """The properties of a publication that subscribers get unchanged, encoded."""
+    """The properties of a publication that subscribers get unchanged [3.3.2-4, -15 to -18, -20], encoded."""
 
 
 _NO_PROPERTIES: Final = PacketProperties({}, b"")
@@ -181,7 +185,7 @@ class PacketReader:
         return int.from_bytes(self.take(width))
 
     def packet_id(self) -> int:
-        """Read a packet identifier."""
+        """Read a packet identifier, which is not 0 [2.2.1-3]."""
         if number := int.from_bytes(self.take(2)):
             return number
         raise PacketError(Reason.PROTOCOL_ERROR, "a packet identifier is 0")
@@ -192,11 +196,11 @@ class PacketReader:
         return self.take(int.from_bytes(self._data[self._at - 2 : self._at]))
 
     def text(self) -> str:
-        """Read a string."""
+        """Read a string, which is UTF-8 without U+0000 [1.5.4-1, -2]."""
         return _checked_text(self.binary())
 
     def topic(self) -> bytes:
-        """Read the name of a topic, which has no wildcard."""
+        """Read the name of a topic, which is not empty [4.7.3-1] and has no wildcard [3.3.2-2, -14]."""
         topic = self.binary()
         is_name = _PLAIN_TOPIC(topic) or (_checked_text(topic) and b"+" not in topic and b"#" not in topic)
         if not is_name or len(topic) > TOPIC_BYTES:
@@ -240,7 +244,9 @@ class PacketReader:
                 raise PacketError(Reason.PROTOCOL_ERROR, f"the property {name} cannot be {value}")
             return value
         if name == SUBSCRIPTION_ID:
-            raise PacketError(Reason.NO_SUBSCRIPTION_IDS, "this server has no subscription identifiers")
+            if identifier := self._length():
+                return identifier
+            raise PacketError(Reason.PROTOCOL_ERROR, "a subscription identifier is 0")  # section 3.8.2.1.2
         if name == RESPONSE_TOPIC:
             self.topic()
         elif name in (CORRELATION_DATA, AUTHENTICATION_DATA):
@@ -261,6 +267,8 @@ class WillRequest(NamedTuple):
     properties: bytes
     expiry_s: int | None
     delay_s: int
+    version: int = 0
+    """The version that a retained value of its topic would have had when the connection began."""
 
 
 class ConnectRequest(NamedTuple):
@@ -275,16 +283,43 @@ class ConnectRequest(NamedTuple):
     packet_bytes: int
     """The largest packet that the client takes."""
     will: WillRequest | None
+    user: str | None
     password: bytes | None
+    is_bridge: bool
+
+
+class SubscriptionOptions(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """The options of a subscription (section 3.8.3.1). The stored form is by position."""
+
+    qos: int
+    no_local: bool = False
+    retain_as_published: bool = False
+    retain_handling: int = ALWAYS
+    identifiers: bytes = b""
+    """Its subscription identifier, if it has one, encoded as a property of PUBLISH."""
+
+    @classmethod
+    def decode(cls, byte: int, identifiers: bytes = b"") -> SubscriptionOptions:
+        """Return the options in a byte of SUBSCRIBE. Its reserved bits end up in `retain_handling`."""
+        return cls(byte & 3, bool(byte & 4), bool(byte & 8), byte >> 4, identifiers)
+
+    def merge(self, other: SubscriptionOptions) -> SubscriptionOptions:
+        """Return the options of one delivery for two overlapping subscriptions."""
+        return SubscriptionOptions(
+            max(self.qos, other.qos),  # [3.3.4-2]
+            retain_as_published=self.retain_as_published or other.retain_as_published,
+            retain_handling=min(self.retain_handling, other.retain_handling),
+            identifiers=self.identifiers + other.identifiers,  # [3.3.4-4]
+        )
 
 
 def read_connect(fields: PacketReader) -> ConnectRequest:
     """Read CONNECT, and set `fields.version` as soon as that is known."""
     name = fields.binary()
-    level = fields.number(1)
-    if name not in (b"MQTT", b"MQIsdp"):
+    is_bridge, level = divmod(fields.number(1), BRIDGE_BIT)
+    if name not in (b"MQTT", b"MQIsdp"):  # [3.1.2-1]
         raise PacketError(Reason.PROTOCOL_ERROR, f"the protocol {name[:10]!r} is not MQTT")
-    if name != b"MQTT" or level not in (V3, V5):
+    if name != b"MQTT" or level not in (V3, V5):  # [3.1.2-2]
         raise PacketError(Reason.UNSUPPORTED_VERSION, f"the protocol level is {level}: use MQTT 3.1.1 or 5")
     fields.version = level
     flags = fields.number(1)
@@ -294,12 +329,12 @@ def read_connect(fields: PacketReader) -> ConnectRequest:
     will_retain = bool(flags & 32)
     has_password = flags & 64
     has_user = flags & 128
-    is_wrong_will = will_qos > 2 if has_will else will_qos or will_retain
-    if flags & 1 or is_wrong_will or (level == V3 and has_password and not has_user):
+    is_wrong_will = will_qos > 2 if has_will else will_qos or will_retain  # [3.1.2-11, -12, -13]
+    if flags & 1 or is_wrong_will or (level == V3 and has_password and not has_user):  # [3.1.2-3], [v3 3.1.2-22]
         raise PacketError(Reason.MALFORMED, f"CONNECT cannot have the flags {flags:08b}")
     keep_alive_s = fields.number(2)
     numbers = fields.properties(_OF_CONNECT).numbers
-    if AUTHENTICATION_METHOD in numbers or AUTHENTICATION_DATA in numbers:
+    if AUTHENTICATION_METHOD in numbers or AUTHENTICATION_DATA in numbers:  # [4.12.0-1]
         raise PacketError(Reason.BAD_AUTHENTICATION_METHOD, "this server has no enhanced authentication")
     client = fields.text()
     will = None
@@ -307,33 +342,35 @@ def read_connect(fields: PacketReader) -> ConnectRequest:
         of_will, forwarded = fields.properties(_OF_WILL)
         times = (of_will.get(MESSAGE_EXPIRY), of_will.get(WILL_DELAY, 0))
         will = WillRequest(fields.topic(), fields.binary(), will_qos, will_retain, forwarded, *times)
-    if has_user:
-        fields.text()
+    user = fields.text() if has_user else None
     password = fields.binary() if has_password else None
     fields.end()
-    if len(client.encode()) > TOPIC_BYTES or not (client or is_clean or level == V5):
+    if len(client.encode()) > TOPIC_BYTES or not (client or is_clean or level == V5):  # [3.1.3-6], [v3 3.1.3-8]
         advice = f"use at most {TOPIC_BYTES:,} bytes, and at least one for a persistent session"
         raise PacketError(Reason.CLIENT_ID_INVALID, f"{client[:40]!r} cannot be a client id: {advice}")
-    expiry_s = numbers.get(SESSION_EXPIRY, 0 if is_clean or level == V5 else NEVER)
+    expiry_s = numbers.get(SESSION_EXPIRY, 0 if is_clean or level == V5 else NEVER)  # [v3 3.1.2-4, -6]
     sizes = (numbers.get(RECEIVE_MAXIMUM_ID, 65_535), numbers.get(MAXIMUM_PACKET_SIZE, NEVER))
-    return ConnectRequest(client, is_clean, keep_alive_s, expiry_s, *sizes, will, password)
+    return ConnectRequest(client, is_clean, keep_alive_s, expiry_s, *sizes, will, user, password, bool(is_bridge))
 
 
-def read_filters(fields: PacketReader, *, with_options: bool) -> list[tuple[bytes, int]]:
-    """Read what follows the identifier of SUBSCRIBE or UNSUBSCRIBE: filters, each with its options or with 0."""
-    fields.properties(frozenset((USER_PROPERTY, SUBSCRIPTION_ID) if with_options else (USER_PROPERTY,)))
-    filters: list[tuple[bytes, int]] = []
-    while fields.has_more or not filters:
+def read_filters(fields: PacketReader, *, with_options: bool) -> list[tuple[bytes, SubscriptionOptions]]:
+    """Read what follows the identifier of SUBSCRIBE or UNSUBSCRIBE: filters, each with its options if it has any."""
+    numbers, _ = fields.properties(frozenset((USER_PROPERTY, SUBSCRIPTION_ID) if with_options else (USER_PROPERTY,)))
+    identifier = SUBSCRIPTION_ID.to_bytes() + length(numbers[SUBSCRIPTION_ID]) if SUBSCRIPTION_ID in numbers else b""
+    filters: list[tuple[bytes, SubscriptionOptions]] = []
+    while fields.has_more or not filters:  # [3.8.3-2], [3.10.3-2]
         pattern = fields.text().encode()
-        options = fields.number(1) if with_options else 0
-        if options & QOS_BITS > 2 or options >= (3 << 4 if fields.version == V5 else 4):
-            raise PacketError(Reason.MALFORMED, f"a subscription cannot have the options {options:08b}")
+        byte = fields.number(1) if with_options else 0
+        options = SubscriptionOptions.decode(byte, identifier)
+        has_reserved_bits = options.retain_handling > NOT_AT_ALL if fields.version == V5 else byte != options.qos
+        if options.qos > 2 or has_reserved_bits:  # [3.8.3-5], [v3 3.8.3-4]
+            raise PacketError(Reason.MALFORMED, f"a subscription cannot have the options {byte:08b}")
         filters.append((pattern, options))
     return filters
 
 
 def length(number: int) -> bytes:
-    """Return `number` as a variable byte integer."""
+    """Return `number` as a variable byte integer, in the fewest bytes [1.5.5-1]."""
     if number < 128:
         return number.to_bytes()
     digits = bytearray()

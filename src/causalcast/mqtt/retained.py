@@ -1,4 +1,4 @@
-"""Retained messages: the last value of each topic, the same at all nodes, and how a node gets those that it lacks.
+"""Retained messages are the last value of each topic, the same at all nodes that it reaches.
 
 A publication's version is its node's time of day, but above the version that it replaces. So a wrong clock can decide
 between concurrent values, and never against causality.
@@ -7,168 +7,114 @@ between concurrent values, and never against causality.
 from __future__ import annotations
 
 import time
-from collections import deque
+from itertools import count
 from typing import TYPE_CHECKING, Final
 
 from msgspec.structs import replace
 
-from causalcast.mqtt.filters import FilterTree
-from causalcast.mqtt.limits import DELETIONS, RETAINED_BYTES
-from causalcast.mqtt.messages import (
-    MqttPublication,
-    RetainedCopied,
-    RetainedOffered,
-    RetainedOrdered,
-    RetainedWanted,
-)
-from causalcast.mqtt.packets import QOS_BITS
+from causalcast.mqtt.filters import TopicIndex
+from causalcast.mqtt.limits import DELETIONS
+from causalcast.mqtt.messages import MqttPublication
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Iterable
 
-    from causalcast.mqtt.messages import CopyMessage, TreeAccess
-
-ASK_ALL_S: Final = 5
-"""If no near node has offered retained messages after so long, all nodes are asked."""
-STALLED_COPY_S: Final = 60
-"""A copy of which nothing has come for so long is begun anew."""
-COPY_BYTES: Final = 256 * 1024
-"""About the size of one broadcast of a copy."""
+VERSION_STEP: Final = 1_000
+"""The least step between versions. A will takes a step of 1, and so loses against a concurrent publication."""
 
 
-def _rank(publication: MqttPublication) -> tuple[int, bytes, int, bytes]:
+def rank(publication: MqttPublication) -> tuple[int, bytes, int, bytes]:
     """Return what decides between two values of a topic. The content breaks a tie, in the same way at every node."""
     return publication.version, publication.payload, publication.qos, publication.properties
 
 
-class RetainedMessages:
-    """The retained messages of one node. A deletion is a publication without a payload."""
+def deletion_of(value: MqttPublication) -> MqttPublication:
+    """Return the deletion that has the version of `value`."""
+    return MqttPublication(value.topic, b"", value.qos, value.version, reach=value.reach)
 
-    def __init__(self) -> None:
-        self.by_topic: dict[bytes, MqttPublication] = {}
-        """Values and deletions in the order of their arrival, which is a causal order."""
+
+class RetainedMessages:
+    """The retained messages of one node. A deletion is a publication without a payload [3.3.1-6]."""
+
+    def __init__(self, limit: int) -> None:
         self.size = 0
         """The memory of the values."""
-        self.changed: dict[bytes, None] = {}
+        self._limit = limit
+        self._by_topic: dict[bytes, MqttPublication] = {}
+        """Values and deletions in the order of their arrival, which is a causal order."""
+        self.get = self._by_topic.get
+        self._changed: dict[bytes, None] = {}
         """The topics that have changed since the last save, in the order of their last change."""
         self._deleted: dict[bytes, None] = {}
+        self._arrival: dict[bytes, int] = {}
+        """The topics that have a value, each with its place in that order. `_index` has the same topics."""
+        self._arrivals = count()
+        self._index = TopicIndex()
+
+    def topics(self, reach: str) -> list[bytes]:
+        """Return the topics whose value or deletion has this reach, in causal order."""
+        return [topic for topic, publication in self._by_topic.items() if publication.reach == reach]
 
     def next_version(self, topic: bytes) -> int:
         """Return the version for a publication that is made now."""
-        known = self.by_topic.get(topic)
-        return max(time.time_ns(), 1 if known is None else known.version + 1)
+        known = self.get(topic)
+        return max(time.time_ns(), 1 if known is None else known.version + VERSION_STEP)
+
+    def version_of_will(self, topic: bytes, connected: int, node: str) -> int:
+        """Return the version of a will at `node`, whose connection began at the version `connected`.
+
+        A device retains "online" in Oslo, moves to Rome, and retains "online" there. Oslo notices the dead connection
+        a minute later. If Oslo has Rome's birth message by then, the will keeps its old version. If not, it gets one
+        just above Oslo's "online". Either way Rome's wins. Any other value that the node has is replaced [3.1.2-15].
+        """
+        known = self.get(topic)
+        has_moved = known is not None and known.born_at not in ("", node) and known.version > connected
+        return connected if known is None or has_moved else max(connected, known.version + 1)
 
     def _growth(self, publication: MqttPublication) -> int:
-        known = self.by_topic.get(publication.topic)
+        known = self.get(publication.topic)
         return (publication.memory if publication.payload else 0) - (known.memory if known and known.payload else 0)
 
     def has_room_for(self, publication: MqttPublication, times: int = 1) -> bool:
         """Return whether `publication` takes no further memory, or keeps all within so many `times` the limit."""
         growth = self._growth(publication)
-        return growth <= 0 or self.size + growth <= times * RETAINED_BYTES
-
-    def is_news(self, publication: MqttPublication) -> bool:
-        """Return whether `publication` wins against what its topic has."""
-        known = self.by_topic.get(publication.topic)
-        return known is None or _rank(known) < _rank(publication)
+        return growth <= 0 or self.size + growth <= times * self._limit
 
     def put(self, publication: MqttPublication) -> None:
-        """Make `publication` the value of its topic."""
+        """Make `publication` the value of its topic [3.3.1-5]."""
         topic = publication.topic
         self.size += self._growth(publication)
-        for table in (self.by_topic, self.changed, self._deleted):
+        for table in (self._by_topic, self._changed, self._deleted):
             table.pop(topic, None)
-        self.by_topic[topic] = replace(publication, client="", packet_id=0)
-        self.changed[topic] = None
-        if not publication.payload:
-            self._deleted[topic] = None
+        self._by_topic[topic] = replace(publication, client="", packet_id=0)
+        self._changed[topic] = None
+        if publication.payload:
+            if topic not in self._arrival:
+                self._index.add(topic)
+            self._arrival[topic] = next(self._arrivals)
+            return
+        if self._arrival.pop(topic, None) is not None:
+            self._index.remove(topic)
+        self._deleted[topic] = None
         if len(self._deleted) > DELETIONS:
             oldest = next(iter(self._deleted))
-            del self._deleted[oldest], self.by_topic[oldest]
-            self.changed[oldest] = None
+            del self._deleted[oldest], self._by_topic[oldest]
+            self._changed[oldest] = None
 
-    def delete(self, publication: MqttPublication) -> None:
-        """Give the topic of `publication` no value, as of that version."""
-        self.put(MqttPublication(publication.topic, b"", version=publication.version))
-
-    def expire(self, now: float) -> None:
+    def expire(self) -> None:
         """Delete the values whose time is up, in O(topics)."""
-        for each in [each for each in self.by_topic.values() if each.expires_at is not None and each.expires_at < now]:
-            self.delete(each)
+        for each in [each for each in self._by_topic.values() if each.has_expired]:
+            self.put(deletion_of(each))
 
-    def matching(self, filters: dict[bytes, int]) -> Iterator[tuple[MqttPublication, int]]:
-        """Yield the values that `filters` match, in causal order, each with the highest QoS of these filters."""
-        tree = FilterTree[None]()
-        for pattern, options in filters.items():
-            tree.add(pattern, None, options & QOS_BITS)
-        # Most topics are ruled out by their beginning, which is much cheaper than a match.
-        beginnings = tuple({pattern.partition(b"+")[0].partition(b"#")[0].removesuffix(b"/") for pattern in filters})
-        for topic, publication in self.by_topic.items() if filters else ():
-            if topic.startswith(beginnings) and publication.payload and (found := tree.matches(topic)):
-                yield publication, max(each[None] for each in found)
+    def candidates(self, patterns: Iterable[bytes]) -> list[MqttPublication]:
+        """Return the values that the filters may match, in causal order. See `TopicIndex`."""
+        topics: set[bytes] = set()
+        for pattern in patterns:
+            topics |= self._index.candidates(pattern)
+        return [self._by_topic[topic] for topic in sorted(topics, key=self._arrival.__getitem__)]
 
-
-class RetainedCopier:
-    """Gets the retained messages for a node that is new or has had a gap, and sends them to such nodes.
-
-    The node asks, takes the first offer, and gets a copy from that node alone. The tree keeps broadcasts through
-    outages, so only a copy whose source stops needs another attempt. Every node merges every copy that passes, so it
-    does no harm if the source is itself still waiting for one.
-    """
-
-    def __init__(self, retained: RetainedMessages, tree: TreeAccess) -> None:
-        self.lacks = True
-        """Whether this node has had no complete copy since it was new or had a gap."""
-        self._retained = retained
-        self._tree = tree
-        self._source = ""
-        self._waited_s = 0
-        self._unsent: dict[str, deque[bytes]] = {}
-        """By asker, the topics that are left of its copy."""
-
-    def begin(self) -> None:
-        """Ask for a copy, from the next `tick` on."""
-        self.lacks = True
-        self._source = ""
-        self._waited_s = 0
-
-    def tick(self) -> None:
-        """Go on with asking and sending. Call this once a second."""
-        self._send_copies()
-        if not self.lacks:
-            return
-        is_due = not self._source and self._waited_s in (0, ASK_ALL_S)
-        if not is_due or self._tree.send(RetainedWanted(of_all=self._waited_s > 0)):
-            self._waited_s += 1
-        if self._source and self._waited_s > STALLED_COPY_S:
-            self.begin()
-
-    def receive(self, origin: str, message: CopyMessage) -> None:
-        """Act on a message of another node. The caller merges the publications of a copy."""
-        tree = self._tree
-        match message:
-            case RetainedWanted(of_all) if self._retained.by_topic and (of_all or tree.is_near(origin)):
-                tree.send(RetainedOffered(origin))
-            case RetainedOffered(tree.identity) if self.lacks and not self._source:
-                tree.send(RetainedOrdered(origin))
-                self._source = origin
-                self._waited_s = 0
-            case RetainedOrdered(tree.identity):
-                self._unsent[origin] = deque(self._retained.by_topic)
-                self._send_copies()
-            case RetainedCopied(tree.identity, _, is_last) if origin == self._source:
-                self._waited_s = 0
-                self.lacks = self.lacks and not is_last
-
-    def _send_copies(self) -> None:
-        while self._unsent and self._tree.has_room:
-            asker, topics = next(iter(self._unsent.items()))
-            batch = []
-            size = 0
-            while topics and size < COPY_BYTES:
-                if (publication := self._retained.by_topic.get(topics.popleft())) is not None:
-                    batch.append(publication)
-                    size += publication.memory
-            # After a failure the asker begins anew, since it gets no last part.
-            if not self._tree.send(RetainedCopied(asker, batch, is_last=not topics)) or not topics:
-                del self._unsent[asker]
+    def take_changes(self) -> dict[bytes, MqttPublication | None]:
+        """Return what has changed since the last call."""
+        changes = {topic: self.get(topic) for topic in self._changed}
+        self._changed.clear()
+        return changes

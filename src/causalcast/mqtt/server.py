@@ -6,36 +6,50 @@ delivered only after its round too: a client that had got a message which its no
 ahead of that message. From then on it goes out as fast as the client takes it.
 
 The group is opened with `redeliver`. About once a second the state is saved, and the events so far are declared done.
-After a crash the journal hands over the others again, the node's own publications among them.
+After a crash the journal hands over the others again, the node's own publications among them. A `SaveMark` follows
+each `done`, so the latest one comes again too, and shows whether the file is older than the journal.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
+import itertools
 import logging
 from collections import Counter
 from typing import TYPE_CHECKING, Final
 
-from causalcast import Delivered, EvictedError, GroupClosedError, JournalError, MembershipChanged, NoRoomError
+from causalcast import (
+    Delivered,
+    EvictedError,
+    GroupClosedError,
+    JournalError,
+    MembershipChanged,
+    NoRoomError,
+    member_name,
+)
 from causalcast.mqtt import messages
 from causalcast.mqtt.broker import MqttBroker
 from causalcast.mqtt.limits import MESSAGE_OVERHEAD, SAVE_BYTES, UNSAVED_BYTES
 from causalcast.mqtt.listener import MqttListener
+from causalcast.mqtt.messages import ALL, HERE, REACHES, UP, SaveMark
 from causalcast.mqtt.storage import MqttStorage, MqttStorageError, file_beside
 
 if TYPE_CHECKING:
     from pathlib import Path
 
     from causalcast import Event, Group
-    from causalcast.mqtt.listener import MqttAccess
+    from causalcast.mqtt.access import MqttAccess
     from causalcast.mqtt.messages import NodeMessage
+    from causalcast.mqtt.settings import MqttSettings
 
 logger = logging.getLogger("causalcast")
 
 TICK_S: Final = 1.0
 LAST_ROUND_S: Final = 5.0
 """How long a node that stops waits for its last round."""
+UPGRADE_WARNING_TICKS: Final = 30
+"""Once in so many ticks, a node logs that its messages wait for an ancestor's upgrade."""
 LINES_PER_TICK: Final = 10
 """The most lines that are logged in a second for one kind of incident. One more line counts the rest."""
 
@@ -43,20 +57,23 @@ LINES_PER_TICK: Final = 10
 class MqttServer:
     """The broker of one node. It is the broker's `TreeAccess`."""
 
-    def __init__(self, group: Group, access: MqttAccess, journal: Path | None) -> None:
+    def __init__(self, group: Group, settings: MqttSettings, access: MqttAccess, journal: Path | None) -> None:
         """`group` has this `journal` and `redeliver`, or neither of them."""
         self.incidents = Counter[str]()
         """By kind, how often `report` was called."""
-        self.broker = MqttBroker(self)
+        self.broker = MqttBroker(self, settings)
         self._work = asyncio.Event()
         """Set when a round is due."""
         self.listener = MqttListener(access, self.broker, self._work.set)
         self.is_serving = asyncio.Event()
         self._group = group
+        self._access = access
         self._journal = journal
         self._storage: MqttStorage
         self._counters: dict[str, int] = {}
-        """By origin, the counter of the last broadcast that the broker has had."""
+        """By origin followed by reach, the counter of the last broadcast that the broker has had."""
+        self._marked = 0
+        """The saves that the journal's latest `SaveMark` counts."""
         self._last_event: Event | None = None
         self._unsaved = 0
         """About the memory of the events and own broadcasts that are not declared done."""
@@ -77,29 +94,37 @@ class MqttServer:
         """The origin of this node's broadcasts."""
         return self._group.identity
 
-    @property
-    def has_room(self) -> bool:
-        """Whether the node takes more publications now."""
-        return not (self._is_saving or self._has_failed) and self._unsaved < UNSAVED_BYTES and self._group.has_room
+    def has_room(self, reach: str) -> bool:
+        """Return whether the node takes more publications of this reach now. Local ones wait for no link."""
+        is_able = not (self._is_saving or self._has_failed) and self._unsaved < UNSAVED_BYTES
+        return is_able and (reach == HERE or self._group.has_room)
+
+    def is_stranded(self) -> bool:
+        """Return whether the node can keep no more for others, and is cut off, perhaps with the nodes below it."""
+        group = self._group
+        is_root = "." not in group.name
+        return not (
+            group.has_room or any(is_root or not each.startswith(f"{group.name}.") for each in group.reachable())
+        )
 
     def is_near(self, identity: str) -> bool:
         """Return whether that node is one of the near ones."""
         return identity in self._group.members
 
-    def send(self, message: NodeMessage) -> bool:
+    def send(self, message: NodeMessage, reach: str = ALL) -> bool:
         """Broadcast `message`, even without room. Returns false, and does nothing, if it cannot be written down."""
         group = self._group
         payload = messages.encode(message)
         try:
             try:
-                tag = group.send(payload)
+                tag = group.send(payload, reach)
             except NoRoomError:
                 with group.beyond_room():
-                    tag = group.send(payload)
+                    tag = group.send(payload, reach)
         except (JournalError, NoRoomError, EvictedError, GroupClosedError):
             self._has_failed = True  # the group has logged why
             return False
-        self._follow(tag.origin, tag.counter, len(payload))
+        self._follow(tag.origin + reach, tag.counter, len(payload))
         return True
 
     def report(self, kind: str, text: str) -> None:
@@ -113,15 +138,16 @@ class MqttServer:
 
     async def run(self) -> None:
         """Serve until cancelled, or until the member has ended. Raises `MqttListenError` and `MqttStorageError`."""
-        self._storage = MqttStorage(None if self._journal is None else file_beside(self._journal), self.broker)
+        self._storage = MqttStorage(None if self._journal is None else file_beside(self._journal), self.broker.restore)
+        self.broker.enforce(self._access.acl)
         with contextlib.closing(self._storage), contextlib.suppress(EvictedError, GroupClosedError, StopAsyncIteration):
             await self._recover()
             await self.listener.start()
             self.is_serving.set()
             if self._journal is None:
                 logger.warning("%s: MQTT: without --journal, a restart loses acknowledged messages", self._group.name)
-            rounds = asyncio.create_task(self._make_rounds())
-            tasks = [rounds, asyncio.create_task(self._take_events()), asyncio.create_task(self._tick())]
+            work = (self._make_rounds(), self._take_events(), self._tick(), self._watch_files())
+            tasks = [asyncio.create_task(each) for each in work]
             try:
                 done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
                 await done.pop()
@@ -131,16 +157,34 @@ class MqttServer:
     async def _recover(self) -> None:
         """Bring the saved state up to date, before any client can publish."""
         group = self._group
-        node = self._storage.node
+        node = self.broker.node
         self._counters = node.counters
         if (node.group, node.identity) != (group.id, group.identity):
             self._counters.clear()
-            self.broker.missed("the node has started without its journal")
+            self.broker.missed("the node has started without its journal", is_file_wrong=True)
         node.group = group.id
         node.identity = group.identity
         for _ in range(group.untaken):
             self._take(await anext(group))
+        if self._marked > node.saves:
+            logger.warning("%s: MQTT: %s.mqtt is older than the journal", group.name, self._journal)
+            self._counters.clear()
+            self.broker.missed("the file of the sessions is older than the journal", is_file_wrong=True)
+            node.saves = self._marked
+        self._mark()  # its counter shows whether the journal is older than the file
+        if not node.saves and group.identity in self._counters:  # 0.5.0 wrote no marks, so another counter must tell
+            self.send(messages.RetainedOffered(""))
+        if len(group.members) == 1:
+            node.lacks_retained = False
+        if any(reach == UP for _, reach in self.broker.settings.reaches):
+            group.subscribe(UP)  # raises `TopicError` if this node cannot send up
         self.broker.resume()
+
+    def _mark(self) -> None:
+        unsaved = self._unsaved
+        self._marked = self.broker.node.saves
+        self.send(SaveMark(self._marked), HERE)
+        self._unsaved = unsaved  # or each save would make another one due
 
     async def _stop(self, tasks: list[asyncio.Task[None]]) -> None:
         """End all connections, which publishes their wills, and let the first of `tasks` make a last round."""
@@ -157,16 +201,27 @@ class MqttServer:
                 connection.transport.abort()
             await asyncio.gather(*tasks, return_exceptions=True)
 
-    async def _tick(self) -> None:
+    async def _watch_files(self) -> None:
         while True:
+            await asyncio.sleep(TICK_S)
+            await self.listener.refresh()
+
+    async def _tick(self) -> None:
+        group = self._group
+        for ticks in itertools.count(1):
             self._has_failed = False
+            near = {member_name(each) for each in group.members.names} - {group.name}
+            self.broker.show_links(near, {member_name(each) for each in group.reachable()})
+            if ticks % UPGRADE_WARNING_TICKS == 0 and "upgraded" in (waiting := group.status().waiting):
+                logger.warning("%s: MQTT: waits for %s", group.name, waiting)
             self.listener.tick()
             self.broker.tick()
             for kind, count in self._lines.items():
                 if count > LINES_PER_TICK:
                     logger.warning("%s: MQTT: and %d more (%s)", self._group.name, count - LINES_PER_TICK, kind)
             self._lines.clear()
-            self._is_save_due = bool(self._unsaved or self.broker.ledger.changed or self.broker.retained.changed)
+            is_unmarked = self.broker.node.saves > self._marked
+            self._is_save_due = bool(self._unsaved or self.broker.ledger.changed or is_unmarked)
             self._work.set()
             await asyncio.sleep(TICK_S)
 
@@ -182,21 +237,26 @@ class MqttServer:
 
     def _take(self, event: Event) -> None:
         self._last_event = event
-        if isinstance(event, Delivered) and not event.message.topic:
+        if isinstance(event, Delivered) and event.message.topic in REACHES:
             tag = event.message.tag
+            source = tag.origin + event.message.topic
             # The last run may have ended between a save and `done`.
-            if event.again and tag.counter <= self._counters.get(tag.origin, 0):
+            if event.again and tag.counter <= self._counters.get(source, 0):
                 self._unsaved += MESSAGE_OVERHEAD
                 return
-            self._follow(tag.origin, tag.counter, len(event.message.payload))
-            if (message := messages.decode(event.message.payload)) is not None:
+            self._follow(source, tag.counter, len(event.message.payload))
+            message = messages.decode(event.message.payload)
+            if isinstance(message, SaveMark):
+                self._marked = message.saves
+            elif message is not None:
                 self.broker.receive(tag.origin, message, again=event.again)
             return
         self._unsaved += MESSAGE_OVERHEAD
-        for gap in event.missed if isinstance(event, MembershipChanged) else ():
-            if not gap.topic and gap.last > self._counters.get(gap.origin, 0):
-                self._counters[gap.origin] = gap.last
-                self.broker.missed(f"the node has missed messages of {gap.origin}")
+        if isinstance(event, MembershipChanged):
+            for gap in event.missed:
+                if gap.topic in REACHES and gap.last > self._counters.get(gap.origin + gap.topic, 0):
+                    self._counters[gap.origin + gap.topic] = gap.last
+                    self.broker.missed(f"the node has missed messages of {gap.origin}")
 
     def _follow(self, origin: str, counter: int, size: int) -> None:
         """Note a broadcast. If it is not the next one of its origin, the file and the journal do not fit together."""
@@ -206,7 +266,11 @@ class MqttServer:
         if self._unsaved >= SAVE_BYTES:
             self._work.set()
         if counter != expected:
-            self.broker.missed(f"the saved state expects message {expected} of {origin}, and the journal has {counter}")
+            why = f"the saved state expects message {expected} of {origin}, and the journal has {counter}"
+            is_starting = not self.is_serving.is_set()
+            if is_starting:
+                self._counters.clear()  # or each further origin would end the sessions again
+            self.broker.missed(why, is_file_wrong=is_starting)
 
     # ------------------------------------------------------------------ what goes to the clients
 
@@ -221,21 +285,25 @@ class MqttServer:
             self._work.clear()
             scheduled = listener.scheduled
             listener.scheduled = []
-            output = [(connection, connection.output()) for connection in scheduled]
             ledger.round += 1
-            await self._secure(is_periodic=self._is_save_due or is_last or self._unsaved >= SAVE_BYTES)
+            output = [(connection, connection.output()) for connection in scheduled]
+            is_periodic = self._is_save_due or is_last or self._unsaved >= SAVE_BYTES
+            await self._secure(is_periodic=is_periodic)
             ledger.secured += 1
             for connection, made in output:
                 connection.write(*made)
-            if listener.waiting and self._resuming is None and not self._is_ending:
-                self._resuming = asyncio.create_task(self._resume_publishers())
+            if listener.waiting and not self._is_ending:
+                # At a stranded node QoS 0 needs no room. The event that tells of the cut causes a periodic save.
+                listener.resume(everybody=is_periodic and self.is_stranded())
+                if self._resuming is None and not self._group.has_room:
+                    self._resuming = asyncio.create_task(self._wait_for_room())
 
     async def _secure(self, *, is_periodic: bool) -> None:
         """Wait until all that has happened so far survives a crash. A periodic save lets the journal forget it."""
         unsaved = self._unsaved
         last_event = self._last_event
         if is_periodic or self.broker.ledger.is_urgent:
-            self._storage.collect()
+            self._storage.add(self.broker.take_changes())
         self._is_save_due = False
         self._is_saving = is_periodic
         while True:
@@ -254,14 +322,11 @@ class MqttServer:
             self._unsaved -= unsaved
             if self._journal is not None and (not self._unsaved or last_event is not None):
                 self._group.done(last_event if self._unsaved else None)
+            self._mark()
             self._saved.set()
 
-    async def _resume_publishers(self) -> None:
+    async def _wait_for_room(self) -> None:
         with contextlib.suppress(EvictedError, GroupClosedError):
             await self._group.wait_for_room()
             self._resuming = None
-            if self.has_room:
-                waiting = self.listener.waiting
-                self.listener.waiting = {}
-                for connection in waiting:
-                    connection.go_on()
+            self._work.set()

@@ -1,6 +1,6 @@
 """A session is what a node keeps for one client id: subscriptions, and the deliveries that are not acknowledged.
 
-A session has one queue for all topics and all QoS, so its client gets messages in the node's causal order.
+A session has one queue for all topics and all QoS, so its client gets messages in the node's causal order [4.6.0-5].
 
 The packet identifier of a delivery follows from its position among the session's deliveries. After a crash the node
 repeats the publications since its last save, and so arrives at the same identifiers. That is why a PUBLISH with QoS 2
@@ -12,23 +12,26 @@ from __future__ import annotations
 import math
 import time
 from collections import deque
-from itertools import islice
-from typing import TYPE_CHECKING, Final, Protocol
+from itertools import chain, count, islice, takewhile
+from typing import TYPE_CHECKING, Protocol
 
 import msgspec
 
 from causalcast.mqtt import packets
-from causalcast.mqtt.limits import DELIVERY_OVERHEAD, WINDOW, WRITE_BYTES
+from causalcast.mqtt.acl import READ
+from causalcast.mqtt.limits import DELIVERY_OVERHEAD, PACKET_IDS, WRITE_BYTES
 from causalcast.mqtt.messages import MqttPublication
 from causalcast.mqtt.packets import PUBACK, PUBREC, PUBREL, V5
+from causalcast.mqtt.records import SavedDelivery, SavedSession
 
 if TYPE_CHECKING:
+    from causalcast.mqtt.acl import TopicRights
     from causalcast.mqtt.messages import TreeAccess
-    from causalcast.mqtt.packets import PacketError, WillRequest
+    from causalcast.mqtt.packets import PacketError, SubscriptionOptions, WillRequest
+    from causalcast.mqtt.records import BrokerRecords
 
 UNSENT, SENT, RELEASED, FINISHED = range(4)
 """The stages of a delivery. One with QoS 2 is *released* once the client has confirmed it with PUBREC."""
-PACKET_IDS: Final = 65_535
 
 
 class SharedMessage(msgspec.Struct, gc=False):
@@ -52,7 +55,13 @@ class MqttDelivery(msgspec.Struct, gc=False):
     retain: bool
     position: int
     """Its number among the session's deliveries with QoS 1 or 2, from 1 on. It is 0 with QoS 0."""
+    identifiers: bytes
     stage: int = UNSENT
+
+    def record(self) -> SavedDelivery | None:
+        """Return what the storage keeps of it, which is nothing once it is finished."""
+        saved = SavedDelivery(self.message.row, self.qos, self.retain, self.stage, self.identifiers)
+        return None if self.stage == FINISHED else saved
 
 
 class SessionClient(Protocol):
@@ -83,6 +92,35 @@ class SessionLedger:
         """The saved messages that no delivery has any more."""
         self.is_urgent = False
         """Whether a reply has been made that must not leave before the next save."""
+        self.rows = count(1)
+        """Makes the keys of sessions and messages."""
+
+    def restore(self, records: BrokerRecords) -> dict[int, MqttSession]:
+        """Return the saved sessions by key, with their deliveries but without their subscriptions."""
+        sessions = {}
+        for row, saved in records.sessions.items():
+            assert saved is not None
+            sessions[row] = MqttSession(saved.name, self)
+            for name in saved.__struct_fields__:
+                setattr(sessions[row], name, getattr(saved, name))
+            sessions[row].row = row
+            sessions[row].saved_to = saved.position
+        messages = {row: SharedMessage(each, each.memory, row=row) for row, each in records.messages.items() if each}
+        for (row, position), delivery in records.deliveries.items():
+            assert delivery is not None
+            message, qos, retain, stage, identifiers = delivery
+            sessions[row].append(MqttDelivery(messages[message], qos, bool(retain), position, identifiers, stage))
+        self.rows = count(max(chain(sessions, messages), default=0) + 1)
+        return sessions
+
+    def take_changes(self, records: BrokerRecords) -> None:
+        """Add to `records` what has changed since the last call."""
+        for session in self.changed:
+            session.take_changes(records)
+        records.messages.update(dict.fromkeys(self.freed_rows))
+        self.changed.clear()
+        self.freed_rows.clear()
+        self.is_urgent = False
 
 
 class MqttSession:
@@ -94,13 +132,19 @@ class MqttSession:
     def __init__(self, name: str, ledger: SessionLedger) -> None:
         self.name = name
         """The client id."""
+        self.user: str | None = None
+        """Its owner: empty for an anonymous client, and `None` if the node knew no users when it last connected."""
+        self.rights: TopicRights | None = None
+        """What the ACL allows it, if there is one."""
         self.client: SessionClient | None = None
         self.expiry_s = 0
-        """How long the session outlives a connection. It is *persistent*, and saved, if that is above 0."""
+        """How long the session outlives a connection. It is *persistent*, and saved, if that is above 0 [3.1.2-23]."""
         self.left_at: float | None = None
         """The time of day at which the last connection ended, while there is none."""
         self.will: WillRequest | None = None
-        self.subscriptions: dict[bytes, int] = {}
+        self.subscriptions: dict[bytes, SubscriptionOptions] = {}
+        self.changed_filters: set[bytes] = set()
+        """The filters whose subscriptions have changed since the session was last saved."""
         self.has_no_local = False
         """Whether a subscription has, or had, the option No Local."""
         self.received: set[int] = set()
@@ -128,13 +172,37 @@ class MqttSession:
             self._ledger.changed[self] = None
             self._ledger.is_urgent |= urgent
 
-    def add(self, message: SharedMessage, qos: int, *, retain: bool) -> None:
-        """Queue a delivery."""
+    def take_changes(self, records: BrokerRecords) -> None:
+        """Add to `records` what has changed since the last call, in time linear in that."""
+        if self.expiry_s:
+            patterns = self.changed_filters if self.row else self.subscriptions
+            self.row = self.row or next(self._ledger.rows)
+            records.sessions[self.row] = SavedSession(*(getattr(self, name) for name in SavedSession.__struct_fields__))
+            records.subscriptions |= {(self.row, pattern): self.subscriptions.get(pattern) for pattern in patterns}
+            latest = (each for each in chain(reversed(self.queue), reversed(self.flying.values())) if each.qos)
+            for delivery in chain(self.advanced, takewhile(lambda each: each.position > self.saved_to, latest)):
+                if not delivery.message.row:
+                    delivery.message.row = next(self._ledger.rows)
+                    records.messages[delivery.message.row] = delivery.message.publication
+                records.deliveries[self.row, delivery.position] = delivery.record()
+            self.saved_to = self.position
+        elif self.row:
+            records.sessions[self.row] = None
+            self.row = 0
+            self.saved_to = 0
+        self.advanced.clear()
+        self.changed_filters.clear()
+
+    def add(self, message: SharedMessage, qos: int, identifiers: bytes, *, retain: bool) -> None:
+        """Queue a delivery, if the ACL allows it. It takes a position anyway, since a restart may find another ACL."""
         if qos:
             self.position += 1
             if self.expiry_s:
                 self._ledger.changed[self] = None
-        self.append(MqttDelivery(message, qos, retain, self.position if qos else 0))
+        # A session without an owner keeps all, and `output` decides once its client has named a user.
+        if self.rights is not None and self.user is not None and not self.rights.allow(READ, message.publication.topic):
+            return
+        self.append(MqttDelivery(message, qos, retain, self.position if qos else 0, identifiers))
         if self.client is not None:
             self.client.wake()
 
@@ -163,7 +231,7 @@ class MqttSession:
             self.touch()
 
     def detach(self, now: float) -> None:
-        """Go on without a client: what is not acknowledged will be sent again, and what has QoS 0 is dropped."""
+        """Go on without a client: what is not acknowledged will be sent again [4.4.0-1], and QoS 0 is dropped."""
         self.client = None
         self.left_at = now
         waiting = self.queue
@@ -179,9 +247,9 @@ class MqttSession:
                 self._finish(delivery)
         self.touch()
 
-    def assume_sent(self) -> None:
+    def assume_sent(self, window: int) -> None:
         """After a restart, treat as sent the deliveries that may have been on their way."""
-        for delivery in islice(self.queue, WINDOW):
+        for delivery in islice(self.queue, window):
             delivery.stage = max(delivery.stage, SENT)
 
     def clear(self) -> None:
@@ -202,8 +270,8 @@ class MqttSession:
             return False
         if kind == PUBREC and delivery.stage == SENT:
             self._unreleased -= 1
-            if not is_refusal:
-                # After PUBREL the client would take a second PUBLISH for a new message.
+            if not is_refusal:  # [4.4.0-2]
+                # After PUBREL the client would take a second PUBLISH for a new message [4.3.3-6].
                 self._advance(delivery, RELEASED)
                 self.touch(urgent=True)
                 return True
@@ -227,14 +295,19 @@ class MqttSession:
             # Many clients hand over a message with QoS 2 only at its PUBREL, so nothing else may pass it before that.
             if self._unreleased and delivery.qos < 2:
                 break
-            if delivery.qos and (len(flying) >= client.window or packet_id in flying):
+            if delivery.qos and (len(flying) >= client.window or packet_id in flying):  # [3.3.4-9], [2.2.1-4]
                 break
             queue.popleft()
+            if self.rights is not None and not self.rights.allow(READ, delivery.message.publication.topic):
+                if delivery.qos < 2 or delivery.stage == UNSENT:
+                    self._finish(delivery)
+                    continue
+                self._advance(delivery, RELEASED)  # the client may hold its identifier, which only PUBREL frees
             if delivery.stage == RELEASED:
                 data = packets.acknowledgement(PUBREL, packet_id)
             else:
                 data = _publish_packet(delivery, packet_id, client.version)
-            if len(data) > client.packet_bytes:
+            if len(data) > client.packet_bytes:  # [3.1.2-24, -25]
                 tree.report("dropped", f"drops a message of {len(data):,} bytes, more than {self.name!r} takes")
             elif data:
                 made.append(data)
@@ -249,20 +322,19 @@ class MqttSession:
 
 
 def _publish_packet(delivery: MqttDelivery, packet_id: int, version: int) -> bytes:
-    """Return the PUBLISH packet of a delivery. It is empty if the message has expired."""
+    """Return the PUBLISH packet of a delivery. It is empty if the message has expired [3.3.2-5, -6]."""
     publication = delivery.message.publication
     properties = publication.properties
     if publication.expires_at is not None:
         left_s = publication.expires_at - time.time()
-        # A client that may have a message with QoS 2 keeps its identifier until the exchange is complete.
+        # Departing from [4.4.0-1], QoS 1 is not sent again once expired: after a crash `SENT` is only a guess.
+        # A client that may have a message with QoS 2 keeps its identifier until the exchange is complete [4.3.3-7].
         if left_s < 0 and (delivery.stage == UNSENT or delivery.qos < 2):
             return b""
         properties += packets.number_property(packets.MESSAGE_EXPIRY, math.ceil(min(max(left_s, 0), packets.NEVER)))
     topic = publication.topic
-    head = len(topic).to_bytes(2) + topic
-    if delivery.qos:
-        head += packet_id.to_bytes(2)
-    if version == V5:
-        head += packets.with_length(properties)
-    first = packets.PUBLISH << 4 | (delivery.stage == SENT) << 3 | delivery.qos << 1 | delivery.retain
-    return first.to_bytes() + packets.length(len(head) + len(publication.payload)) + head + publication.payload
+    number = packet_id.to_bytes(2) if delivery.qos else b""
+    block = packets.with_length(properties + delivery.identifiers) if version == V5 else b""  # [3.3.4-3]
+    body = b"".join((len(topic).to_bytes(2), topic, number, block, publication.payload))
+    first = packets.PUBLISH << 4 | (delivery.stage == SENT) << 3 | delivery.qos << 1 | delivery.retain  # [3.3.1-1, -3]
+    return first.to_bytes() + packets.length(len(body)) + body

@@ -12,24 +12,21 @@ import contextlib
 import os
 import sqlite3
 from concurrent.futures import ThreadPoolExecutor
-from itertools import chain, count
 from typing import TYPE_CHECKING, Final, TypeAlias
 
 import msgspec
 
 from causalcast import CausalcastError
 from causalcast.mqtt.messages import MqttPublication, encode
-from causalcast.mqtt.packets import WillRequest
-from causalcast.mqtt.sessions import FINISHED, MqttDelivery, MqttSession, SharedMessage
+from causalcast.mqtt.packets import SubscriptionOptions
+from causalcast.mqtt.records import BrokerRecords, SavedDelivery, SavedNode, SavedSession
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Callable, Iterator
     from pathlib import Path
 
-    from causalcast.mqtt.broker import MqttBroker
-
-FORMAT: Final = 1
-_TABLES: Final = f"""
+FORMAT: Final = 2
+_TABLES: Final = """
     BEGIN;
     CREATE TABLE node (one INTEGER PRIMARY KEY, state BLOB);
     CREATE TABLE sessions (session INTEGER PRIMARY KEY, state BLOB);
@@ -37,10 +34,11 @@ _TABLES: Final = f"""
     CREATE TABLE deliveries (session, position, message, qos, retain, stage, PRIMARY KEY (session, position))
         WITHOUT ROWID;
     CREATE TABLE retained (topic BLOB UNIQUE, publication BLOB);
-    PRAGMA user_version = {FORMAT};
+    PRAGMA user_version = 1;
     COMMIT;
 """
-"""The order of `retained` is that of its row ids."""
+"""The tables of format 1, with which every file begins. The order of `retained` is that of its row ids."""
+_PRAGMAS: Final = "locking_mode = EXCLUSIVE", "synchronous = FULL", "journal_mode = WAL", "fullfsync = ON"
 
 Statement: TypeAlias = tuple[str, tuple[object, ...]]
 
@@ -51,28 +49,6 @@ class MqttStorageError(CausalcastError):
     """The file of a broker's sessions cannot be read or written."""
 
 
-class SavedNode(msgspec.Struct):
-    """Which node has written the file, and how far it was."""
-
-    group: str = ""
-    identity: str = ""
-    counters: dict[str, int] = {}
-    """By origin, the counter of the last broadcast whose effects are saved."""
-    lacks_retained: bool = True
-
-
-class SavedSession(msgspec.Struct, array_like=True):
-    """The attributes of an `MqttSession` that are saved, without its deliveries."""
-
-    name: str
-    expiry_s: int
-    left_at: float | None
-    will: WillRequest | None
-    subscriptions: dict[bytes, int]
-    received: set[int]
-    position: int
-
-
 def file_beside(journal: Path) -> Path:
     """Return the path of the broker's file for a node with this journal."""
     return journal.parent / f"{journal.name}.mqtt"
@@ -81,16 +57,12 @@ def file_beside(journal: Path) -> Path:
 class MqttStorage:
     """An open file. The lock on the journal keeps other processes from it."""
 
-    def __init__(self, path: Path | None, broker: MqttBroker) -> None:
-        """Open or create the file, and put what it has into the empty `broker`. Raises `MqttStorageError`.
+    def __init__(self, path: Path | None, restore: Callable[[BrokerRecords], None]) -> None:
+        """Open or create the file, and give its records to `restore`. Raises `MqttStorageError`.
 
         Without a `path` nothing is kept.
         """
-        self.node = SavedNode()
         self._path = path
-        self._broker = broker
-        self._rows = count(1)
-        """Makes the keys of sessions and messages."""
         self._unwritten: list[Statement] = []
         self._database: sqlite3.Connection | None = None
         self._thread = ThreadPoolExecutor(1, "causalcast mqtt")
@@ -99,111 +71,35 @@ class MqttStorage:
         try:
             os.close(os.open(path, os.O_RDWR | os.O_CREAT, 0o600))
             self._database = sqlite3.connect(path, check_same_thread=False)
-            self._load(self._database)
+            self._prepare(self._database)
+            restore(_read(self._database))
         except (OSError, sqlite3.Error, ValueError, LookupError, TypeError) as error:
             self._close()
             advice = "repair its disk, or move it away to begin without sessions"
             raise MqttStorageError(f"{path} cannot be opened: {error}; {advice}") from error
 
-    def _load(self, database: sqlite3.Connection) -> None:
+    def _prepare(self, database: sqlite3.Connection) -> None:
         [(version,)] = database.execute("PRAGMA user_version")
         if version > FORMAT:
             self._close()
             raise MqttStorageError(f"{self._path} has the format {version}, above {FORMAT}: upgrade causalcast")
-        database.executescript(
-            "PRAGMA locking_mode = EXCLUSIVE; PRAGMA journal_mode = WAL; PRAGMA synchronous = FULL; "
-            "PRAGMA fullfsync = ON; PRAGMA journal_size_limit = 4194304;"
-        )
+        for setting in (*_PRAGMAS, "journal_size_limit = 4194304"):
+            database.execute(f"PRAGMA {setting}").close()
         if not version:
             database.executescript(_TABLES)
         with database:
+            database.execute("BEGIN")
             database.execute("DELETE FROM messages WHERE message NOT IN (SELECT message FROM deliveries)")
-        broker = self._broker
-        for (state,) in database.execute("SELECT state FROM node"):
-            self.node = msgspec.msgpack.decode(state, type=SavedNode)
-        broker.copier.lacks = self.node.lacks_retained
-        for (data,) in database.execute("SELECT publication FROM retained ORDER BY rowid"):
-            broker.retained.put(_decode_publication(data))
-        broker.retained.changed.clear()
-        sessions = {row: self._session(row, state) for row, state in database.execute("SELECT * FROM sessions")}
-        messages = {}
-        for row, data in database.execute("SELECT * FROM messages"):
-            publication = _decode_publication(data)
-            messages[row] = SharedMessage(publication, publication.memory, row=row)
-        for row, position, message, qos, retain, stage in database.execute("SELECT * FROM deliveries ORDER BY 1, 2"):
-            sessions[row].append(MqttDelivery(messages[message], qos, bool(retain), position, stage))
-        self._rows = count(max(chain(sessions, messages), default=0) + 1)
+            if version < FORMAT:
+                _upgrade(database)
 
-    def _session(self, row: int, state: bytes) -> MqttSession:
-        saved = msgspec.msgpack.decode(state, type=SavedSession)
-        session = MqttSession(saved.name, self._broker.ledger)
-        for name in saved.__struct_fields__:
-            if name != "subscriptions":
-                setattr(session, name, getattr(saved, name))
-        session.row = row
-        session.saved_to = saved.position
-        self._broker.sessions[saved.name] = session
-        for pattern, options in saved.subscriptions.items():
-            self._broker.add_subscription(session, pattern, options)
-        return session
-
-    def collect(self) -> None:
-        """Note all changes up to this instant, for the next `write`."""
-        ledger = self._broker.ledger
-        retained = self._broker.retained
+    def add(self, changes: BrokerRecords) -> None:
+        """Encode `changes` now, for the next `write`."""
         if self._database is not None:
-            self._unwritten += self._changes()
-        ledger.changed.clear()
-        ledger.freed_rows.clear()
-        ledger.is_urgent = False
-        retained.changed.clear()
-
-    def _changes(self) -> Iterator[Statement]:
-        broker = self._broker
-        self.node.lacks_retained = broker.copier.lacks
-        yield "REPLACE INTO node VALUES (1, ?)", (encode(self.node),)
-        for session in broker.ledger.changed:
-            if session.expiry_s:
-                yield from self._changes_of(session)
-            elif session.row:
-                yield "DELETE FROM sessions WHERE session = ?", (session.row,)
-                yield "DELETE FROM deliveries WHERE session = ?", (session.row,)
-                session.row = 0
-                session.saved_to = 0
-            session.advanced.clear()
-        for row in broker.ledger.freed_rows:
-            yield "DELETE FROM messages WHERE message = ?", (row,)
-        for topic in broker.retained.changed:
-            if (publication := broker.retained.by_topic.get(topic)) is None:
-                yield "DELETE FROM retained WHERE topic = ?", (topic,)
-            else:
-                yield "REPLACE INTO retained VALUES (?, ?)", (topic, encode(publication))
-
-    def _changes_of(self, session: MqttSession) -> Iterator[Statement]:
-        session.row = session.row or next(self._rows)
-        saved = SavedSession(*(getattr(session, name) for name in SavedSession.__struct_fields__))
-        yield "REPLACE INTO sessions VALUES (?, ?)", (session.row, encode(saved))
-        for delivery in session.advanced:
-            key = (session.row, delivery.position)
-            if delivery.stage == FINISHED:
-                yield "DELETE FROM deliveries WHERE session = ? AND position = ?", key
-            else:
-                yield "UPDATE deliveries SET stage = ? WHERE session = ? AND position = ?", (delivery.stage, *key)
-        for delivery in chain(reversed(session.queue), reversed(session.flying.values())):
-            if not delivery.qos:
-                continue
-            if delivery.position <= session.saved_to:
-                break
-            message = delivery.message
-            if not message.row:
-                message.row = next(self._rows)
-                yield "INSERT INTO messages VALUES (?, ?)", (message.row, encode(message.publication))
-            values = (session.row, delivery.position, message.row, delivery.qos, delivery.retain, delivery.stage)
-            yield "INSERT INTO deliveries VALUES (?, ?, ?, ?, ?, ?)", values
-        session.saved_to = session.position
+            self._unwritten += _statements(changes)
 
     async def write(self) -> None:
-        """Bring all that was collected to the disk. Raises `MqttStorageError`; the next call then tries again."""
+        """Bring all that was added to the disk. Raises `MqttStorageError`; the next call then tries again."""
         if self._unwritten:
             await asyncio.get_running_loop().run_in_executor(self._thread, self._write, self._unwritten)
             self._unwritten = []
@@ -219,10 +115,67 @@ class MqttStorage:
 
     def close(self) -> None:
         """Close the file once a write that is under way has ended. This does not wait for that."""
-        self._thread.submit(self._close)
+        asyncio.get_running_loop().run_in_executor(self._thread, self._close)
         self._thread.shutdown(wait=False)
 
     def _close(self) -> None:
         if self._database is not None:
             with contextlib.suppress(sqlite3.Error):
                 self._database.close()
+
+
+def _upgrade(database: sqlite3.Connection) -> None:
+    """Turn format 1 into 2. There a session's record had its subscriptions, so each save wrote them all."""
+    database.execute("CREATE TABLE subscriptions (session, filter, options, PRIMARY KEY (session, filter))")
+    database.execute("ALTER TABLE deliveries ADD COLUMN identifiers DEFAULT x''")
+    for row, state in database.execute("SELECT * FROM sessions").fetchall():
+        *head, subscriptions, received, position = msgspec.msgpack.decode(state)
+        database.execute("REPLACE INTO sessions VALUES (?, ?)", (row, encode((*head, received, position))))
+        for pattern, byte in dict(subscriptions).items():
+            options = encode(SubscriptionOptions.decode(byte))
+            database.execute("INSERT INTO subscriptions VALUES (?, ?, ?)", (row, pattern, options))
+    database.execute("PRAGMA user_version = 2")
+
+
+def _read(database: sqlite3.Connection) -> BrokerRecords:
+    records = BrokerRecords(SavedNode())
+    for (state,) in database.execute("SELECT state FROM node"):
+        records.node = msgspec.msgpack.decode(state, type=SavedNode)
+    for row, state in database.execute("SELECT * FROM sessions"):
+        records.sessions[row] = msgspec.msgpack.decode(state, type=SavedSession)
+    for row, pattern, options in database.execute("SELECT * FROM subscriptions"):
+        records.subscriptions[row, pattern] = msgspec.msgpack.decode(options, type=SubscriptionOptions)
+    for row, position, *delivery in database.execute("SELECT * FROM deliveries ORDER BY 1, 2"):
+        records.deliveries[row, position] = SavedDelivery(*delivery)
+    for row, data in database.execute("SELECT * FROM messages"):
+        records.messages[row] = _decode_publication(data)
+    for topic, data in database.execute("SELECT * FROM retained ORDER BY rowid"):
+        records.retained[topic] = _decode_publication(data)
+    return records
+
+
+def _statements(changes: BrokerRecords) -> Iterator[Statement]:
+    yield "REPLACE INTO node VALUES (1, ?)", (encode(changes.node),)
+    for row, session in changes.sessions.items():
+        yield _change("sessions", session, session=row)
+        if session is None:
+            yield _change("subscriptions", None, session=row)
+            yield _change("deliveries", None, session=row)
+    for (row, pattern), options in changes.subscriptions.items():
+        yield _change("subscriptions", options, session=row, filter=pattern)
+    for key, delivery in changes.deliveries.items():
+        if delivery is None:
+            yield "DELETE FROM deliveries WHERE session = ? AND position = ?", key
+        else:
+            yield "REPLACE INTO deliveries VALUES (?, ?, ?, ?, ?, ?, ?)", (*key, *delivery)
+    for row, publication in changes.messages.items():
+        yield _change("messages", publication, message=row)
+    for topic, publication in changes.retained.items():
+        yield _change("retained", publication, topic=topic)
+
+
+def _change(table: str, record: object, **key: object) -> Statement:
+    """Return the statement that stores `record` under the columns `key`, or deletes what is there."""
+    if record is None:
+        return f"DELETE FROM {table} WHERE {' = ? AND '.join(key)} = ?", (*key.values(),)
+    return f"REPLACE INTO {table} VALUES ({'?, ' * len(key)}?)", (*key.values(), encode(record))

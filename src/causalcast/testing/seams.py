@@ -43,6 +43,7 @@ _PACKAGES: Final = (
     "causalcast.runtime.",
     "causalcast.datatypes.",
     "causalcast.store.",
+    "causalcast.mqtt.",
     "causalcast.waiting",
     "causalcast.whole_files",
 )

@@ -34,6 +34,7 @@ from causalcast.model import (
     TopicError,
     UnsupportedByStackError,
 )
+from causalcast.mqtt.limits import LARGEST_PACKET_BYTES, PACKET_BYTES, PACKET_IDS, RETAINED_BYTES, WINDOW
 from causalcast.protocols import stack
 from causalcast.protocols.registry import refusal
 from causalcast.protocols.topics import MAX_TOPIC_BYTES
@@ -49,6 +50,7 @@ if TYPE_CHECKING:
 
     from causalcast.datatypes import Replica
     from causalcast.mqtt.server import MqttServer
+    from causalcast.protocols.tree.process import TreeStack
     from causalcast.runtime import Durability, Group
 
 STDIN = 0
@@ -172,14 +174,38 @@ def node(  # noqa: PLR0913, PLR0917 - the options of the command
         Path | None, typer.Option(metavar="FILE", help="As a replica, save all values with their types, and exit.")
     ] = None,
     mqtt: Annotated[
-        str,
+        list[str] | None,
         typer.Option(
-            metavar="HOST:PORT", help="On locamu, serve MQTT clients there, instead of standard input and output."
+            metavar="HOST:PORT",
+            help="On locamu, serve MQTT clients there, instead of standard input and output. It may begin with "
+            "`mqtt://`, `mqtts://`, `ws://` or `wss://`. Repeatable.",
         ),
-    ] = "",
-    mqtt_password_file: Annotated[
-        Path | None, typer.Option(metavar="FILE", help="The password of all MQTT clients, with any user name.")
     ] = None,
+    mqtt_local: Annotated[
+        list[str] | None, typer.Option(metavar="FILTER", help="Keep these topics at this node. Repeatable.")
+    ] = None,
+    mqtt_up: Annotated[
+        list[str] | None, typer.Option(metavar="FILTER", help="Send these topics only to ancestors. Repeatable.")
+    ] = None,
+    mqtt_all: Annotated[
+        list[str] | None,
+        typer.Option(metavar="FILTER", help="Send these topics to all nodes. The widest match counts. Repeatable."),
+    ] = None,
+    mqtt_password_file: Annotated[
+        Path | None, typer.Option(metavar="FILE", help="A file of mosquitto_passwd, or one password for all clients.")
+    ] = None,
+    mqtt_acl_file: Annotated[
+        Path | None, typer.Option(metavar="FILE", help="Who may read and write which topics, in Mosquitto's format.")
+    ] = None,
+    mqtt_packet_bytes: Annotated[
+        int, typer.Option(metavar="BYTES", min=2, max=LARGEST_PACKET_BYTES, help="The largest packet of a client.")
+    ] = PACKET_BYTES,
+    mqtt_window: Annotated[
+        int, typer.Option(metavar="N", min=1, max=PACKET_IDS, help="The most unacknowledged deliveries to one client.")
+    ] = WINDOW,
+    mqtt_retained_bytes: Annotated[
+        int, typer.Option(metavar="BYTES", min=1, help="The memory for retained messages. Give all nodes the same.")
+    ] = RETAINED_BYTES,
     mqtt_allow_anonymous: Annotated[
         bool, typer.Option("--mqtt-allow-anonymous", help="Serve MQTT beyond loopback without a password.")
     ] = False,
@@ -251,10 +277,13 @@ def node(  # noqa: PLR0913, PLR0917 - the options of the command
     is_replica = replica or hold or followers or load or export
     kept = None if durability == "none" else journal
     client_tls = client_context(client_tls_certificate, client_tls_key, client_tls_authority)
+    mqtt = [text for text in mqtt or () if text]
+    mqtt_limits = (mqtt_packet_bytes, mqtt_window, mqtt_retained_bytes)
     if mqtt and (is_replica or topics or not chosen.name.startswith("locamu")):
         raise CommandError("--mqtt needs --stack locamu, and neither --topics nor the options of a replica", 2)
     if not mqtt:
-        _check_no_broker(kept, has_options=bool(mqtt_password_file or mqtt_allow_anonymous or client_tls))
+        given = (mqtt_password_file, mqtt_acl_file, mqtt_allow_anonymous, client_tls, mqtt_local, mqtt_up, mqtt_all)
+        _check_no_broker(kept, has_options=any(given) or mqtt_limits != (PACKET_BYTES, WINDOW, RETAINED_BYTES))
     if is_replica:
         if topics:
             raise CommandError("--topics: a replica reads no lines; leave it out", 2)
@@ -268,13 +297,17 @@ def node(  # noqa: PLR0913, PLR0917 - the options of the command
     member = keeper.replica.group if keeper else causalcast.open(name, redeliver=kept is not None, **options)
     broker = None
     if mqtt:
-        from causalcast.mqtt.listener import MqttAccess  # noqa: PLC0415 - other commands start faster without it
+        # Other commands start faster without these.
+        from causalcast.cli.members.mqtt import parse_ports, parse_reaches  # noqa: PLC0415
+        from causalcast.mqtt.access import MqttAccess  # noqa: PLC0415
         from causalcast.mqtt.server import MqttServer  # noqa: PLC0415
+        from causalcast.mqtt.settings import MqttSettings  # noqa: PLC0415
 
-        access = MqttAccess(
-            *Address.parse(mqtt), password_file=mqtt_password_file, tls=client_tls, allow_anonymous=mqtt_allow_anonymous
-        )
-        broker = MqttServer(member, access, kept)
+        ports = parse_ports(mqtt, client_tls, may_be_public=bool(mqtt_password_file or mqtt_allow_anonymous))
+        is_routed = cast("TreeStack", chosen).is_routed
+        reaches = parse_reaches(mqtt_local or (), mqtt_up or (), mqtt_all or (), is_routed=is_routed)
+        access = MqttAccess(mqtt_password_file, mqtt_acl_file, allow_anonymous=mqtt_allow_anonymous)
+        broker = MqttServer(member, MqttSettings(ports, reaches, *mqtt_limits), access, kept)
     # Where topics are all that there is, nobody is subscribed to the group itself.
     by_topic = topics or (chosen.topics and chosen.topic_message is None and not chosen.one_order)
     servers = {Address.parse(text): full for text, full in ((health, False), (metrics, True)) if text}

@@ -1,0 +1,75 @@
+"""Mosquitto's `acl_file` says who may read and write which topics. The rules are those of Mosquitto 2.
+
+`topic [read|write|readwrite|deny] FILTER` is for the last `user NAME` above it, or else for clients without a name.
+`pattern` has the same form and is for everybody, with `%u` for the user and `%c` for the client id. The `topic` lines
+decide first, and then the patterns. Within each kind `deny` wins. What no line allows is forbidden.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import defaultdict
+from typing import Final
+
+from causalcast.mqtt.filters import FilterTree, is_filter
+
+READ: Final = frozenset((b"read", b"readwrite"))
+WRITE: Final = frozenset((b"write", b"readwrite"))
+_RULE: Final = re.compile(rb"(topic|pattern)\s+(?:(read|write|readwrite|deny)\s+(.+)|(\S+))").fullmatch
+_PLACEHOLDER: Final = re.compile(rb"%[uc]")
+_ONE_LEVEL: Final = re.compile(rb"[^+#/]+").fullmatch
+
+
+class TopicRights:
+    """What one client may do."""
+
+    def __init__(self, *trees: FilterTree[bytes, None]) -> None:
+        self._trees = trees
+
+    def allow(self, access: frozenset[bytes], topic: bytes) -> bool:
+        """Return whether the client may `READ` or `WRITE` a topic."""
+        for tree in self._trees:
+            words = {word for found in tree.matches(topic) for word in found}
+            if b"deny" in words:
+                return False
+            if words & access:
+                return True
+        return False
+
+
+class TopicAcl:
+    """The content of one file."""
+
+    def __init__(self, data: bytes) -> None:
+        """Raises `ValueError` with the number of the first wrong line."""
+        self._topics: dict[bytes, FilterTree[bytes, None]] = defaultdict(FilterTree)
+        self._patterns: list[tuple[bytes, bytes]] = []
+        user = b""
+        for number, line in enumerate(map(bytes.strip, data.splitlines()), 1):
+            if not line or line.startswith(b"#"):
+                continue
+            if line.decode(errors="replace").encode() != line:  # a `deny` would silently match nothing
+                raise ValueError(f"line {number} is not UTF-8: save the file in that encoding")
+            if named := re.fullmatch(rb"user\s+(.+)", line):
+                user = named[1]
+            elif (rule := _RULE(line)) is None or not is_filter(pattern := rule[3] or rule[4]):
+                forms = "`user NAME`, or `topic` or `pattern` with read, write, readwrite or deny and a valid filter"
+                raise ValueError(f"line {number} is no rule: write {forms}")
+            elif rule[1] == b"topic":
+                self._topics[user].add(pattern, rule[2] or b"readwrite", None)
+            else:
+                self._patterns.append((pattern, rule[2] or b"readwrite"))
+
+    def rights(self, user: str, client: str) -> TopicRights:
+        """Return the rights of a client, in O(patterns). `user` is empty if it has no name."""
+        names = {b"%u": user.encode(), b"%c": client.encode()}
+        topics = self._topics.get(user.encode(), FilterTree())
+        patterns = FilterTree[bytes, None]()
+        for pattern, word in self._patterns:
+            if b"%u" in pattern and not user:
+                continue
+            # The client id `#` would turn `devices/%c` into all devices, so such a client gets no pattern.
+            if not all(_ONE_LEVEL(names[each]) for each in _PLACEHOLDER.findall(pattern)):
+                return TopicRights(topics)
+            patterns.add(_PLACEHOLDER.sub(lambda found: names[found[0]], pattern), word, None)
+        return TopicRights(topics, patterns)

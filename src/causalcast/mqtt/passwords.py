@@ -1,0 +1,57 @@
+"""A password file has Mosquitto's lines `USER:HASH`, as `mosquitto_passwd` writes them, or one password for all."""
+
+from __future__ import annotations
+
+import base64
+import hashlib
+import hmac
+import re
+from typing import Final, NamedTuple
+
+from causalcast.mqtt.limits import HASH_ITERATIONS
+
+_HAS_A_HASH: Final = re.compile(rb":\s*\$(\d[a-z]?|argon2\w+|apr1)\$").search
+_HASH: Final = re.compile(rb"\$(?:6|7\$([1-9]\d{0,8}))\$((?:[\w+/]{4})+(?:[\w+/]{2}[\w+/=]=)?)\$([\w+/]{86}==)")
+
+
+class PasswordHash(NamedTuple):
+    """A hash of the kind `$7$`, which is PBKDF2 with SHA-512, or without iterations one of the older kind `$6$`."""
+
+    iterations: int
+    salt: bytes
+    digest: bytes
+
+    def matches(self, password: bytes) -> bool:
+        """Return whether this is the hash of `password`. That may take seconds, and releases the GIL."""
+        if self.iterations:
+            digest = hashlib.pbkdf2_hmac("sha512", password, self.salt, self.iterations)
+        else:
+            digest = hashlib.sha512(password + self.salt).digest()
+        return hmac.compare_digest(digest, self.digest)
+
+
+def parse_passwords(data: bytes, *, had_users: bool) -> bytes | dict[str, PasswordHash]:
+    """Return the one password, or the hash of each user. Raises `ValueError`, which shows no password.
+
+    What is left of a file that `had_users` is never taken for one password.
+    """
+    if not (had_users or _HAS_A_HASH(data) or sum(b":" in line for line in data.splitlines()) > 1):
+        if password := data.rstrip(b"\r\n"):
+            return password
+        raise ValueError("it is empty: write the password into it, or add a user with mosquitto_passwd")
+    users = {}
+    for number, line in enumerate(map(bytes.strip, data.splitlines()), 1):
+        if not line or line.startswith(b"#"):
+            continue
+        name, _, text = map(bytes.strip, line.partition(b":"))
+        user = name.decode(errors="surrogateescape")
+        if not user or b"_" in text or (fields := _HASH.fullmatch(text)) is None:
+            kind = _HAS_A_HASH(line)
+            what = f"has a hash of the kind ${kind[1].decode()}$ that cannot be read" if kind else "is not USER:HASH"
+            raise ValueError(f"line {number} {what}: write it with mosquitto_passwd -H sha512-pbkdf2")
+        if user in users:
+            raise ValueError(f"line {number} repeats the user {user[:80]!r}: delete one of the two")
+        users[user] = PasswordHash(int(fields[1] or 0), base64.b64decode(fields[2]), base64.b64decode(fields[3]))
+        if users[user].iterations > HASH_ITERATIONS:
+            raise ValueError(f"line {number} has more than {HASH_ITERATIONS:,} iterations: hash it with fewer")
+    return users

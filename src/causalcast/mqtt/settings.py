@@ -1,0 +1,31 @@
+"""The settings of a broker are what its operator chooses: listeners, the reach of topics, and three limits."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, NamedTuple
+
+from causalcast.mqtt.limits import PACKET_BYTES, RETAINED_BYTES, WINDOW
+
+if TYPE_CHECKING:
+    import ssl
+    from collections.abc import Sequence
+
+
+class MqttPort(NamedTuple):
+    """An address at which the broker listens."""
+
+    host: str
+    port: int
+    tls: ssl.SSLContext | None = None
+    is_websocket: bool = False
+
+
+class MqttSettings(NamedTuple):
+    """The settings of one node. Nodes need not agree on them."""
+
+    ports: Sequence[MqttPort] = ()
+    reaches: Sequence[tuple[bytes, str]] = ()
+    """Valid filters, each with the reach of what clients publish to it here."""
+    packet_bytes: int = PACKET_BYTES
+    window: int = WINDOW
+    retained_bytes: int = RETAINED_BYTES

@@ -1,0 +1,294 @@
+"""A tree under kills, restarts, cuts, stalls and replacements, in virtual time. Only what clients see is judged."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import itertools
+import random
+from typing import NamedTuple
+
+import pytest
+
+from causalcast.mqtt import broker
+from causalcast.mqtt.broker import MqttBroker
+from causalcast.mqtt.copier import RetainedCopier
+from causalcast.mqtt.retained import RetainedMessages
+from causalcast.mqtt.sessions import MqttSession
+from harness.mqtt_packets import framed, publish, subscribe
+from tests.effort import examples
+from tests.mqtt.nodes import PUBACK, PUBCOMP, PUBREC, PUBREL, parse_publish
+from tests.mqtt.virtual import simulate
+
+NAMES = ("hq", "hq.hub", "hq.hub.a", "hq.hub.b", "hq.hub.a.x", "hq.side")
+LEAVES = ("hq.hub.b", "hq.hub.a.x")
+FAULTS = 12
+KEEP_ALIVE_S = 8
+
+
+class Device:
+    """A client with a persistent session, which reconnects and repeats what is not acknowledged."""
+
+    def __init__(self, name, node, status=None):
+        """With a `status` topic it has a will and a birth message. Without one it subscribes to everything."""
+        self.name = name
+        self.node = node
+        self.status = status
+        self.got = []
+        self.seen = []
+        """The payloads of the events that it has published or received."""
+        self.sessions = 0
+        self.is_subscribed = False
+        self.unacknowledged = {}
+        self.unreleased = set()
+        self.numbers = itertools.count(2)
+        self.pause_s = 0
+        self.client = None
+        self.tasks = [asyncio.create_task(each) for each in (self.run(), self.ping())]
+
+    def send(self, packet):
+        if self.client is not None:
+            self.client.send(packet)
+
+    def publish(self, topic, payload, qos, *, retain=False):
+        number = next(self.numbers)
+        self.unacknowledged[number] = publish(topic, payload, qos, number, retain=retain)
+        self.send(self.unacknowledged[number])
+
+    def go_away(self, seconds):
+        self.pause_s = seconds
+        if self.client is not None:
+            self.client.writer.close()
+
+    def fall_silent(self):
+        for task in self.tasks:
+            assert task.cancel(), task.result()
+
+    async def ping(self):
+        while True:
+            await asyncio.sleep(KEEP_ALIVE_S)
+            self.send(framed(0xC0))
+
+    async def run(self):
+        while True:
+            with contextlib.suppress(OSError):
+                will = self.status and (self.status, b"offline")
+                self.client = await self.node.client(self.name, will=will, keep_alive=KEEP_ALIVE_S)
+                self.pause_s = 0
+                self.sessions += not self.client.connack[0]
+                self.send(b"".join(self.unacknowledged.values()))
+                if self.status:
+                    self.publish(self.status, b"online", 1, retain=True)
+                elif not self.is_subscribed:
+                    self.send(subscribe(b"#"))
+                while packet := await self.client.read():
+                    self.handle(*packet)
+            self.client = None
+            await asyncio.sleep(0.3 + self.pause_s)
+
+    def handle(self, first, body):
+        number = int.from_bytes(body[:2])
+        if first >> 4 == 3:
+            got = parse_publish(first, body)
+            if got.number not in self.unreleased:
+                self.got.append(got)
+                if got.topic.endswith(b"event"):
+                    self.seen.append(got.payload)
+            if got.qos == 2:
+                self.unreleased.add(got.number)
+            self.client.acknowledge(PUBREC if got.qos == 2 else PUBACK, got.number)
+        elif first == PUBREL:
+            self.unreleased.discard(number)
+            self.client.acknowledge(PUBCOMP, number)
+        elif first == PUBREC:
+            self.unacknowledged[number] = framed(PUBREL, body)
+            self.send(self.unacknowledged[number])
+        elif first in (PUBACK, PUBCOMP):
+            self.unacknowledged.pop(number, None)
+        self.is_subscribed |= first == 0x90
+
+
+class Published(NamedTuple):
+    """An event: a publication with QoS 2 that is not retained."""
+
+    by: Device
+    reach: bytes
+    causes: list[bytes]
+    subscribers: list[Device]
+
+    def reaches(self, node):
+        origin = self.by.node.name
+        return {b"all": True, b"up": f"{origin}.".startswith(f"{node.name}."), b"local": node.name == origin}[
+            self.reach
+        ]
+
+
+class Day:
+    """One run. Each node has a client that reads all and writes at random, and three carts move between nodes."""
+
+    def __init__(self, seed, network, nodes):
+        self.chance = random.Random(seed)
+        self.network = network
+        self.nodes = nodes
+        self.readers = {node: Device("reader", node) for node in nodes}
+        self.carts = [Device(f"cart{number}", nodes[number], b"all/cart%d" % number) for number in range(3)]
+        self.events = {}
+        self.replacements = 0
+        self.has_wrong_clocks = seed % 4 == 3
+        if self.has_wrong_clocks:
+            for node in nodes:
+                node.machine.clock_offset_s = self.chance.uniform(-3600, 3600)
+
+    def say(self, writer, reach):
+        payload = (b"%d" % len(self.events)).ljust(self.chance.choice((1, 1, 4000)))
+        subscribers = [each for each in self.readers.values() if each.is_subscribed]
+        self.events[payload] = Published(writer, reach, [*writer.seen], subscribers)
+        writer.seen.append(payload)
+        writer.publish(reach + b"/event", payload, 2)
+
+    async def work(self):
+        chance = self.chance
+        for number in itertools.count():
+            await asyncio.sleep(chance.choice((0, 0.002, 0.4)))
+            writer = self.readers[chance.choice(self.nodes)]
+            reach = chance.choice((b"all", b"all", b"up", b"local"))
+            draw = chance.random()
+            if draw < 0.45:
+                self.say(writer, reach)
+            elif draw < 0.95 and (reach != b"up" or writer.node.name in LEAVES):
+                # The topics move on, so that a later value does not hide an earlier fault.
+                topic = b"%b/value/%d" % (reach, number // 30 + chance.randrange(2))
+                writer.publish(topic, b"%d" % number if draw < 0.8 else b"", chance.choice((1, 2)), retain=True)
+            elif draw > 0.97:
+                writer.go_away(chance.uniform(0, 8))
+
+    async def heal(self):
+        self.network.divide({})
+        for node in self.nodes:
+            if node.process is None:
+                await node.start()
+
+    async def fault(self):
+        chance = self.chance
+        node = chance.choice(self.nodes)
+        kind = chance.choice(("kill", "kill", "stop", "cut", "cut", "stall", "heal", "replace"))
+        if node.process is None:
+            await node.start()
+        elif kind in ("kill", "stop"):
+            # The node ends with a queue for its client, or in the middle of their exchanges.
+            is_away = chance.random() < 0.5
+            if is_away:
+                self.readers[node].go_away(3)
+            for _ in range(3):
+                self.say(self.readers[chance.choice(self.nodes)], b"all")
+            await asyncio.sleep(chance.uniform(0, 2 if is_away else 0.03))
+            await node.stop(kill=kind == "kill")
+            if chance.random() < 0.5:
+                await node.start()
+        elif kind == "cut":
+            self.network.divide(dict.fromkeys(chance.sample(NAMES, chance.randint(1, 3)), 1))
+        elif kind == "stall":
+            self.network.stall(*chance.sample(NAMES, 2), chance.uniform(1, 8))
+        else:
+            await self.heal()
+        if kind == "replace":
+            await self.heal()
+            await asyncio.sleep(10)  # a join needs the near nodes
+            self.readers[node].fall_silent()
+            await node.replace()
+            self.readers[node] = Device("reader", node)
+            self.replacements += 1
+        cart = self.carts.pop(0)
+        cart.fall_silent()
+        self.carts.append(Device(cart.name, chance.choice(self.nodes), cart.status))
+
+    async def play(self):
+        working = asyncio.create_task(self.work())
+        for _ in range(FAULTS):
+            await asyncio.sleep(self.chance.uniform(0.1, 5))
+            await self.fault()
+        assert working.cancel(), working.result()
+        await self.heal()
+        await asyncio.sleep(2)
+        self.carts[0].fall_silent()
+        await asyncio.sleep(100)
+        retained = {node.name: await node.retained() for node in self.nodes}
+        for each in (*self.readers.values(), *self.carts[1:]):
+            each.fall_silent()
+        return [*self.judge_events(), *self.judge_values(retained)]
+
+    def judge_events(self):
+        for node, reader in self.readers.items():
+            arrived = [each.payload for each in reader.got if each.topic.endswith(b"event")]
+            places = {payload: place for place, payload in enumerate(arrived)}
+            if len(places) < len(arrived):
+                yield "twice", node.name
+            if reader.sessions > 1 or reader.unacknowledged:
+                yield "session", node.name
+            for payload, event in self.events.items():
+                where = node.name, event.by.node.name, event.reach, int(payload)
+                if payload not in places:
+                    # The last messages of a replaced node may have gone with its disk.
+                    if event.reaches(node) and reader in event.subscribers and event.by in self.readers.values():
+                        yield "lost", where
+                elif not event.reaches(node):
+                    yield "leaked", where
+                else:
+                    late = (self.events[each] for each in event.causes if places.get(each, 0) > places[payload])
+                    if any((cause.reach, event.reach) != (b"up", b"all") for cause in late):
+                        yield "order", where
+
+    def judge_values(self, retained):
+        def part(name, prefix):
+            return {each for each in retained[name].items() if each[0].startswith(prefix)}
+
+        for node, reader in self.readers.items():
+            last = {each.topic: each.payload for each in reader.got if not each.topic.endswith(b"event")}
+            for topic, _ in {each for each in last.items() if each[1]} ^ part(node.name, b""):
+                yield "stale", (node.name, topic)
+            for topic, _ in part(node.name, b"all/") ^ part("hq", b"all/"):
+                yield "differs", (node.name, topic)
+        # A second replacement may take the last copy of a value below the root.
+        if self.replacements < 2 and part("hq.hub", b"up/") != part("hq", b"up/"):
+            yield "differs", "up"
+        if part("hq.side", b"up/"):
+            yield "leaked", "up"
+        states = [retained["hq"].get(cart.status) for cart in self.carts]
+        if states != [b"offline", b"online", b"online"] and not self.has_wrong_clocks:
+            yield "will", states
+
+
+def faults_of(seed, folder):
+    return simulate(lambda network, *nodes: Day(seed, network, nodes).play(), folder / str(seed), NAMES, seed)
+
+
+@pytest.mark.parametrize("seed", range(examples(gate=1, full=100)))
+def test_clients_get_what_is_promised(tmp_path, seed):
+    assert faults_of(seed, tmp_path) == []
+
+
+def forgetful(session, *_):
+    session.queue.clear()
+
+
+def reversing(*arguments, connect=MqttBroker.connect):
+    session, is_present = connect(*arguments)
+    session.queue.reverse()
+    return session, is_present
+
+
+PLANTED = {
+    "leaked": (MqttBroker, "reach_of", lambda *_: ""),
+    "stale": (broker, "replace", lambda value, **_: broker.deletion_of(value)),
+    "differs": (RetainedCopier, "receive", lambda *_: None),
+    "will": (RetainedMessages, "version_of_will", lambda self, topic, *_: self.next_version(topic)),
+    "lost": (MqttSession, "assume_sent", forgetful),
+    "order": (MqttBroker, "connect", reversing),
+}
+
+
+@pytest.mark.sampled(1)
+@pytest.mark.parametrize("kind", PLANTED)
+def test_the_oracle_finds_a_planted_fault(tmp_path, monkeypatch, kind):
+    monkeypatch.setattr(*PLANTED[kind])
+    assert any(found == kind for seed in range(20) for found, _ in faults_of(seed, tmp_path))

@@ -1,0 +1,177 @@
+"""Mosquitto's files of passwords and ACLs: their formats, what they cover, and changes while the node runs."""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+import hashlib
+import threading
+
+import pytest
+
+from causalcast import SecretError
+from causalcast.mqtt.access import MqttAccess
+from causalcast.mqtt.acl import READ, WRITE, TopicAcl
+from causalcast.mqtt.passwords import PasswordHash, parse_passwords
+from harness.mqtt_packets import connect, framed, publish
+from tests.mqtt.nodes import PUBACK, PUBREL, play
+
+ACL = """# the sensors
+topic read public/#
+user boss
+topic #
+topic deny private room
+pattern readwrite of/%u/#
+pattern deny of/%u/key
+pattern write id/%c
+"""
+
+
+def line(user):
+    """The password is the user's name."""
+    digest = base64.b64encode(hashlib.pbkdf2_hmac("sha512", user.encode(), bytes(12), 101)).decode()
+    return f"{user}:$7$101${'A' * 16}${digest}\n"
+
+
+USERS = line("boss") + line("ann")
+
+
+def access_in(folder, users=USERS, acl=ACL, encoding="utf-8", **options):
+    (folder / "users").touch(0o600)
+    (folder / "users").write_text(users, encoding, newline="\r\n")
+    (folder / "acl").write_text(acl, encoding, newline="\r\n")
+    return MqttAccess(folder / "users", folder / "acl", **options)
+
+
+def login(user):
+    return {"user": user.encode(), "password": user.encode()}
+
+
+@pytest.mark.parametrize(
+    ("user", "client", "topic", "rights"),
+    [
+        ("", "c", "public/news", "r"),
+        ("ann", "c", "public/news", ""),
+        ("boss", "c", "of/boss/key", "rw"),
+        ("boss", "c", "private room", ""),
+        ("boss", "c", "$SYS/x", ""),
+        ("ann", "c", "of/ann", "rw"),
+        ("ann", "c", "of/ann/key", ""),
+        ("ann", "c", "of/bob/x", ""),
+        ("", "c", "of//x", ""),
+        ("", "c", "id/c", "w"),
+        ("ann", "#", "id/c", ""),
+        ("ann", "c/d", "id/c/d", ""),
+        ("+", "c", "of/bob/x", ""),
+        ("%c", "bob", "of/bob/x", ""),
+    ],
+)
+def test_the_rules_of_an_acl(user, client, topic, rights):
+    found = TopicAcl(ACL.encode()).rights(user, client)
+    assert [found.allow(each, topic.encode()) for each in (READ, WRITE)] == ["r" in rights, "w" in rights]
+
+
+@pytest.mark.parametrize(
+    ("files", "words"),
+    [
+        ({"users": USERS + "bob:hunter2"}, "users: line 3 is not USER:HASH"),
+        ({"users": "ann:hunter2\nbob:hunter2"}, "line 1 is not"),
+        ({"users": USERS[:40]}, "line 1 has a hash"),
+        ({"users": "bob:$argon2id$v=19$hunter2"}, "line 1 .*argon2id"),
+        ({"users": USERS + USERS}, "line 3 repeats"),
+        ({"users": USERS.replace("$101$", "$999999999$")}, "line 1 .* iterations"),
+        ({"acl": "\ntopic raed a"}, "acl: line 2"),
+        ({"acl": "topic a/#/b"}, "acl: line 1"),
+        ({"acl": "user"}, "acl: line 1"),
+        ({"acl": "topic deny küche", "encoding": "latin-1"}, "line 1 is not UTF-8"),
+    ],
+)
+def test_a_damaged_file_names_its_line_and_no_password(tmp_path, files, words):
+    with pytest.raises(SecretError, match=words) as raised:
+        access_in(tmp_path, **files)
+    assert "hunter2" not in str(raised.value)
+
+
+@pytest.mark.parametrize("password", [b"a:b", b"#x", b"x:$y$z", b" two\nlines "])
+def test_one_password_may_have_any_signs(password):
+    assert parse_passwords(password + b"\n", had_users=False) == password
+
+
+@pytest.mark.parametrize(("encoding", "allow_anonymous"), [("utf-8-sig", False), ("utf-16", True)])
+def test_a_user_needs_its_own_password_and_owns_its_session(tmp_path, encoding, allow_anonymous):
+    async def scene(start):
+        node = await start(access=access_in(tmp_path, encoding=encoding, allow_anonymous=allow_anonymous))
+        for user, password in ((b"ann", b"boss"), (b"nobody", b"boss"), (b"ann", b""), (b"", b"boss")):
+            assert (await node.client("c", user=user, password=password)).connack == b"\0\5"
+        assert (await node.client("c")).connack[1] == (0 if allow_anonymous else 5)
+        assert (await node.client("c", **login("boss"))).connack == b"\0\0"
+        await node.crash()
+        for clean in (True, False):
+            assert (await node.client("c", clean=clean, **login("ann"))).connack == b"\0\5"
+        assert (await node.client("c", **login("boss"))).connack == b"\1\0"
+
+    play(scene, tmp_path)
+
+
+def test_a_slow_hash_holds_up_nobody_and_no_packet_passes_it(tmp_path, monkeypatch):
+    async def scene(start):
+        node = await start(access=access_in(tmp_path))
+        boss = await node.client("boss", b"#", **login("boss"))
+        begun = threading.Event()
+        answered = threading.Event()
+        monkeypatch.setattr(PasswordHash, "matches", lambda *_: begun.set() or answered.wait(30))
+        ann = await node.dial()
+        ann.send(connect("ann", **login("ann")) + publish(b"of/ann", b"early", 0))
+        assert await asyncio.to_thread(begun.wait, 30)
+        assert await boss.ask(framed(0xC0)) == (0xD0, b"")
+        answered.set()
+        assert await boss.payloads(1) == [b"early"]
+
+    play(scene, tmp_path)
+
+
+def test_the_acl_covers_publications_wills_and_retained_and_queued_messages(tmp_path):
+    async def scene(start):
+        node = await start(access=access_in(tmp_path))
+        boss = await node.client("boss", **login("boss"))
+        await boss.publish(b"plans", b"secret", retain=True)
+        await boss.subscribe(b"command")
+        new = await node.client("new", will=(b"command", b"open"), properties=b"", **login("ann"))
+        assert await new.ask(publish(b"command", b"open", properties=b"")) == (PUBACK, b"\0\1\x87")
+        new.writer.close()
+        ann = await node.client("ann", b"#", **login("ann"))
+        await ann.publish(b"command", b"open")
+        await boss.publish(b"plans", b"secret")
+        assert all([await each.is_idle() for each in (ann, boss)])
+        await boss.ask(publish(b"of/ann/a", b"on its way", 2))
+        flying = await ann.message()
+        ann.writer.close()
+        for topic in (b"of/ann/a", b"of/ann/b"):
+            await boss.publish(topic, topic)
+        (tmp_path / "acl").write_text(ACL + "pattern deny of/%u/a")
+        ann = await node.client("ann", **login("ann"))
+        assert await ann.read() == (PUBREL, flying.number.to_bytes(2))
+        assert await ann.payloads(1) == [b"of/ann/b"]
+
+    play(scene, tmp_path)
+
+
+@pytest.mark.parametrize("damaged", ["users", "acl"])
+def test_a_damaged_file_admits_nobody_until_it_is_mended_and_a_removed_user_is_disconnected(tmp_path, caplog, damaged):
+    async def scene(start):
+        node = await start(access=access_in(tmp_path))
+        boss = await node.client("boss", b"#", **login("boss"))
+        ann = await node.client("ann", **login("ann"))
+        (tmp_path / damaged).write_text("boss")
+        assert (await node.client("more", **login("boss"))).connack == b"\0\3"
+        await ann.publish(b"command", b"forbidden")
+        await ann.publish(b"of/ann", b"allowed")
+        assert await boss.payloads(1) == [b"allowed"]
+        access_in(tmp_path, line("boss") + line("bob"))
+        assert await ann.read() is None
+        assert (await node.client("ann", **login("ann"))).connack == b"\0\5"
+        assert (await node.client("ann", **login("bob"))).connack == b"\0\0"
+        assert await boss.is_idle()
+
+    play(scene, tmp_path)
+    assert f"admits no further client: {tmp_path / damaged}: line 1" in caplog.text

@@ -1,0 +1,118 @@
+"""Trees of MQTT nodes with real journals and session files, on the network and in the time of a `Cluster`."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import random
+
+import causalcast
+from causalcast.mqtt.access import MqttAccess
+from causalcast.mqtt.messages import HERE, UP
+from causalcast.mqtt.server import MqttServer
+from causalcast.mqtt.settings import MqttPort, MqttSettings
+from causalcast.testing import Cluster
+from causalcast.testing.disk import Disk
+from causalcast.testing.network import Wire
+from causalcast.testing.process import VirtualMachine, VirtualProcess
+from harness.mqtt_packets import connect, framed
+from tests.mqtt.nodes import RawClient, parse_publish
+
+SETTINGS = MqttSettings([MqttPort("", 1883)], [(b"up/#", UP), (b"local/#", HERE)])
+
+
+class PoweredDisk(Disk):
+    def sync(self, descriptor, now_s):
+        """No machine loses power here, and following what is durable would take a third of the time."""
+
+
+class VirtualNode:
+    """A machine whose host name is the node's name."""
+
+    def __init__(self, name, folder, network):
+        self.name = name
+        self.network = network
+        self.machine = VirtualMachine(name, PoweredDisk(folder / name, random.Random(name)))
+        self.contact = name.rpartition(".")[0]
+        self.process = None
+        self.clients = []
+        network.site_hosts.add(name)
+
+    async def serve(self):
+        journal = self.machine.disk.folder / "journal"
+        options = {"join": [f"{self.contact}:7400"] if self.contact else [], "journal": journal, "redeliver": True}
+        async with causalcast.open(self.name, listen=f"{self.name}:7400", stack="locamu", **options) as group:
+            self.server = MqttServer(group, SETTINGS, MqttAccess(), journal)
+            await self.server.run()
+
+    async def start(self):
+        self.server = None
+        self.process = VirtualProcess(self.machine)
+        self.task = asyncio.create_task(self.serve(), context=self.process.context())
+        while not (self.server and self.server.is_serving.is_set()):
+            assert not self.task.done(), self.task.result()
+            await asyncio.sleep(0.01)
+        return self
+
+    async def stop(self, *, kill=False):
+        assert not self.task.done(), self.task.result()
+        self.task.cancel()
+        if not kill:
+            await asyncio.wait([self.task])
+        self.process.alive = False
+        self.network.end_process(self.process, Wire.reset)
+        self.machine.disk.remount()
+        self.process = None
+
+    async def replace(self):
+        await self.stop(kill=True)
+        self.machine.disk.restore({})
+        self.contact = self.contact or "hq.hub"
+        await self.start()
+
+    async def client(self, name, *patterns, **options):
+        """Raises `OSError` if the node does not answer."""
+        client = RawClient(*await asyncio.open_connection(self.name, 1883))
+        self.clients.append(client)
+        if (answer := await client.ask(connect(name, **options))) is None:
+            raise ConnectionResetError
+        client.connack = answer[1]
+        if patterns:
+            await client.subscribe(*patterns, options=1)
+        return client
+
+    async def retained(self, pattern=b"#"):
+        """What a new subscriber gets."""
+        client = await self.client("", clean=True)
+        await client.subscribe(pattern, options=0)
+        client.send(framed(0xC0))
+        values = {}
+        while (packet := await client.read())[0] != 0xD0:
+            got = parse_publish(*packet)
+            values[got.topic] = got.payload
+        client.writer.close()
+        return values
+
+
+def simulate(scene, folder, names, seed=1):
+    """Run `scene` with the network and the started nodes, and return its result."""
+
+    async def main():
+        try:
+            for node in nodes:
+                await node.start()
+            await asyncio.sleep(3)
+            return await scene(cluster.network, *nodes)
+        finally:
+            for node in nodes:
+                for client in node.clients:
+                    client.writer.close()
+                if node.process is not None:
+                    await node.stop()
+            await asyncio.sleep(10)
+
+    with contextlib.ExitStack() as exits, Cluster(seed, time_of_day=1_800_000_000) as cluster:
+        nodes = [VirtualNode(name, folder, cluster.network) for name in names]
+        for node in nodes:
+            exits.callback(node.machine.disk.close)
+        return cluster.run(main(), 3600)
