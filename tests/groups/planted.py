@@ -40,6 +40,14 @@ def swap(host, message):
         deliver(host, late)
 
 
+def delay_a_topic(host, message):
+    waiting = held.setdefault(host.name, [])
+    waiting.append(message)
+    if message.topic == "b":
+        for each in (waiting.pop(), *held.pop(host.name)):
+            deliver(host, each)
+
+
 def emptying_rows(keeper):
     return callbacks(keeper) | {"merge": lambda *_: b""}
 
@@ -54,6 +62,7 @@ PLANTED = {
     "twice": (OVERLAY, patch.object(BaseHost, "deliver", deliver_twice).start),
     "lost": (OVERLAY, patch.object(BaseHost, "deliver", drop).start),
     "order": (OVERLAY, patch.object(BaseHost, "deliver", swap).start),
+    "order of topics": (Plan(1, "locamu", ("r", "r.1")), patch.object(BaseHost, "deliver", delay_a_topic).start),
     "memory": (OVERLAY, patch.object(Ledger, "age", lambda *_: False).start),
     "state": (WITH_STATE, patch.object(StateKeeper, "callbacks", property(emptying_rows)).start),
     "status": (CUBE, call_all_up),

@@ -73,6 +73,9 @@ class Run:
     sheds = False
     """Whether the test has lowered the limit of a backlog."""
 
+    has_one_order = False
+    """Whether the order between topics is always checked."""
+
     def __init__(self, entry, seed=0, names=None, f=None):
         self.random = source = random.Random(seed)
         self.f = source.choice((1, 1, 2))
@@ -319,7 +322,9 @@ class Run:
 
     def faults(self, *, across=False):
         """Let the tree rest, and return the faults of its history. With `across`, all topics have one order."""
-        return self.rest() | Checker(across, self.sheds).faults(self.history, self.down, self.wanted)
+        return self.rest() | Checker(across or self.has_one_order, self.sheds).faults(
+            self.history, self.down, self.wanted
+        )
 
     def has_entries(self, *standing):
         return any(size for name in self.names for at, size in self.nodes[name].tables().items() if at not in standing)

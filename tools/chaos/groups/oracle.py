@@ -18,6 +18,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from causalcast import Delivered, MembershipChanged, Subscribed, Unsubscribed, member_name
+from causalcast.protocols import stack
 from chaos.groups.gaps import GapReasons
 from chaos.groups.tags import judge_tag
 
@@ -31,6 +32,8 @@ SERIAL_BYTES: Final = 4
 """A payload begins with a serial number. Its message is numbered only when it is sent, since a broadcast may wait."""
 COMPARED_TAGS: Final = 6
 """Each tag is compared with so many before it."""
+ALL_TOPICS: Final = "*"
+"""The key in `Life.past` of the causes in all topics together."""
 
 
 class Sent(NamedTuple):
@@ -44,6 +47,8 @@ class Sent(NamedTuple):
     """The earlier messages that its sender was owed and had not got."""
     size: int
     at: float
+    all_causes: int
+    """Its causes in all topics."""
 
 
 class Committed(NamedTuple):
@@ -113,6 +118,9 @@ class Oracle:
         self.number_of_dot: dict[tuple[str, int], int] = {}
         self.gaps = GapReasons(plan, self, now)
         self._has_exact_tags = plan.system == "tcb-dynamic"
+        entry = stack(plan.stack)
+        self._has_one_order = not plan.iterates and (entry.orders_topics if plan.scope else entry.orders_plain_topics)
+        """Whether causal order is owed between topics too. An application that iterates them apart gives that up."""
         self._handed_over: list[tuple[int, list[Life]]] = []
         """For each `leave` that has succeeded, its messages and the lives that may have confirmed them."""
         self._serials = itertools.count()
@@ -173,14 +181,18 @@ class Oracle:
         number = self.number_of(payload)
         bit = 1 << number
         unseen = self.lacks(life, topic)
-        self.messages.append(Sent(topic, life.past[topic], tag.origin, tag.counter, unseen, len(payload), self._now()))
+        past = life.past
+        self.messages.append(
+            Sent(topic, past[topic], tag.origin, tag.counter, unseen, len(payload), self._now(), past[ALL_TOPICS])
+        )
         if self._has_exact_tags:
             self.number_of_dot[tag.origin, tag.counter] = number
             judge_tag(self, life, number, tag)
         self._of_topic[topic] |= bit
         life.has |= bit
         life.own |= bit
-        life.past[topic] |= bit
+        past[topic] |= bit
+        past[ALL_TOPICS] |= bit
         self.counts["messages"] += 1
         return bit
 
@@ -223,6 +235,8 @@ class Oracle:
             self.fail("order", f"{what} after one of its effects")
         elif lacking := sent.causes & self.lacks(life, sent.topic):
             self.fail("order", f"{what} before its cause {self.describe(lacking)}, and without a gap")
+        elif self._has_one_order and (lacking := sent.all_causes & sum(self.lacks(life, each) for each in life.since)):
+            self.fail("order of topics", f"{what} before its cause {self.describe(lacking)}, and without a gap")
         if sent.topic not in life.open and sent.topic not in life.unmarked:
             self.fail("not subscribed", what)
         if self._has_exact_tags:
@@ -231,6 +245,7 @@ class Oracle:
         life.delivered |= bit
         life.doubtful &= ~bit
         life.past[sent.topic] |= sent.causes | bit
+        life.past[ALL_TOPICS] |= sent.all_causes | bit
         self.counts["deliveries"] += 1
 
     def lacks(self, life: Life, topic: str) -> int:

@@ -188,7 +188,7 @@ def audit(  # noqa: PLR0913, PLR0917 - the options of the command
 
         wanted |= stack(stack_name).promises - UNTRACED
         if across_topics is None:
-            across_topics = stack(stack_name).orders_topics
+            across_topics = stack(stack_name).orders_plain_topics
     try:
         with showing_progress(stderr_console()) as progress:
             result = run_audit(

@@ -264,6 +264,16 @@ class TreeStack(Stack):
         parameter = inspect.signature(self.dissemination).parameters.get("routed")
         return parameter is not None and bool(parameter.default)
 
+    @property
+    def orders_topics(self) -> bool:
+        # Without detours, each message has one path, of FIFO links.
+        return super().orders_topics or (self.dynamic and self.f == 0)
+
+    @property
+    def orders_plain_topics(self) -> bool:
+        # Without routing and scopes, each node carries everything, in one log.
+        return self.orders_topics or (self.dynamic and not self.is_routed)
+
     def of_topic(self, port: Port, roster: Roster) -> StackProcess:
         membership = self.membership(port, roster)
         dissemination = self.dissemination(port, membership)

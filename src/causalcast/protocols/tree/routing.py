@@ -24,7 +24,7 @@ A parent numbers its admissions with *terms*, which tell a near node whether the
 
 Promise. As `locamu` within each topic. A subscription is complete after one round trip to the nearest carrier above,
 and waits while a node on that way is down. A subscriber may also get some earlier messages.
-The order *between* topics holds only while no node is routed around and no subscription changes.
+The order *between* topics is promised only with f = 0, where no node is routed around.
 A node that unsubscribes in the last second of a root, and subscribes again under the next, may get a message again.
 
 Cost: a copy for each node on the way to the root and each carrier; a `Route` for each topic that a near node carries.
@@ -106,6 +106,8 @@ class Routes(msgspec.Struct, array_like=True):
     """By near node, the messages of its next `Admit` or `Bridge`."""
     overdue: dict[str, int] = {}
     """By near node that was named before its first frame, the last term named. It is unsure until it has told that."""
+    has_fences: bool = True
+    """Whether the rule *fence* applies. Without detours it does only for greetings that release 0.5.0 has sent."""
 
 
 _NO_ROUTE: Final = Route()
@@ -228,7 +230,7 @@ class RoutedLoCaMu(LoCaMu):
         return peer in route.unopened
 
     def _is_fenced(self, peer: ProcessId, route: Route) -> bool:
-        return peer in route.unopened
+        return peer in route.unopened and self.routes.has_fences
 
     def _is_unsure(self, peer: ProcessId, topic: str) -> bool:
         if not is_routed(topic):
@@ -478,6 +480,11 @@ class RoutedLoCaMu(LoCaMu):
 
     def _greet(self, peers: list[ProcessId], topic: str, route: Route) -> None:
         self._recipients.clear()
+        routes = self.routes
+        if routes.has_fences and self._around.reach == 1 and not self.rules_of_0_5:
+            # Each row comes over one link, so a fence would only let other topics overtake this one. But one that has
+            # ignored a copy must stand until that copy has come again.
+            routes.has_fences = any(each.unopened for each in routes.topics.values())
         for peer in peers:
             route.unopened[peer] = route.unopened.get(peer, 0) + 1
             self._report_topic(peer, topic)
