@@ -129,7 +129,7 @@ class EvictionReasons:
     def _is_outvoted(self, identity: str, judge: Member, known: tuple[str, ...]) -> bool:
         """Return whether `judge` may vote against `identity`, and most of the members that it knows may join in."""
         name = member_name(identity)
-        if name in self._world.plan.journals or self._apart_s(judge.name, identity) < GRACE_S - SLACK_S:
+        if name in self._world.journaled or self._apart_s(judge.name, identity) < GRACE_S - SLACK_S:
             return False
         names = set(map(member_name, known))
         voters = [each for each in names - {name} if self._apart_s(each, identity) > SILENCE_S - SLACK_S]

@@ -98,16 +98,14 @@ class Faults:
             await asyncio.sleep(fault.healing_s / len(pairs))
 
     async def _take_down(self, fault: Fault) -> None:
-        member = self._member(fault)
-        member.held_down += 1
-        member.kill(Wire.vanish if fault.kind == "crash" else Wire.reset)
-        if fault.kind == "wipe":
-            member.wipe()
-        elif fault.kind == "move":
-            member.move()
-        await asyncio.sleep(fault.seconds)
-        member.held_down -= 1
-        member.changed.set()
+        struck = [self._world.members[name] for name in fault.names]
+        for member in struck:
+            member.kill(Wire.vanish if fault.kind == "crash" else Wire.reset)
+            if fault.kind == "wipe":
+                member.wipe()
+            elif fault.kind == "move":
+                member.move()
+        await _hold_down(struck, fault.seconds)
 
     async def _lose(self, fault: Fault) -> None:
         member = self._member(fault)
@@ -128,13 +126,9 @@ class Faults:
         await asyncio.sleep(self._chance(fault).choice(UNSYNCED_S))
         world.oracle.note(f"the power fails at {', '.join(fault.names)}")
         for member in struck:
-            member.held_down += 1
             member.lose_power()
             _change_disk(member, "slow-disk", -1)
-        await asyncio.sleep(fault.seconds)
-        for member in struck:
-            member.held_down -= 1
-            member.changed.set()
+        await _hold_down(struck, fault.seconds)
 
     async def _trouble_disk(self, fault: Fault) -> None:
         member = self._member(fault)
@@ -229,9 +223,14 @@ class Faults:
             await self._workload.request(self._member(fault))
 
     async def _run_jobs(self, fault: Fault) -> None:
-        for _ in range(JOBS):
-            job = await self._begin_job(self._member(fault))
+        for turn in range(1, JOBS + 1):
+            returns = turn == JOBS and self._world.plan.system == "tcb-dynamic"
+            job = await self._begin_job(self._member(fault), has_journal=returns)
             await asyncio.sleep(fault.seconds / JOBS)
+            if returns and await job.leave() == "left":
+                job.kill(Wire.close)
+                job.start()
+                await _wait_until_in(job)
             await self._end_job(job)
 
     async def _leave_cut_off(self, fault: Fault) -> None:
@@ -256,13 +255,13 @@ class Faults:
             self._network.cut(*link)
             self._cut_off[leaver].append(link)
 
-    async def _begin_job(self, beside: Member) -> Member:
+    async def _begin_job(self, beside: Member, *, has_journal: bool = False) -> Member:
         """Have a new member join and send. In a tree it is a child of `beside`."""
         world = self._world
         name = f"job{next(self._jobs)}"
         if world.plan.system == "locamu":
             name = f"{'r' if beside.name in world.plan.behind_nat else beside.name}.{name}"
-        job = Member(world, name)
+        job = Member(world, name, has_journal=has_journal)
         world.members[name] = job
         for leaver in self._cut_off:
             self._separate(leaver, job)
@@ -276,6 +275,15 @@ class Faults:
         await job.leave()
         await job.close()
         del self._world.members[job.name]
+
+
+async def _hold_down(members: list[Member], seconds: float) -> None:
+    for member in members:
+        member.held_down += 1
+    await asyncio.sleep(seconds)
+    for member in members:
+        member.held_down -= 1
+        member.changed.set()
 
 
 def _change_disk(member: Member, kind: str, step: int) -> None:

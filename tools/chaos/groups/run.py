@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple, cast
 
 from msgspec.structs import replace
 
+from causalcast import member_name
 from causalcast.protocols.dissemination.retention import DEFAULT_RETENTION
 from causalcast.testing import Cluster
 from chaos.forking import run_forked
@@ -28,6 +29,7 @@ from harness.limits import set_limits_by_path
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator, Iterable, Iterator
 
+    from causalcast import Group
     from causalcast.testing.loop import VirtualLoop
 
 TIME_OF_DAY: Final = 1_800_000_000
@@ -37,6 +39,10 @@ FORGETTING_S: Final = 700.0
 """How long members have to forget: an overlay keeps messages, and looks for lost neighbours, for five minutes."""
 OPERATOR_S: Final = 30.0
 """The operator evicts a member that has been gone for so long after the last fault."""
+VOTED_S: Final = 90.0
+"""By then a majority of TCB has evicted a member without a journal: the grace period, and time to reconnect."""
+WAKING_S: Final = 0.05
+"""An application that waits gets a queued event within this time."""
 LOOKS: Final = 40
 """How often the statuses are checked while the faults last."""
 
@@ -137,10 +143,15 @@ async def _watch(world: World) -> None:
         if untrue := checks.untrue_at_any_time(world, attentive_since):
             world.oracle.fail("status", untrue)
         world.oracle.counts["statuses judged"] += 1
+        if waiting := checks.with_waiting_events(world):
+            await asyncio.sleep(WAKING_S)
+            if asleep := waiting & checks.with_waiting_events(world):
+                world.oracle.fail("asleep", f"{min(asleep)[0]} has events, and does not hand them over")
 
 
 async def _operate(world: World) -> None:
     """Evict the members that are gone for good and still listed, as the manual tells an operator to."""
+    began = world.loop.time()
     while world.plan.system in ("tcb-dynamic", "locamu"):
         await asyncio.sleep(OPERATOR_S)
         lives = {life.identity for life in world.lives}
@@ -148,9 +159,18 @@ async def _operate(world: World) -> None:
             if (active := member.active) is not None:
                 run, group, life = active
                 for name in [name for name in group.status().silent if name not in lives]:
+                    if _is_left_to_a_vote(world, group, name):
+                        if world.loop.time() - began < VOTED_S:
+                            continue
+                        world.oracle.fail("not evicted", f"{life.identity} has a majority, and still lists {name}")
                     world.oracle.note(f"the operator evicts {name} at {life.identity}")
                     world.evictions.allow(name, tuple(group.members))
                     run.process.call(lambda: group.evict(name))  # noqa: B023 - it is called at once
+
+
+def _is_left_to_a_vote(world: World, group: Group, identity: str) -> bool:
+    has_majority = 2 * (len(group.connected()) + 1) > len(group.members)
+    return world.plan.system == "tcb-dynamic" and has_majority and member_name(identity) not in world.journaled
 
 
 async def _judge_recovery(world: World, workload: Workload) -> None:
