@@ -7,6 +7,7 @@
 | Overlays | A member has restored its effect from a journal, which has no messages. |
 | LoCaMu | A fault has held the message up while more was sent than a node keeps. |
 | VCube-PS | The member has subscribed during a fault, and the message is no longer retained. |
+| VCube-PS | As before with an older message, and a member that has subscribed after this one cannot send it. |
 | VCube-PS | Its application was stuck while more was sent than its queue holds. |
 
 Load is no fault here, and neither is a line that is fast enough to pace the senders.
@@ -42,6 +43,8 @@ class GapReasons:
     def __init__(self, plan: Plan, oracle: Oracle, now: Callable[[], float]) -> None:
         self.restored = 0
         """The messages that members of an overlay may have had from their journals at a start."""
+        self.subscribed_at: dict[str, float] = {}
+        """By topic, when the latest subscription became complete."""
         self._plan = plan
         self._oracle = oracle
         self._now = now
@@ -89,6 +92,8 @@ class GapReasons:
         memory = sum(sizes) + len(sizes) * BYTES_PER_PUBLICATION
         if self._stuck_s(life.name, since) >= limits.STUCK_S and memory > limits.QUEUED_BYTES:
             return True
+        if self.subscribed_at[sent.topic] > sent.at:
+            age_s = self._now() - since
         has_subscribed_in_fault = self._oracle.messages[life.since[sent.topic]].at >= since
         return has_subscribed_in_fault and (age_s >= CUBE_KEEPS_S or memory > limits.RETAINED_BYTES)
 
