@@ -7,29 +7,8 @@ import pytest
 
 import causalcast
 from causalcast import ApplyError, JoinError, UnsupportedByStackError, datatypes
+from tests.runtime.hosts.overlay.counters import counting, each_stack, total
 from tests.runtime.hosts.overlay.fleet import play
-
-each_stack = pytest.mark.parametrize("stack", ["pc", "prc", "cptcast"])
-
-
-def larger(key, mine, theirs):
-    return max(mine, theirs, key=lambda row: int(row.split()[0]))
-
-
-def counting(peer, merge=larger):
-    """A message `KEY PADDING` adds 1 to a row of its writer, so a message that is applied twice shows."""
-
-    def apply(message):
-        key, _, padding = message.payload.partition(b" ")
-        row = f"{key.decode()} of {message.tag.origin}"
-        state = peer.group.state
-        state[row] = b"%d %s" % (int(state.get(row, b"0").split()[0]) + 1, padding)
-
-    return {"apply": apply, "merge": merge}
-
-
-def total(peer):
-    return sum(int(row.split()[0]) for row in peer.group.state.values())
 
 
 @each_stack

@@ -11,8 +11,8 @@ import causalcast
 from causalcast import ApplyError, JournalError
 from causalcast.runtime.journal.database import JournalFile
 from causalcast.testing.disk import Disk
+from tests.runtime.hosts.overlay.counters import counting, each_stack, larger, total
 from tests.runtime.hosts.overlay.fleet import play
-from tests.runtime.hosts.overlay.test_rows import counting, each_stack, larger, total
 
 
 @pytest.fixture

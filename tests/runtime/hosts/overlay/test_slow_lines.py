@@ -10,8 +10,8 @@ from msgspec.structs import replace
 from causalcast.runtime.hosts.overlay.rows import OfferRows, ReplicatedRows, WithdrawRows
 from causalcast.runtime.transport.frames import hello_frame
 from causalcast.testing.bottleneck import BUFFER_BYTES, Bottleneck
+from tests.runtime.hosts.overlay.counters import counting, total
 from tests.runtime.hosts.overlay.fleet import play
-from tests.runtime.hosts.overlay.test_rows import counting, total
 
 each_stack = pytest.mark.parametrize("stack", ["pc", "cptcast"])
 
