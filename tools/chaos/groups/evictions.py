@@ -134,5 +134,9 @@ class EvictionReasons:
         names = set(map(member_name, known))
         voters = [each for each in names - {name} if self._apart_s(each, identity) > SILENCE_S - SLACK_S]
         # A vote counts only where it arrives, and not under an identity that has ended.
-        heard = {member_name(each) for each in known if self._apart_s(judge.name, each) < GRACE_S - SLACK_S}
+        heard = {
+            member_name(each)
+            for each in known
+            if self._can_hear(judge, each) or self._apart_s(judge.name, each) < GRACE_S - SLACK_S
+        }
         return 2 * len(heard.intersection(voters)) > len(names)
