@@ -13,7 +13,7 @@ from chaos.groups.plan import FAULTS, SYSTEMS, Plan, draw
 from tests.effort import examples
 from tests.sites.simulator import simulating
 
-SEEDS = sorted({*range(examples(gate=15, full=200)), 32, 279, 710, 1849})
+SEEDS = sorted({*range(examples(gate=15, full=200)), 32, 279, 710, 1849, 73088, 73108, 73158})
 """The further seeds have the saved state and the kinds of fault that the first ones lack."""
 PLANS = sorted(Path(__file__).with_name("plans").glob("*.json"))
 

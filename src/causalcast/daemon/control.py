@@ -139,7 +139,7 @@ async def _answer(group: Group, leave: asyncio.Event, question: str) -> ControlA
         return ControlAnswer()
     if question == "leave":
         kind = group.status().stack
-        if not stack(kind).dynamic:
+        if "leave" not in stack(kind).capabilities:
             return ControlAnswer(error=f"the members of {kind!r} are fixed: {group.name} cannot leave")
         if group.status().phase == "joining":
             return ControlAnswer(error=f"{group.name} is still starting: ask again when `status --check` says ready")

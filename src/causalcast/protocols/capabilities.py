@@ -10,6 +10,7 @@ from typing import Final, Literal, TypeAlias
 Capability: TypeAlias = Literal[
     "peers",
     "join",
+    "leave",
     "journal",
     "advertise",
     "topics",
@@ -28,7 +29,8 @@ Capability: TypeAlias = Literal[
 
 CAPABILITIES: Final[dict[Capability, str]] = {
     "peers": "list of `peers`",
-    "join": "members that `join` and `leave`",
+    "join": "members that `join`",
+    "leave": "members that `leave`",
     "journal": "restarts from a `journal`",
     "advertise": "address to `advertise`",
     "topics": "topics: `topic` labels a message",
@@ -48,7 +50,8 @@ CAPABILITIES: Final[dict[Capability, str]] = {
 
 INSTEAD: Final[dict[Capability, tuple[Capability, str]]] = {
     "peers": ("join", "give the address of a running member as `join`"),
-    "join": ("peers", "list the members in `peers`, and `close` instead of leaving"),
+    "join": ("peers", "list the members in `peers`"),
+    "leave": ("peers", "`close` instead of leaving"),
     "journal": ("merge", "give `apply` and `merge=`, whose state a journal can save"),
     "state": ("merge", "give `apply` together with `merge=`"),
     "merge": ("state", "leave `merge` out, since `apply` gets every message"),

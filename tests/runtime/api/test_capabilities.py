@@ -58,7 +58,11 @@ async def peers(pair):
 
 
 async def join(pair):
-    a, b = await pair.open("join")
+    await talk(*await pair.open("join"))
+
+
+async def leave(pair):
+    a, b = await pair.open()
     await talk(a, b)
     await b.leave()
 

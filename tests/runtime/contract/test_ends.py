@@ -75,7 +75,7 @@ async def test_a_join_that_reaches_nobody_raises_and_closing_ends_it_sooner(scen
         await entering
 
 
-@promise("join")
+@promise("leave")
 async def test_a_member_without_its_state_returns_under_a_new_identity(scene):
     root, other, first = await scene.start_all()
     heard, _ = scene.read(root, other)
@@ -88,7 +88,7 @@ async def test_a_member_without_its_state_returns_under_a_new_identity(scene):
     assert second.identity != causalcast.member_name(second.identity) == "r.b"
 
 
-@promise("join")
+@promise("leave")
 async def test_a_leaver_hands_over_its_messages_is_forgotten_and_may_join_again(scene):
     root, other, leaver = await scene.start_all(journal=True)
     lists = scene.read(root, other)
@@ -100,7 +100,7 @@ async def test_a_leaver_hands_over_its_messages_is_forgotten_and_may_join_again(
     assert (await scene.start("r.b", journal=True)).identity != leaver.identity
 
 
-@promise("join")
+@promise("leave")
 async def test_a_leaver_on_a_dead_line_stays_and_loses_nothing(scene):
     groups = await scene.start_all(journal=True)
     heard, *_ = scene.read(*groups)
@@ -116,7 +116,7 @@ async def test_a_leaver_on_a_dead_line_stays_and_loses_nothing(scene):
     await until(lambda: got(heard) == [*range(10)])
 
 
-@promise("join")
+@promise("leave")
 async def test_a_leave_that_nobody_hears_is_refused_even_without_messages_unless_it_is_forced(scene):
     *_, leaver = await scene.start_all(journal=True)
     scene.silence("r.b")
@@ -126,7 +126,7 @@ async def test_a_leave_that_nobody_hears_is_refused_even_without_messages_unless
     assert leaver.status().phase == "closed"
 
 
-@promise("join")
+@promise("leave")
 async def test_one_member_that_answers_is_enough_for_a_leave_and_the_last_needs_none(scene):
     root, absent, leaver = await scene.start_all(journal=True)
     _, late = scene.read(root, absent)

@@ -8,6 +8,7 @@
 | LoCaMu | A fault has held the message up while more was sent than a node keeps. |
 | VCube-PS | The member has subscribed during a fault, and the message is no longer retained. |
 | VCube-PS | As before with an older message, and a member that has subscribed after this one cannot send it. |
+| VCube-PS | A backlog was lost with its member, or has overflowed, and no subscriber in reach retains the message. |
 | VCube-PS | Its application was stuck while more was sent than its queue holds. |
 
 Load is no fault here, and neither is a line that is fast enough to pace the senders.
@@ -22,7 +23,7 @@ from causalcast.protocols.dissemination.retention import DEFAULT_RETENTION
 from causalcast.protocols.pubsub.messages import BYTES_PER_PUBLICATION
 from causalcast.protocols.tree import locamu
 from causalcast.runtime import limits
-from chaos.groups.plan import FAST_LINE, LOADS, OVERLAYS
+from chaos.groups.plan import ABSENCES, FAST_LINE, LOADS, OVERLAYS
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -33,6 +34,9 @@ if TYPE_CHECKING:
 OVERLAY_KEEPS_S: Final = 150.0
 CUBE_KEEPS_S: Final = 290.0
 """Five minutes, less two of the periods in which publications age."""
+GAP_DELAY_S: Final = 10.0
+"""On VCube-PS a gap comes up to two periods after the last answer."""
+_SILENCING: Final = (*ABSENCES, "one-way", "crash", "power")
 AFTERMATH_S: Final = 60.0
 """For so long after a fault, members may still be looking for each other."""
 
@@ -45,6 +49,9 @@ class GapReasons:
         """The messages that members of an overlay may have had from their journals at a start."""
         self.subscribed_at: dict[str, float] = {}
         """By topic, when the latest subscription became complete."""
+        self.lives: dict[str, Life] = {}
+        """By name, the lives that have not ended."""
+        self._life_ended_at = -math.inf
         self._plan = plan
         self._oracle = oracle
         self._now = now
@@ -61,6 +68,11 @@ class GapReasons:
         if fault in self._ends and fault.kind != "loss":
             self._ends[fault] = self._now() + AFTERMATH_S
 
+    def life_ended(self, life: Life) -> None:
+        """Record that `life` has lost its state now."""
+        self.lives.pop(life.name, None)
+        self._life_ended_at = self._now()
+
     def judge(self, life: Life, missed: int) -> None:
         """Fail unless `life` has a reason to miss the messages `missed`, of which the newest needs the best one.
 
@@ -72,11 +84,11 @@ class GapReasons:
         number = (missed & -missed if self._plan.has_state else missed).bit_length() - 1
         sent = oracle.messages[number]
         oracle.counts["gaps judged"] += 1
-        if not self._has_reason(life, sent):
+        if not self._has_reason(life, sent, number):
             what = f"{oracle.describe(1 << number)}, sent {self._now() - sent.at:.0f} s ago"
             oracle.fail("gap", f"{life.identity} has no reason to miss {missed.bit_count()} messages, such as {what}")
 
-    def _has_reason(self, life: Life, sent: Sent) -> bool:
+    def _has_reason(self, life: Life, sent: Sent, number: int) -> bool:
         system = self._plan.system
         if system == "tcb-dynamic" or all(end < sent.at for end in self._ends.values()):
             return False
@@ -95,7 +107,23 @@ class GapReasons:
         if self.subscribed_at[sent.topic] > sent.at:
             age_s = self._now() - since
         has_subscribed_in_fault = self._oracle.messages[life.since[sent.topic]].at >= since
-        return has_subscribed_in_fault and (age_s >= CUBE_KEEPS_S or memory > limits.RETAINED_BYTES)
+        may_lose_backlog = self._life_ended_at >= since or "runtime.limits.RESEND_FRAMES" in self._plan.limits
+        if may_lose_backlog and self._was_absence_recent():
+            return True
+        holders = (each for each in self.lives.values() if (each.has & ~each.doubtful) >> number & 1)
+        is_held = any(each.since.get(sent.topic, math.inf) <= number for each in holders)
+        is_retained = is_held and age_s < CUBE_KEEPS_S and memory <= limits.RETAINED_BYTES
+        return (has_subscribed_in_fault or may_lose_backlog) and not is_retained
+
+    def may_have_expired(self, sent: Sent) -> bool:
+        """Return whether the publisher of `sent` on VCube-PS need not retain it any more."""
+        memory = sum(each.size + BYTES_PER_PUBLICATION for each in self._oracle.messages)
+        return self._now() - sent.at >= CUBE_KEEPS_S or memory > limits.RETAINED_BYTES
+
+    def _was_absence_recent(self) -> bool:
+        """Return whether a member may have been silent when a repair that ends now asked the others."""
+        ends = (end - AFTERMATH_S for fault, end in self._ends.items() if fault.kind in _SILENCING)
+        return any(end > self._now() - GAP_DELAY_S for end in ends)
 
     def _last_calm(self, at: float) -> float:
         """Return the latest time up to `at` at which no fault had an effect."""

@@ -13,11 +13,12 @@ commit is then *doubtful*: it may come once more, it is no cause of the next mes
 from __future__ import annotations
 
 import itertools
+import re
 from collections import Counter, defaultdict, deque
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from causalcast import Delivered, MembershipChanged, Subscribed, Unsubscribed, member_name
+from causalcast import Delivered, Lost, MembershipChanged, Subscribed, Unsubscribed, member_name
 from causalcast.protocols import stack
 from chaos.groups.gaps import GapReasons
 from chaos.groups.tags import judge_tag
@@ -81,6 +82,8 @@ class Life:
     """The topics between their events `Subscribed` and `Unsubscribed`."""
     unmarked: set[str] = field(default_factory=set)
     """The topics of which `open` tells nothing, since an iteration hides these events or a journal has gone back."""
+    given_back: set[bytes] = field(default_factory=set)
+    """The payloads of its `Lost` events."""
     delivered: int = 0
     """The messages that it has got one by one, and not within a state."""
     stable: int = 0
@@ -144,7 +147,26 @@ class Oracle:
         """Return a new life."""
         self._runs[identity] += 1
         self.counts["names used twice"] += self._runs[identity] > 1
-        return Life(name, identity)
+        life = Life(name, identity)
+        self.gaps.lives[name] = life
+        return life
+
+    def is_name_reused(self, life: Life) -> bool:
+        """Return whether another life has had the identity of `life`."""
+        return self._runs[life.identity] > 1
+
+    def judge_given_back(self, life: Life, error: str) -> None:
+        """Fail unless `life`, which its group has never accepted, has got each of its messages back as `Lost`.
+
+        For a message that it need not have kept, the count in its `error` must do.
+        """
+        self.counts["false founders"] += 1
+        own = life.own & ~life.doubtful
+        if untold := own & ~sum(1 << self.number_of(each) for each in life.given_back):
+            count = re.search(r"any of its (\d+) publications", error.replace(",", ""))
+            is_counted = count is not None and int(count[1]) >= own.bit_count()
+            if not (is_counted and self.gaps.may_have_expired(self.messages[untold.bit_length() - 1])):
+                self.fail("lost", f"{life.identity} was not told that it has lost {self.describe(untold)}")
 
     def left(self, life: Life, witnesses: list[Life]) -> None:
         """Record that the `leave` of `life` has succeeded, so that one of `witnesses` has its messages."""
@@ -153,6 +175,7 @@ class Oracle:
 
     def end_life(self, life: Life, held: int) -> None:
         """Record the end of `life`, which may have been the only one to have the messages `held` from a leaver."""
+        self.gaps.life_ended(life)
         self._handed_over = [(own & ~held if life in lives else own, lives) for own, lives in self._handed_over]
 
     def found_state(self, life: Life, contained: int) -> None:
@@ -201,6 +224,8 @@ class Oracle:
         match event:
             case Delivered(message):
                 self._delivered(life, message)
+            case Lost():
+                life.given_back.add(event.payload)
             case Subscribed(topic):
                 life.open.add(topic)
             case Unsubscribed(topic):

@@ -152,7 +152,7 @@ async def _watch(world: World) -> None:
 async def _operate(world: World) -> None:
     """Evict the members that are gone for good and still listed, as the manual tells an operator to."""
     began = world.loop.time()
-    while world.plan.system in ("tcb-dynamic", "locamu"):
+    while world.plan.system in ("tcb-dynamic", "vcube-ps", "locamu"):
         await asyncio.sleep(OPERATOR_S)
         lives = {life.identity for life in world.lives}
         for member in world.members.values():

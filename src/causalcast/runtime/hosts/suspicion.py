@@ -50,6 +50,10 @@ class Detector:
                 del self.silent[peer]
                 changed(peer)
 
+    def excuse(self) -> None:
+        """Do not count the silence so far, because this process has accepted no connection."""
+        self._from = asyncio.get_running_loop().time()
+
     def silence(self) -> dict[ProcessId, float]:
         """Return for how many seconds each silent peer was not heard, at the last look."""
         return {peer: self._last - since for peer, since in self.silent.items()}

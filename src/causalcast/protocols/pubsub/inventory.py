@@ -1,0 +1,49 @@
+"""An `Inventory` answers a host's questions about all topics of a process of VCube-PS. It changes nothing."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from causalcast.protocols.membership.waves import members_of
+from causalcast.protocols.pubsub.messages import Publication
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Mapping
+
+    from causalcast.model import ProcessId
+    from causalcast.protocols.membership.vcube import VCube
+    from causalcast.protocols.pubsub.topic import PubSubTopic
+
+
+class Inventory:
+    """A view of the table of topics. Most questions cost O(topics)."""
+
+    def __init__(self, topics: Mapping[str, PubSubTopic], membership: VCube) -> None:
+        self._topics = topics
+        self._membership = membership
+
+    def held_back(self) -> int:
+        """Return how many publications have come and are not delivered, including those set aside."""
+        topics = self._topics.values()
+        return sum(len(topic.waits) + len(topic.early) + sum(map(len, topic.aside.values())) for topic in topics)
+
+    def repairing(self) -> list[str]:
+        """Return the topics with a repair under way."""
+        return [name for name, topic in self._topics.items() if topic.repair.is_under_way(self._membership.correct)]
+
+    def published(self, origin: ProcessId) -> dict[str, int]:
+        """Return, by topic, how far `origin` is known to have published."""
+        column = self._membership.columns[origin]
+        return {name: topic.last[column] for name, topic in self._topics.items() if topic.last[column]}
+
+    def subscribers(self, name: str) -> list[ProcessId]:
+        """Return the names of the known subscribers of a topic."""
+        view = self._topics[name].view if name in self._topics else 0
+        return [self._membership.roster.names[slot] for slot in members_of(view)]
+
+    def in_memory(self, *, with_retained: bool) -> Iterator[Publication]:
+        """Yield the own publications that wait for their turn, and with `with_retained` all retained waves."""
+        for topic in self._topics.values():
+            yield from (each for each in topic.queue if isinstance(each, Publication))
+            if with_retained:
+                yield from topic.retained

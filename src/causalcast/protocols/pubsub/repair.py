@@ -1,0 +1,80 @@
+"""A repair is a subscriber's search for the publications of one topic that a link has lost.
+
+For example, c forwards a:5 to d, which is away, and then dies with that copy. When d gets a:6, it lacks a cause for a
+whole period. So it asks one subscriber for all that it lacks (`Since`), and then all other members for the rest. Each
+sends what it retains, and says what it has forgotten. That becomes a `Gap` after all trusted members have answered.
+
+A repair costs two messages for each member, and usually one copy of each publication. The thesis has none.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+import msgspec
+
+PATIENCE_PERIODS: Final = 12
+"""For so long a gap waits for a silent member, which may return with the publications."""
+
+
+class Repair(msgspec.Struct, array_like=True):
+    """The state of a repair. An argument `trusted` is the set of the members that are not suspected."""
+
+    due: list[int] = []
+    """The members that are still to be asked."""
+    asked: list[int] = []
+    """The members that have not answered."""
+    first: int | None = None
+    """The member whose answer is awaited before the others are asked."""
+    lost: dict[int, dict[int, int]] = {}
+    """For each member that has answered: by publisher, up to where it says to skip."""
+    to_skip: list[dict[int, int]] = []
+    """`lost` as it was a period ago. What was on its way then has had time to come.
+
+    The smallest answer comes first. If b has forgotten a:1 and c all up to a:9, skipping a:1 frees what b has sent.
+    """
+    has_lapsed: bool = False
+    """Whether frames are known to be lost, so that a silent member is not waited for."""
+    missing: list[tuple[int, int]] = []
+    """The publications that were waited for a period ago."""
+    periods: int = 0
+    """For how long `lost` has waited."""
+
+    def is_under_way(self, trusted: int) -> bool:
+        """Return whether an answer or a gap is still to come."""
+        return bool(self.lost or self.to_skip or _among(self.asked, trusted))
+
+    def end_period(self, trusted: int, subscribers: int) -> list[int]:
+        """Renew `to_skip`, and return the member to ask now, if there is one."""
+        self.to_skip = []
+        self.periods = self.periods + 1 if self.lost else 0
+        if _among(self.asked, trusted):
+            return []
+        silent = _among(self.asked + self.due, ~trusted)
+        if self.has_lapsed or not silent or self.periods > PATIENCE_PERIODS:
+            self.to_skip = sorted(self.lost.values(), key=lambda cut: sum(cut.values()))
+            self.lost = {}
+        self.has_lapsed &= bool(self.asked or self.due)
+        candidates = _among(self.due, trusted & subscribers) or _among(self.due, trusted)
+        self.first = next(iter(candidates), None)
+        return self._ask(candidates[:1])
+
+    def answered(self, peer: int, lost: dict[int, int], trusted: int) -> list[int]:
+        """Record that `peer` has sent all but `lost`, and return the members to ask now."""
+        if peer in self.asked:
+            self.asked.remove(peer)
+        if lost:
+            self.lost[peer] = lost
+        if peer != self.first:
+            return []
+        self.first = None
+        return self._ask(_among(self.due, trusted))
+
+    def _ask(self, slots: list[int]) -> list[int]:
+        self.due = sorted(set(self.due).difference(slots))
+        self.asked += slots
+        return slots
+
+
+def _among(slots: list[int], members: int) -> list[int]:
+    return [slot for slot in slots if members >> slot & 1]

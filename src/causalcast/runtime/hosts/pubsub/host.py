@@ -1,0 +1,242 @@
+"""`PubSubHost` begins and ends the incarnation of its own member: as a founder or a successor, by leave or eviction."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import TYPE_CHECKING, Final
+
+from causalcast.model import Dot, EvictedError, Lost, MembershipChanged
+from causalcast.protocols.pubsub.messages import Publication
+from causalcast.runtime.hosts.cube import SparseCubeHost
+from causalcast.runtime.hosts.pubsub.claim import Claim
+from causalcast.runtime.hosts.pubsub.messages import AskReceipt, Holder, Holders, Receipt
+from causalcast.runtime.hosts.pubsub.succession import SuccessionHost
+from causalcast.runtime.journal.inputs import EpochBegan, EpochEnded, Noticed, Reopened
+from causalcast.runtime.limits import JOIN_S, LINGER_S, SUBSCRIBE_S, SUSPECT_S
+from causalcast.runtime.links.reopening_mesh import SparseReopeningMesh
+from causalcast.runtime.transport.joining import JoinError
+
+if TYPE_CHECKING:
+    from collections.abc import Collection, Sequence
+
+    from causalcast.model import ProcessId
+    from causalcast.protocols import Stack, WireMessage
+    from causalcast.protocols.stack import StackProcess
+    from causalcast.runtime.hosts.settings import Settings
+    from causalcast.runtime.journal.inputs import AnyInput
+    from causalcast.runtime.journal.journal import Journal
+    from causalcast.runtime.transport.identity import Identity
+
+_ASK_AGAIN_S: Final = 0.5
+"""The pause before a claim or a question for receipts is repeated."""
+
+
+class PubSubHost(SuccessionHost):
+    """The host of a member of a small group."""
+
+    def __init__(self, me: Identity, stack: Stack, settings: Settings, journal: Journal | None = None) -> None:
+        self._receipts: dict[int, list[Receipt]] = {}
+        """The answers to each open `AskReceipt`, by its nonce."""
+        self._is_leave_heard = False
+        super().__init__(me, stack, settings, journal)
+
+    def _route(self, process: StackProcess) -> None:
+        super()._route(process)
+        process.route(AskReceipt, self._give_receipt)
+        process.route(Receipt, self._note_receipt)
+
+    def _act(self, entry: AnyInput) -> None:
+        match entry:
+            case EpochBegan(epoch):
+                self._pubsub.begin_epoch(epoch)
+            case EpochEnded():
+                self._pubsub.has_ended = True
+            case _:
+                super()._act(entry)
+
+    def send(self, destinations: Sequence[ProcessId], message: WireMessage) -> None:
+        # The journal may be lost with the machine, and then cannot complete the trace.
+        self._has_sent = True
+        super().send(destinations, message)
+
+    # ------------------------------------------------------------------ the beginning
+
+    @property
+    def must_join_anew(self) -> bool:
+        """Whether the journal is that of an incarnation that has ended."""
+        return self._pubsub.has_ended
+
+    async def start(self) -> None:
+        links = self._links.values()
+        if self._pubsub.is_blank and not any(link.incarnation for link in links):
+            self._claim = Claim()
+        self._detector.silent.update(
+            (link.peer, self._loop.time()) for link in links if link.departed and not link.fate
+        )
+        await super().start()
+        if self._claim is not None:
+            await self._claim_name(self._claim)
+        if not await self.until(lambda: self.is_evicted or not self._pubsub.is_joining, SUBSCRIBE_S):
+            raise JoinError(f"{self.name} has waited {SUBSCRIBE_S:g} s for {self._subscribing()}: start it again")
+        self.announce_suspicions()
+
+    async def _claim_name(self, claim: Claim) -> None:
+        """Become a founder or a successor. Raises `JoinError`."""
+        deadline = self._loop.time() + JOIN_S
+        while claim.objection and not self.is_evicted:
+            if self._loop.time() > deadline:
+                raise JoinError(f"{self.name} cannot enter the group {self.group!r}: {claim.objection}")
+            self._detector.excuse()
+            await asyncio.sleep(_ASK_AGAIN_S)
+            await self._mesh.probe_peers()
+        if self.is_evicted:
+            return
+        self._claim = None
+        if claim.is_name_used:
+            self._detector.excuse()
+            self.perform(EpochBegan(claim.new_epoch()))
+            # A peer must know the epoch before it can dial.
+            for peer in self._links:
+                self._mesh.probe(peer)
+
+    def _suspicion_changed(self, peer: ProcessId) -> None:
+        super()._suspicion_changed(peer)
+        if peer in self._unstarted:
+            # A spare name must not keep the waves narrow.
+            self._learn_current(peer)
+
+    def announce_suspicions(self, unstarted: Collection[ProcessId] = ()) -> MembershipChanged | None:
+        # A successor's first event is its own join.
+        is_entering = self._claim is not None or self._pubsub.is_joining
+        return None if is_entering or self.is_evicted else super().announce_suspicions(unstarted)
+
+    # ------------------------------------------------------------------ leaving
+
+    @property
+    def leave_s(self) -> float:
+        # A wave waits for a member that has just died until that member is suspected.
+        return LINGER_S + SUSPECT_S
+
+    @property
+    def settled(self) -> bool:
+        members = [link for link in self._links.values() if not link.fate]
+        has_given_all_up = bool(members) and all(link.departed for link in members)
+        return super().settled and not has_given_all_up
+
+    def _known_peers(self) -> set[ProcessId]:
+        """Return the other members, without spare names. A member that has met nobody cannot tell these apart."""
+        links = self._links.values()
+        met = [link for link in links if link.incarnation]
+        return {link.peer for link in met or links if not link.fate}
+
+    async def wait_to_be_heard(self) -> None:
+        """Wait until a member has answered, and in each topic with other subscribers one has all own publications."""
+        counters = self._pubsub.inventory.published(self.identity)
+        nonce = self.random.getrandbits(63)
+        receipts = self._receipts.setdefault(nonce, [])
+
+        def unconfirmed() -> set[ProcessId]:
+            topics = set(counters).difference(*(each.topics for each in receipts))
+            return {
+                peer for topic in topics for peer in self._pubsub.inventory.subscribers(topic)
+            } & self._known_peers()
+
+        def is_heard() -> bool:
+            return self.is_evicted or not self._known_peers() or (bool(receipts) and not unconfirmed())
+
+        try:
+            while not is_heard():
+                for peer in sorted(unconfirmed()):
+                    self._mesh.check_on(peer)
+                self.say(self._listeners, AskReceipt(nonce, counters))
+                await self.until(is_heard, _ASK_AGAIN_S)
+        finally:
+            del self._receipts[nonce]
+
+    def _give_receipt(self, sender: ProcessId, question: AskReceipt) -> None:
+        known = self._pubsub.inventory.published(self._identity_of(sender))
+        topics = [topic for topic, counter in question.counters.items() if known.get(topic, 0) >= counter]
+        self.send((sender,), Receipt(question.nonce, topics))
+
+    def _note_receipt(self, _: ProcessId, receipt: Receipt) -> None:
+        if receipt.nonce in self._receipts:
+            self._receipts[receipt.nonce].append(receipt)
+
+    def end_for_good(self) -> None:
+        super().end_for_good()
+        if self.leaves:
+            self.perform(EpochEnded())
+
+    async def finish(self) -> None:
+        if self.must_join_anew and not self.is_evicted:
+            self.say(self._listeners, Holders({self.name: Holder(self.epoch, self._mesh.me.incarnation, "left")}))
+            await self.wait_to_be_heard()
+            self._is_leave_heard = True
+            self._unstarted.clear()
+        await super().finish()
+
+    def is_leave_heard(self, *, has_finished: bool) -> bool:
+        return self._is_leave_heard
+
+    def last_event(self) -> MembershipChanged | None:
+        return MembershipChanged(left=(self.identity,)) if self.must_join_anew and not self.is_evicted else None
+
+    # ------------------------------------------------------------------ eviction
+
+    def outdated(self, peer: ProcessId, reason: str) -> None:
+        if self.is_evicted or not self._is_running:
+            return
+        if self._claim is not None:
+            reason = f"{reason}, and a replacement needs release 0.6 or later at all members: upgrade {peer}"
+        else:
+            losses = self._unconfirmed()
+            if count := sum(self._pubsub.inventory.published(self.identity).values()):
+                reason += (
+                    f"; the group may lack any of its {count:,} publications, and Lost events have {len(losses):,}"
+                )
+            self.perform(EpochEnded())
+            self.perform(Noticed(None, tuple(losses)))
+            self.perform(Noticed(MembershipChanged(evicted=(self.identity,))))
+        super().outdated(peer, reason)
+        self._detector.stop()
+        self._loop.call_soon(self.hang_up, "it is out of the group")
+
+    def _unconfirmed(self) -> list[Lost]:
+        """Return the own publications that some member may lack, as far as this process still has them."""
+        links = [self._mesh.link(peer) for peer, link in self._links.items() if not link.fate]
+        bodies = {body for link in links for body in link.unacknowledged_bodies()}
+        waves = [each for each in map(self._decode, bodies) if isinstance(each, Publication)]
+        waves += self._pubsub.inventory.in_memory(
+            with_retained=any(link.departed or not link.incarnation for link in links)
+        )
+        own = (each for wave in waves if wave.origin == self.identity for each in (*wave.earlier, wave))
+        payloads = {(each.topic, each.counter): each.payload for each in own}
+        return [
+            Lost(Dot(self.identity, counter), payload, topic, certain=False)
+            for (topic, counter), payload in sorted(payloads.items())
+        ]
+
+    def eviction(self) -> EvictedError:
+        return EvictedError(
+            f"{self.identity!r} is out of the group {self.group!r}: {self.ending}; start it again for a new identity"
+        )
+
+
+class SparsePubSubHost(PubSubHost, SparseCubeHost):
+    """The host of a member of a large group. A `Rumour` names no epoch, so it speaks of founders alone."""
+
+    _mesh: SparseReopeningMesh
+    _mesh_type = SparseReopeningMesh
+
+    def _learn_incarnation(self, peer: ProcessId, incarnation: int) -> None:
+        if not self._links[peer].epoch:
+            super()._learn_incarnation(peer, incarnation)
+
+    def _gone(self, peer: ProcessId) -> None:
+        if not self._links[peer].epoch:
+            super()._gone(peer)
+
+    def _act(self, entry: AnyInput) -> None:
+        if isinstance(entry, Reopened):
+            self._left.pop(entry.peer, None)
+        super()._act(entry)
