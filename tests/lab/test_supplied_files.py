@@ -38,13 +38,14 @@ def test_the_file_is_all_that_differs_from_the_stated_network(monkeypatch):
 @pytest.mark.parametrize("text", ["0;1;12.9\n\n5;0;1\n", "\ufeff0;1;12.9\r\n", " 0 ; 1 ; 12"])
 def test_links_are_read_as_editors_save_them_and_only_among_the_members(tmp_path, text):
     (tmp_path / FILE).write_text(text, encoding="utf-8", newline="")
-    assert read_links(tmp_path / FILE, ("a", "b")) == (Link("a", "b", Constant(12 * NS_PER_MS)),)
+    links = read_links(tmp_path / FILE, ("a", "b"), fractions="drop")
+    assert links == (Link("a", "b", Constant(12 * NS_PER_MS)),)
 
 
-@pytest.mark.parametrize("text", ["0,1,12", "0;1;-3", "0;1;nan", "<!DOCTYPE html>", ""])
+@pytest.mark.parametrize("text", ["0;1", "0;1;-3", "0;1;nan", "<!DOCTYPE html>", ""])
 def test_another_kind_of_file_is_refused(tmp_path, text):
     (tmp_path / FILE).write_text(text, encoding="utf-8")
-    with pytest.raises(InvalidModelError, match=r":1: .* is not FROM;TO;MILLISECONDS|lists no link"):
+    with pytest.raises(InvalidModelError, match=r":1: .* is not FROM;TO;MILLISECONDS|is empty"):
         read_links(tmp_path / FILE, ("a", "b"))
 
 

@@ -116,7 +116,7 @@ def test_a_matrix_from_a_file_as_younes2023_has_it(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize(
     ("text", "words"),
-    [("0,1\n2", "row 2 of a matrix of 2 rows holds 1"), ("0,a\n1,0", ":1: not whole"), ("0,-1\n1,0", "negative")],
+    [("0,1\n2", "row 2 of a matrix of 2 rows holds 1"), ("0,a\n1,0", ":1: not whole"), ("0,-1\n1,0", "at least 0")],
 )
 def test_matrices_that_are_none(tmp_path: Path, text: str, words: str) -> None:
     file = tmp_path / "matrix.csv"

@@ -126,7 +126,7 @@ def test_regions_come_from_a_spreadsheet(text: str, tmp_path: Path) -> None:
         (read_regions, ",a\na,nan", ":2: 'nan' is no time"),
         (read_regions, ",a,b\na,1,2", "each region"),
         (read_regions, ",a\na,1,2", ":2: 3 values"),
-        (read_regions, "5,45,90\n45,10,75\n90,75,15", "name the regions in both"),
+        (read_regions, "5,45,90\n45,10,75", ":1: 3 values in a table of 2 rows"),
         (read_regions, "a,b,c\n5,45,90\n45,10,75\n90,75,15", "name the regions in both"),
         (read_churn, "1,p0,join", "must name the columns"),
         (read_churn, "1,p0,crash\ntime_s,process,event\n2,p1,crash", ":1: values above the header"),

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
@@ -21,16 +21,20 @@ from causalcast.simulation import (
     read_matrix,
     read_regions,
 )
+from causalcast.simulation.model.foreign import CHURN_ADVICE, refuse_graph_formats
+from causalcast.simulation.model.measured import with_tables
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
+_NO_FAULTS: Final = f". It is no JSON list of the simulator's faults. {CHURN_ADVICE}"
+
 
 def network_of(
-    file: Path | None, delay: str | None, matrix: Path | None, reorder: bool, regions: Path | None
+    file: Path | None, delay: str | None, matrix: Path | None, reorder: bool, regions: Path | None, nodes: int
 ) -> Network:
     """Return the network of `file`, or the default one, with what the other options change."""
-    network = _read(file, Network) if file is not None else Network()
+    network = _read_network(file, nodes) if file is not None else Network()
     changes: dict[str, Any] = {}
     if delay is not None:
         changes["delay"] = parse_delay(delay)
@@ -64,7 +68,7 @@ def faults_of(text: str | None, nodes: int, seed: int) -> Sequence[Fault]:
     if text.lower().endswith(".csv"):
         return (read_churn(text),)
     if not text.startswith("random:"):
-        faults: tuple[Fault, ...] = _read(Path(text), tuple[Fault, ...])
+        faults: tuple[Fault, ...] = _read(Path(text), tuple[Fault, ...], _NO_FAULTS)
         return faults
     try:
         count, within_ms = map(int, text.removeprefix("random:").split(":"))
@@ -73,8 +77,18 @@ def faults_of(text: str | None, nodes: int, seed: int) -> Sequence[Fault]:
     return draw_faults(process_names(nodes), seed=seed, count=count, within_ns=within_ms * NS_PER_MS)
 
 
-def _read(file: Path, kind: Any) -> Any:
+def _read_network(file: Path, nodes: int) -> Network:
+    described = with_tables(_read(file, dict), file.parent, process_names(nodes))
     try:
-        return msgspec.json.decode(file.read_bytes(), type=kind)
-    except (msgspec.DecodeError, UnicodeDecodeError) as error:
+        return msgspec.convert(described, Network)
+    except msgspec.ValidationError as error:
         raise CommandError(f"{file}: {error}", 2) from error
+
+
+def _read(file: Path, kind: Any, advice: str = "") -> Any:
+    data = file.read_bytes()
+    try:
+        return msgspec.json.decode(data, type=kind)
+    except (msgspec.DecodeError, UnicodeDecodeError) as error:
+        refuse_graph_formats(file, data.decode("utf-8-sig", errors="replace"))
+        raise CommandError(f"{file}: {error}{advice}", 2) from error

@@ -8,6 +8,7 @@ import functools
 import math
 import os
 import time
+import warnings
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
 
@@ -96,7 +97,9 @@ def simulate(  # noqa: PLR0913, PLR0917 - the options of the command
     ] = None,
     regions: Annotated[
         Path | None,
-        typer.Option(metavar="FILE", help="One-way latencies between named regions, in milliseconds, as CSV."),
+        typer.Option(
+            metavar="FILE", help="One-way latencies in milliseconds, as a square table. --network has more options."
+        ),
     ] = None,
     overlay: Annotated[
         str | None, typer.Option(metavar="FILE|random:DEGREE", help="Begin with this overlay instead of joins.")
@@ -150,18 +153,20 @@ def simulate(  # noqa: PLR0913, PLR0917 - the options of the command
     checked = properties_of(properties)
     if until is not None and not math.isfinite(until * 1e9):
         raise CommandError(f"--until: {until} is no number of seconds", 2)
+    with _printing_warnings():
+        modelled = scenario.network_of(network, delay, matrix, reorder, regions, nodes)
     described = Scenario(
         stack_name,
         nodes,
         scenario.workload_of(workload, messages, senders, interval),
-        scenario.network_of(network, delay, matrix, reorder, regions),
+        modelled,
         tuple(scenario.faults_of(faults, nodes, seed)),
         until_ns=None if until is None else round(until * 1e9),
         overlay=None if overlay is None else parse_overlay(overlay),
     )
     _refuse_mistakes(described, seed, save_overlay)
     started = time.perf_counter()
-    with _sink(trace) as sink, showing("Simulating") as tell, _naming_failures():
+    with _printing_warnings(), _sink(trace) as sink, showing("Simulating") as tell, _naming_failures():
         # A schedule must name the stack so that a replay finds it.
         chosen = dataclasses.replace(stack(stack_name), name=stack_name)
         overview = RunOverview()
@@ -207,6 +212,18 @@ def simulate(  # noqa: PLR0913, PLR0917 - the options of the command
         _show(simulator, list(overview.rows()), wall, trace, verdict, check)
     if verdict is not None and verdict.violation is not None:
         raise typer.Exit(EXIT_VIOLATED)
+
+
+@contextlib.contextmanager
+def _printing_warnings() -> Iterator[None]:
+    """Print Python's warnings like the command's own, without their lines of source."""
+
+    def show(message: Warning | str, *_: object, **__: object) -> None:
+        stderr_console().print(f"Warning: {message}.", markup=False, highlight=False, soft_wrap=True)
+
+    with warnings.catch_warnings():
+        warnings.showwarning = show
+        yield
 
 
 def _warn(simulator: Simulator, *, after_joins: bool) -> None:

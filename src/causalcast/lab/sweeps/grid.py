@@ -29,7 +29,8 @@ from causalcast.lab.sweeps.spare import spare_names
 from causalcast.model import CausalcastError
 from causalcast.protocols import stack
 from causalcast.protocols.parameters import split
-from causalcast.simulation import parse_delay, process_names, read_churn, read_links, read_matrix, read_regions
+from causalcast.simulation import parse_delay, process_names, read_churn
+from causalcast.simulation.model.measured import with_tables
 from causalcast.simulation.simulator.failure import failure_text
 from causalcast.simulation.simulator.topology import parse_overlay
 
@@ -248,12 +249,7 @@ def _with_files(run: dict[str, Any], folder: Path, names: Sequence[str]) -> dict
     if isinstance(run.get("faults"), list):
         run["faults"] = [read_churn(folder / each) if isinstance(each, str) else each for each in run["faults"]]
     if isinstance(network := run.get("network"), dict):
-        if isinstance(network.get("links"), str):
-            network["links"] = read_links(folder / network["links"], names)
-        for field, read in (("regions", read_regions), ("matrix", read_matrix)):
-            table = {"file": network[field]} if isinstance(network.get(field), str) else network.get(field)
-            if isinstance(table, dict) and isinstance(table.get("file"), str):
-                network[field] = msgspec.to_builtins(read(folder / table.pop("file"))) | table
+        run["network"] = with_tables(network, folder, names)
     plain: dict[str, Any] = msgspec.to_builtins(run)
     return plain
 

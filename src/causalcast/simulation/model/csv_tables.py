@@ -1,7 +1,7 @@
-"""Parts of a scenario from CSV files, as spreadsheets write them: latencies between regions, and churn traces.
+"""Tables in text files, as spreadsheets and scripts write them: latencies between places, and churn traces.
 
 A file may be in UTF-8, UTF-16 or Windows-1252, with commas, semicolons or tabs, decimal commas, and a title above the
-header. Thousands separators are refused.
+header. Latencies may also be separated by spaces. Thousands separators are refused.
 """
 
 from __future__ import annotations
@@ -10,12 +10,13 @@ import codecs
 import csv
 import re
 from decimal import Decimal
+from itertools import takewhile
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from causalcast.simulation.model.distributions import NS_PER_MS, InvalidModelError
 from causalcast.simulation.model.faults import ChurnTrace
-from causalcast.simulation.model.network import Regions
+from causalcast.simulation.model.foreign import CHURN_ADVICE, is_json, refuse_graph_formats
 
 if TYPE_CHECKING:
     import os
@@ -28,45 +29,110 @@ _MOST_TITLE_LINES: Final = 50
 _COMMENT: Final = re.compile(r"#(?!N/A|NV\b|[A-Z/0]+[!?])")
 """A spreadsheet's error cell, such as `#REF!`, begins no comment: its row would be lost silently."""
 _NUMBER: Final = re.compile(r"[\d.,]+")
+_ONE_NUMBER: Final = re.compile(r"[-+]?(\d+(\.\d*|,\d+)?|\.\d+)([eE][-+]?\d+)?")
 _LONGEST: Final = 10**12
 """The largest number that is taken for a time."""
 
 
-def read_regions(path: str | os.PathLike[str]) -> Regions:
-    """Regions from a table of one-way milliseconds: receivers in the first row, senders in the first column.
+def read_square(path: str | os.PathLike[str]) -> dict[str, list[Decimal]]:
+    """The rows of a square table by their names, in the order of its columns.
 
-    Raises `InvalidModelError`, which names the line.
+    The names stand in the first row and the first column. The rows of a table of numbers alone are called `site0`,
+    `site1`, ... Raises `InvalidModelError`, which names the line.
     """
-    separator, (corner, *names), rows = _table(path, _names_regions)
+    lines = read_lines(path)
+    if _separator_of_numbers(*lines[0]) is not None:
+        return _square_without_names(path)
+    separator, (corner, *names), rows = _table(_with_header(path, lines), _names_regions)
     if _NUMBER.fullmatch(corner):  # a symmetric table repeats its first row in its first column, as names would
-        raise InvalidModelError(f"{path}: name the regions in both the first row and the first column")
-    baselines = {row[0]: tuple(_time(word, NS_PER_MS, where, separator) for word in row[1:]) for where, row in rows}
-    if sorted(row[0] for _, row in rows) != sorted(names):
+        raise InvalidModelError(
+            f"{path}: name the regions in both the first row and the first column, or write only numbers"
+        )
+    found = {row[0]: [parse_time(word, where, separator) for word in row[1:]] for where, row in rows}
+    if sorted(row[0] for _, row in rows) != sorted(names) or len(found) != len(names):
         raise InvalidModelError(f"{path}: the first column must name each region of the first row once: {names}")
-    return Regions(tuple(names), tuple(baselines[name] for name in names))
+    return {name: found[name] for name in names}
+
+
+def _square_without_names(path: str | os.PathLike[str]) -> dict[str, list[Decimal]]:
+    separator, rows = read_rows(path)
+    for where, row in rows:
+        if len(row) != len(rows):
+            raise InvalidModelError(f"{where}: {len(row)} values in a table of {len(rows)} rows; it must be square")
+    counting = [str(number) for number in range(len(rows))]
+    if len(rows) > 2 and rows[0][1] == counting == [row[0] for _, row in rows]:
+        raise InvalidModelError(
+            f"{path}: the first row and column count from 0; if they are names, empty the first cell, else write 0.0"
+        )
+    return {f"site{n}": [parse_time(word, where, separator) for word in row] for n, (where, row) in enumerate(rows)}
+
+
+def _with_header(path: str | os.PathLike[str], lines: list[tuple[str, str]]) -> list[tuple[str, str]]:
+    """`lines` with a whole header, where the file has it as a comment (`# from,eu,us`) or without its first cell."""
+    separator = max(_SEPARATORS, key=lines[-1][1].count)
+    separator = separator if separator in lines[-1][1] else " "
+    labels = [_cells(*line, separator)[0] for line in lines]
+    where, first = lines[0]
+    if _cells(where, first, separator) == labels[1:]:
+        return [(where, f"from{separator}{first}"), *lines[1:]]
+    above = takewhile(lambda line: line != lines[0], read_lines(path, comments=True))
+    uncommented = ((where, line.lstrip("# ")) for where, line in above)
+    headers = [line for line in uncommented if _cells(*line, separator)[1:] == labels]
+    return headers[-1:] + lines
+
+
+def read_rows(path: str | os.PathLike[str]) -> tuple[str, list[tuple[str, list[str]]]]:
+    """The separator of a table of numbers without a header, and its rows, each after its position."""
+    lines = read_lines(path)
+    separator = _separator_of_numbers(*lines[0]) or max(_SEPARATORS, key=lines[0][1].count)
+    return separator, [(where, _cells(where, line, separator)) for where, line in lines]
+
+
+def is_number(word: str) -> bool:
+    """Whether `word` is one number, with a decimal point or comma."""
+    return _ONE_NUMBER.fullmatch(word) is not None
+
+
+def _separator_of_numbers(where: str, line: str) -> str | None:
+    for separator in _SEPARATORS + " ":
+        row = _cells(where, line, separator)
+        if len(row) > 1 and all(map(is_number, row)):
+            return separator
+    return None
 
 
 def read_churn(path: str | os.PathLike[str]) -> ChurnTrace:
     """A churn trace from the columns `time_s`, `process` and `event`. Raises `InvalidModelError`."""
-    separator, header, rows = _table(path, lambda row, _: set(_CHURN_COLUMNS) <= set(map(_column_name, row)))
+    lines = read_lines(path, advice=CHURN_ADVICE)
+    separator, header, rows = _table(lines, lambda row, _: set(_CHURN_COLUMNS) <= set(map(_column_name, row)))
     header = list(map(_column_name, header))
     if not set(_CHURN_COLUMNS) <= set(header):
         raise InvalidModelError(f"{path}: the first row must name the columns {', '.join(_CHURN_COLUMNS)}")
     events = []
     for where, row in rows:
         time, process, event = (row[header.index(column)] for column in _CHURN_COLUMNS)
-        events.append((_time(time, 1000 * NS_PER_MS, where, separator), process, event.lower()))
+        events.append((round(parse_time(time, where, separator) * 1000 * NS_PER_MS), process, event.lower()))
     return ChurnTrace(tuple(events))
 
 
-def read_lines(path: str | os.PathLike[str]) -> list[tuple[str, str]]:
-    """The lines that are neither empty nor a `#` comment, each after its position, `file:number`."""
+def read_lines(
+    path: str | os.PathLike[str], *, comments: bool = False, advice: str = "Convert it to CSV, with a row for each node"
+) -> list[tuple[str, str]]:
+    """The lines that are not empty, each after its position, `file:number`; those after `#` only with `comments`.
+
+    Raises `InvalidModelError` for a file in another format, with `advice` if that is JSON.
+    """
     try:
-        lines = _decoded(Path(path).read_bytes()).splitlines()
+        text = _decoded(Path(path).read_bytes())
     except UnicodeDecodeError:
         raise InvalidModelError(f"{path} is no text in UTF-8") from None
+    refuse_graph_formats(path, text)
+    if is_json(text):
+        raise InvalidModelError(f"{path} is JSON, which is not read here. {advice}")
     found = [
-        (f"{path}:{n}", line) for n, line in enumerate(lines, 1) if line.strip(" \t,;") and not _COMMENT.match(line)
+        (f"{path}:{number}", line)
+        for number, line in enumerate(text.splitlines(), 1)
+        if line.strip().strip(" \t,;") and (comments or not _COMMENT.match(line))
     ]
     if not found:
         raise InvalidModelError(f"{path} is empty")
@@ -91,20 +157,20 @@ def _names_regions(row: list[str], below: list[str]) -> bool:
 
 
 def _table(
-    path: str | os.PathLike[str], is_header: Callable[[list[str], list[str]], bool]
+    lines: list[tuple[str, str]], is_header: Callable[[list[str], list[str]], bool]
 ) -> tuple[str, list[str], list[tuple[str, list[str]]]]:
     """The separator, the header, and the rows with their positions; without titles and empty last columns.
 
     `is_header` gets a row and the next one. If it accepts none, the first row is the header.
     """
-    lines = read_lines(path)
+    separators = _SEPARATORS if any(each in line for _, line in lines[-2:] for each in _SEPARATORS) else " "
     headers = (
         (at, each)
         for at in range(min(len(lines), _MOST_TITLE_LINES))
-        for each in _SEPARATORS
+        for each in separators
         if is_header(_cells(*lines[at], each), _cells(*lines[at + 1], each) if at + 1 < len(lines) else [])
     )
-    at, separator = next(headers, (0, max(_SEPARATORS, key=lines[0][1].count)))
+    at, separator = next(headers, (0, max(separators, key=lines[0][1].count)))
     rows = [(where, _cells(where, line, separator)) for where, line in lines]
     header = rows[at][1]
     for where, row in rows[:at]:
@@ -118,6 +184,8 @@ def _table(
 
 
 def _cells(where: str, line: str, separator: str) -> list[str]:
+    if separator == " ":
+        line = line.replace("\t", " ")
     try:
         row = [word.strip() for word in next(csv.reader([line], delimiter=separator, skipinitialspace=True))]
     except csv.Error as error:
@@ -127,14 +195,15 @@ def _cells(where: str, line: str, separator: str) -> list[str]:
     return row
 
 
-def _time(word: str, unit_ns: int, where: str, separator: str) -> int:
+def parse_time(word: str, where: str, separator: str) -> Decimal:
+    """The exact number in a cell. Raises `InvalidModelError` if it is none, negative or ambiguous."""
     # Spreadsheets separate by semicolons where the comma is the decimal mark, and the point groups thousands.
     grouping = "." if separator == ";" else ","
-    if re.fullmatch(rf"[1-9]\d{{0,2}}[{grouping}]\d{{3}}", word):
+    if grouping in word and re.fullmatch(rf"[1-9]\d{{0,2}}[{grouping}]\d{{3}}", word):
         raise InvalidModelError(f"{where}: {word!r} is ambiguous; write {word.replace(grouping, '')} or {word}0")
     try:
         if 0 <= (number := Decimal(word.replace(",", "."))) <= _LONGEST:
-            return round(number * unit_ns)
+            return number
     except ArithmeticError:
         pass
     raise InvalidModelError(f"{where}: {word!r} is no time; write a number that is at least 0")
