@@ -13,7 +13,7 @@ from tests.compat import surface
 STARTED_FROM_OUTSIDE = {
     *surface.MODULES,
     "causalcast.__main__",
-    "causalcast.audit.engine.daemon",  # Spark starts its workers with it
+    "causalcast.spark.daemon",  # Spark starts its workers with it
     "causalcast.pytest_plugin",
     # The command loads a sub-command only when it is used, and the audit does so with its public names.
     *(f"causalcast.cli.{target.partition(':')[0]}" for target in _COMMANDS.values()),

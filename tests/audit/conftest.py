@@ -17,8 +17,8 @@ import pytest
 
 from benchmarks.spark_cluster import ON_LOOPBACK, connect_server
 from causalcast.audit.broadcasts.live import watcher
-from causalcast.audit.engine.javas import release
-from causalcast.audit.engine.session import is_connect, spark_session
+from causalcast.spark.javas import release
+from causalcast.spark.session import is_connect, spark_session
 from tests.audit import internals
 from tests.audit.foreign_traces import write_jsonl
 from tests.cli.command import main_in_process

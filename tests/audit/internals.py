@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from causalcast.audit.engine import javas, session, tuning
 from causalcast.audit.reading import storage
 from causalcast.cli import app
+from causalcast.spark import javas, session, tuning
 
 JAVA_WRAPPER = javas.WRAPPER
 RUN_COMMAND = "from causalcast.cli.app import _run as run_command"
@@ -51,7 +51,7 @@ def look_for_javas_in(monkeypatch, folder):
 
 def replace_pyspark_worker(monkeypatch, worker):
     """Replace the function of PySpark that the audit's daemon wraps."""
-    monkeypatch.setattr("causalcast.audit.engine.daemon._worker", worker)
+    monkeypatch.setattr("causalcast.spark.daemon._worker", worker)
 
 
 def serve_uris_from(monkeypatch, file_system, root):

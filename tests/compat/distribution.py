@@ -23,7 +23,7 @@ import time
 import zipfile
 from pathlib import Path
 
-from causalcast.audit.engine.javas import find_java
+from causalcast.spark.javas import find_java
 from causalcast.store import compiled
 from scripts.compile_store import MUST_COMPILE_VARIABLE
 from scripts.package_metadata import REPOSITORY_VARIABLE, repository, version

@@ -14,9 +14,9 @@ from typing import Any, NamedTuple
 import pytest
 
 from benchmarks.spark_cluster import separate_machines
-from causalcast.audit.engine import tuning
 from causalcast.lab.experiment import load
 from causalcast.lab.sweeps import grid, summary, task
+from causalcast.spark import tuning
 from harness import bucket as buckets
 from tests.effort import examples
 from tests.lab.tiny import write_tiny

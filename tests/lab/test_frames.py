@@ -11,7 +11,6 @@ import pytest
 from pyspark.sql import functions as sql
 
 from causalcast import lab
-from causalcast.audit.engine.session import columns_for
 from causalcast.lab import frames, measuring, reading
 from causalcast.lab.errors import MissingRowsError, ResultsUnusableError
 from causalcast.lab.experiment import load
@@ -19,6 +18,7 @@ from causalcast.lab.steps import SweepPlan
 from causalcast.lab.sweeps import summary, task
 from causalcast.lab.verdicts.estimate import interval
 from causalcast.simulation import simulate
+from causalcast.spark.session import columns_for
 from causalcast.trace import JsonLinesWriter, TraceEvent
 from tests.audit.conftest import afar
 from tests.cli.command import assert_one_line

@@ -21,7 +21,7 @@ from benchmarks.report import Case, write
 from benchmarks.spark_cluster import cluster
 from causalcast.audit import run_audit
 from causalcast.audit.broadcasts.causality import blocks
-from causalcast.audit.engine.session import spark_session
+from causalcast.spark.session import spark_session
 
 SENDERS: Final = 1024
 EACH: Final = 1024

@@ -23,7 +23,7 @@ from pyspark.sql import SparkSession
 from benchmarks.family_cpu import family_cpu
 from benchmarks.report import Case, write
 from causalcast.audit import run_audit
-from causalcast.audit.engine.session import spark_session
+from causalcast.spark.session import spark_session
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

@@ -23,10 +23,10 @@ from msgspec.structs import replace
 
 from benchmarks import report
 from causalcast import lab
-from causalcast.audit.engine.session import compile_plans, spark_session
 from causalcast.lab.experiment import load
 from causalcast.lab.sweeps import folder as folders
 from causalcast.lab.sweeps import grid, task
+from causalcast.spark.session import compile_plans, spark_session
 from causalcast.trace import ParquetWriter
 
 SIMULATED: Final = ("tcb-checker", "pc-broadcast-causal-order", "vcube-ps-one-publisher")

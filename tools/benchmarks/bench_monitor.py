@@ -19,7 +19,7 @@ from benchmarks.family_cpu import family_cpu
 from benchmarks.queue_logs import MAPPING, lost_among, write_logs
 from benchmarks.report import Case, write
 from causalcast.audit import monitor_queue
-from causalcast.audit.engine.session import spark_session
+from causalcast.spark.session import spark_session
 from harness.releases import FORMAT_3_RELEASE, environment_of
 
 FILES: Final = 12

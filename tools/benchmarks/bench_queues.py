@@ -26,7 +26,7 @@ from benchmarks.queue_logs import MAPPING, PLAIN_QUERIES, lost_among, write_logs
 from benchmarks.report import Case, write
 from benchmarks.spark_cluster import cluster
 from causalcast.audit import run_audit
-from causalcast.audit.engine.session import spark_session
+from causalcast.spark.session import spark_session
 from harness.processes import SyncChild
 
 if TYPE_CHECKING:

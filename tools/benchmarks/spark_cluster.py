@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final
 
 import pyspark
 
-from causalcast.audit.engine import javas, tuning
+from causalcast.spark import javas, tuning
 from harness.processes import SyncChild
 
 if TYPE_CHECKING:

@@ -21,7 +21,6 @@ from confluent_kafka.admin import AdminClient, NewTopic, OffsetSpec
 
 from causalcast.audit import EnvironmentUnusable, InputUnusable, audit_in_session, monitor_queue, run_audit, watch
 from causalcast.audit.broadcasts.live import attempts
-from causalcast.audit.engine.session import spark_session
 from causalcast.audit.kafka import KafkaTopic
 from causalcast.audit.kafka_settings import for_java
 from causalcast.audit.mapping.file import load_mapping
@@ -29,6 +28,7 @@ from causalcast.audit.queues import on_spark
 from causalcast.audit.queues.monitor.terms import MonitorTerms
 from causalcast.audit.queues.monitor.watching import QueueWatcher
 from causalcast.audit.queues.topic import TopicSnapshot
+from causalcast.spark.session import spark_session
 from conformance.java_servers import class_path, hdfs, java_program, kafka_broker
 from harness.ports import free_address
 from harness.processes import running

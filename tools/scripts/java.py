@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import sys
 
-from causalcast.audit.engine.javas import find_java
-from causalcast.audit.errors import EnvironmentUnusable
+from causalcast.spark.errors import EnvironmentUnusable
+from causalcast.spark.javas import find_java
 from install import JAVA, pip_install
 from system_packages import advice, apt_install
 

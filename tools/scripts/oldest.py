@@ -43,7 +43,7 @@ def main() -> int:
         return 1
     if not sys.argv[1:]:
         return 0
-    from causalcast.audit.engine import javas  # noqa: PLC0415 - it is installed beside the libraries
+    from causalcast.spark import javas  # noqa: PLC0415 - it is installed beside the libraries
 
     suits = any(javas.java_version(java) in javas.JAVAS_OF_SPARK_3 for java in javas._candidates())
     if not suits and not installed("Java", [JAVA_FOR_OLDEST], folder):

@@ -2,16 +2,17 @@
 
 from __future__ import annotations
 
+from causalcast.spark.errors import AuditError, EnvironmentUnusable, JobFailed
 
-class AuditError(Exception):
-    """Base of the errors below; `exit_code` is what the command line ends with."""
-
-    exit_code = 2
-    offer = ""
-    """The text of a mapping file that may resolve the error. It is printed below the message."""
-
-    def __str__(self) -> str:
-        return f"{super().__str__()}\n\n{self.offer}" if self.offer else super().__str__()
+__all__ = [
+    "AuditError",
+    "EnvironmentUnusable",
+    "FolderNotShared",
+    "InputUnusable",
+    "JobFailed",
+    "NoTraceFile",
+    "NothingJudged",
+]
 
 
 class InputUnusable(AuditError):  # noqa: N818
@@ -30,13 +31,3 @@ class FolderNotShared(AuditError):  # noqa: N818
 
 class NothingJudged(InputUnusable):
     """A trace has no finding, but no broadcast or no delivery either, so it cannot pass."""
-
-
-class EnvironmentUnusable(AuditError):  # noqa: N818
-    """Spark cannot run here: no suitable Java, or PySpark is not installed."""
-
-    exit_code = 3
-
-
-class JobFailed(EnvironmentUnusable):
-    """Spark ran, and failed a job. On a busy machine the same job may succeed at the next attempt."""

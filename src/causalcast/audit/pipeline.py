@@ -25,8 +25,6 @@ from causalcast.audit.broadcasts.findings.outputs import FINDINGS, write_outputs
 from causalcast.audit.broadcasts.logs.further import check_names
 from causalcast.audit.engine.base import EngineName, LocalEngine, StageEngine
 from causalcast.audit.engine.frames import collected, is_frame
-from causalcast.audit.engine.progress import step
-from causalcast.audit.engine.session import spark_session
 from causalcast.audit.errors import AuditError, InputUnusable
 from causalcast.audit.kafka import KafkaTopic
 from causalcast.audit.mapping.file import LogMapping, MappingSource, load_mapping
@@ -44,6 +42,8 @@ from causalcast.audit.reading.sources import Inputs, find_inputs
 from causalcast.audit.reading.storage import connectors_of, is_remote, output_folder
 from causalcast.audit.rules import AuditRules, Wildcards
 from causalcast.model.properties import ACROSS_TOPICS, NAMED, is_further
+from causalcast.spark.progress import step
+from causalcast.spark.session import spark_session
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterable, Iterator, Mapping

@@ -23,12 +23,12 @@ from causalcast.audit.broadcasts.live.follow import was_lost
 from causalcast.audit.broadcasts.live.watcher import FolderWatcher, WatchProgress
 from causalcast.audit.broadcasts.state import locked
 from causalcast.audit.engine.frames import is_frame
-from causalcast.audit.engine.session import spark_session
 from causalcast.audit.errors import InputUnusable, JobFailed
 from causalcast.audit.mapping.file import LogMapping, MappingSource, load_broadcast_mapping
 from causalcast.audit.pipeline import named_errors, run_audit
 from causalcast.audit.reading.sources import find_inputs
 from causalcast.audit.rules import AuditRules, Wildcards
+from causalcast.spark.session import spark_session
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterator

@@ -11,8 +11,6 @@ from pyspark.sql import functions as sql
 from rich.table import Table
 from rich.text import Text
 
-from causalcast.audit.engine.javas import find_java
-from causalcast.audit.engine.session import spark_session
 from causalcast.audit.pipeline import run_audit
 from causalcast.audit.report import finding_lines, write_report
 from causalcast.demo import large_group
@@ -20,6 +18,8 @@ from causalcast.demo.network import HIGH_SECONDS, LOW_SECONDS, SLOW, SLOW_FACTOR
 from causalcast.demo.stage import CONTROL, SYSTEMS, DemoError, judges_prices, perform
 from causalcast.demo.workload import MEMBERS, SCRIPT
 from causalcast.lab import events, frames, measure_page, measuring
+from causalcast.spark.javas import find_java
+from causalcast.spark.session import spark_session
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -125,7 +125,7 @@ def demonstrate(out: Path, plan: TalkPlan, console: Console) -> bool:
     # Spark starts only after the runs, which it would slow down.
     runs = perform(SYSTEMS, out, plan, lambda system: step(f"talking on {system.title}"))
     step("starting Spark")
-    with spark_session(None) as spark:
+    with spark_session(None, name="demo") as spark:
         judged, found = judge_and_measure(runs, step)
         rows = [each.cells() for each in figures_of(judged, found)]
         console.print(_table(rows))
@@ -160,7 +160,7 @@ def judge_and_measure(
 ) -> tuple[list[JudgedRun], measuring.Measurement]:
     """Audit and measure the runs in one Spark session. `step` is told what begins."""
     judged = []
-    with spark_session(None) as spark:
+    with spark_session(None, name="demo") as spark:
         for run in runs:
             step(f"auditing {run.system.title}")
             # The members share a clock, so all that is sent between a member's join and its leave is owed to it.

@@ -8,8 +8,6 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from pyspark.sql import functions as sql
 
-from causalcast.audit.engine import jobs
-from causalcast.audit.errors import JobFailed
 from causalcast.extras import require
 from causalcast.lab import frames
 from causalcast.lab.errors import MissingRowsError, ResultsUnusableError
@@ -17,6 +15,8 @@ from causalcast.lab.reports import plots
 from causalcast.lab.sweeps.folder import column_of
 from causalcast.lab.sweeps.summary import Summary, SummaryCell, this_machine
 from causalcast.lab.verdicts.estimate import interval
+from causalcast.spark import jobs
+from causalcast.spark.errors import JobFailed
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence

@@ -26,7 +26,7 @@ import sys
 from pathlib import Path
 from causalcast.audit import monitor_queue, run_audit
 from causalcast.audit.broadcasts.causality import blocks
-from causalcast.audit.engine.session import spark_session
+from causalcast.spark.session import spark_session
 from causalcast.audit.queues import stages
 from causalcast.cli import main
 

@@ -22,10 +22,10 @@ import pytest
 from causalcast.audit import InputUnusable, audit_in_session, run_audit
 from causalcast.audit.broadcasts import intake
 from causalcast.audit.broadcasts.carried import check
-from causalcast.audit.engine import progress
 from causalcast.audit.engine import spark as engine
 from causalcast.audit.engine.base import LocalEngine
 from causalcast.audit.reading import spark_rows
+from causalcast.spark import progress
 from causalcast.trace.importers import ClockedEvent, write_import
 from tests.audit import internals
 from tests.audit.agreement import marked

@@ -16,10 +16,10 @@ import pytest
 from py4j.protocol import Py4JNetworkError
 
 from causalcast.audit import pipeline
-from causalcast.audit.engine import daemon, javas, jobs, session
 from causalcast.audit.engine.spark import SparkEngine
-from causalcast.audit.engine.tuning import with_connector
 from causalcast.audit.errors import AuditError, EnvironmentUnusable, InputUnusable
+from causalcast.spark import daemon, javas, jobs, session
+from causalcast.spark.tuning import with_connector
 from tests.audit import internals
 from tests.audit.conftest import classic_only
 

@@ -29,7 +29,6 @@ from causalcast.audit.broadcasts.measures.entitlements import uncompared
 from causalcast.audit.broadcasts.stages import judge
 from causalcast.audit.engine.base import LocalEngine, StageEngine
 from causalcast.audit.engine.frames import collected, is_frame
-from causalcast.audit.engine.progress import step
 from causalcast.audit.errors import FolderNotShared, InputUnusable
 from causalcast.audit.mapping.extraction import Extractor
 from causalcast.audit.mapping.frames import log_rows
@@ -38,6 +37,7 @@ from causalcast.audit.reading.quarantine import BadRows, gap_notes, name_notes, 
 from causalcast.audit.reading.sources import Inputs, refuse_changed
 from causalcast.audit.reading.storage import by_connector, is_remote, unseen_by_executors
 from causalcast.audit.result import NOT_ASKED, LostMessage
+from causalcast.spark.progress import step
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence

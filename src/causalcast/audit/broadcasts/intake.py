@@ -22,9 +22,9 @@ from causalcast.audit.broadcasts.logs.bundles import Bundle, bundle, bundle_of
 from causalcast.audit.broadcasts.stages import TOGETHER, BundlePart, by_process
 from causalcast.audit.columns import widen
 from causalcast.audit.engine.base import Keep, Output, StageEngine, Tasks, partition_of
-from causalcast.audit.engine.progress import step
 from causalcast.audit.reading import reader
 from causalcast.audit.reading.quarantine import BadRows, Facts, bad_rows
+from causalcast.spark.progress import step
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence

@@ -32,8 +32,8 @@ from causalcast.audit.broadcasts.logs.indexing import index_logs
 from causalcast.audit.columns import merge
 from causalcast.audit.engine.base import Keep, LocalEngine, Output, StageEngine, Tasks
 from causalcast.audit.engine.depot import Stored, store
-from causalcast.audit.engine.progress import step
 from causalcast.audit.rules import DEFAULT_RULES, AuditRules
+from causalcast.spark.progress import step
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterator, Mapping, Sequence

@@ -10,7 +10,7 @@ import zlib
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Generic, Literal, Protocol, TypeAlias, TypeVar
 
-from causalcast.audit.engine.progress import step
+from causalcast.spark.progress import step
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator

@@ -26,13 +26,13 @@ import pyarrow as pa
 from pyspark import StorageLevel, cloudpickle
 from pyspark.taskcontext import TaskContext
 
-from causalcast.audit.engine import jobs
 from causalcast.audit.engine.base import FrameTasks, Keep, Numbered, Order, Output, Tasks, Unpack, routed
 from causalcast.audit.engine.depot import Stored, store
-from causalcast.audit.engine.javas import release
-from causalcast.audit.engine.progress import step
-from causalcast.audit.engine.session import is_connect, on_this_machine
 from causalcast.audit.errors import AuditError, EnvironmentUnusable, FolderNotShared
+from causalcast.spark import jobs
+from causalcast.spark.javas import release
+from causalcast.spark.progress import step
+from causalcast.spark.session import is_connect, on_this_machine
 from causalcast.version import __version__
 
 if TYPE_CHECKING:

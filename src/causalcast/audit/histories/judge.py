@@ -21,7 +21,6 @@ import numpy as np
 import pyarrow as pa
 
 from causalcast.audit.engine.depot import Stored, store
-from causalcast.audit.engine.session import spark_session
 from causalcast.audit.errors import InputUnusable
 from causalcast.audit.graph import cycle
 from causalcast.audit.histories import broadcast
@@ -33,6 +32,7 @@ from causalcast.audit.histories.reading import Loaded, load_history
 from causalcast.audit.histories.resolve import Resolved, TransactionClocks, past_of, resolve
 from causalcast.audit.histories.result import Consistency, HistoryFinding, HistoryResult, Judgement, Unjudged, Verdict
 from causalcast.audit.histories.words import Words
+from causalcast.spark.session import spark_session
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence

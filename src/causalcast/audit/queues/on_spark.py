@@ -9,9 +9,9 @@ from typing import TYPE_CHECKING
 
 import pyarrow as pa
 
-from causalcast.audit.engine.session import on_this_machine
 from causalcast.audit.reading import storage
 from causalcast.audit.reading.spark_rows import BY_DRIVER, is_fetchable, unseen
+from causalcast.spark.session import on_this_machine
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence

@@ -136,8 +136,8 @@ class QueueAudit:
         source = _Source(partial(reading.read_spans, mapping), _in_tasks(spans), events, True, spans)
         if session is None:
             return source
-        from causalcast.audit.engine.jobs import named_failures  # noqa: PLC0415 - see _engine
         from causalcast.audit.queues import on_spark  # noqa: PLC0415
+        from causalcast.spark.jobs import named_failures  # noqa: PLC0415 - see _engine
 
         with named_failures():
             if (frame := on_spark.fetched(session, mapping, files)) is not None:
@@ -148,7 +148,7 @@ class QueueAudit:
 
 
 def _of_frame(mapping: LogMapping, frame: DataFrame, *, on_executors: bool) -> _Source:
-    from causalcast.audit.engine.jobs import named_failures  # noqa: PLC0415 - see QueueAudit._engine
+    from causalcast.spark.jobs import named_failures  # noqa: PLC0415 - see QueueAudit._engine
 
     with named_failures():
         rows = log_rows(frame, mapping)

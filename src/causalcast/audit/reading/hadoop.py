@@ -14,6 +14,8 @@ from py4j.protocol import Py4JJavaError  # type: ignore[import-untyped]
 from pyarrow import fs
 from pyspark.errors import PySparkException
 
+from causalcast.spark import internals
+
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
@@ -26,8 +28,8 @@ def connector(session: SparkSession, scheme: str, authority: str) -> Connector |
     Raises:
         OSError: the connector is there and cannot connect.
     """
-    jvm: Any = session.sparkContext._jvm
-    settings = session._jsparkSession.sessionState().newHadoopConf()
+    jvm = internals.jvm_of(session)
+    settings = internals.hadoop_settings(session)
     try:
         jvm.org.apache.hadoop.fs.FileSystem.getFileSystemClass(scheme, settings)
     except (Py4JJavaError, PySparkException):

@@ -18,9 +18,9 @@ import pyarrow as pa
 from pyspark.sql.pandas.types import from_arrow_schema
 
 from causalcast.audit.engine.base import FrameTasks, Numbered, Order
-from causalcast.audit.engine.session import compile_plans
 from causalcast.audit.reading import reader, storage
 from causalcast.audit.reading.archives import MEMBER_PATH
+from causalcast.spark.session import compile_plans
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping, Sequence

@@ -27,9 +27,9 @@ from urllib.parse import unquote
 import pyarrow as pa
 from pyarrow import fs
 
-from causalcast.audit.engine.session import is_connect
 from causalcast.audit.errors import InputUnusable
 from causalcast.audit.reading import archives
+from causalcast.spark.session import is_connect
 from causalcast.whole_files import replacing
 
 if TYPE_CHECKING:

@@ -175,7 +175,7 @@ def audit(  # noqa: PLR0913, PLR0917 - the options of the command
         raise CommandError(f"{'--guess' if guess else '--id'} takes the place of --mapping: give only one of them", 2)
     engine = engine or ("spark" if master else default_engine())
     if engine == "local":
-        from causalcast.audit.engine.imports import spare_pandas  # noqa: PLC0415 - needs pyarrow
+        from causalcast.spark.imports import spare_pandas  # noqa: PLC0415 - needs pyarrow
 
         spare_pandas()
 

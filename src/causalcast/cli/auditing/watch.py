@@ -110,12 +110,12 @@ def watch(  # noqa: PLR0913, PLR0917 - the options of the command
     require("watch", "audit", *NEEDED)
     engine = engine or default_engine()
     from causalcast.audit.broadcasts.live.watcher import FolderWatcher  # noqa: PLC0415
-    from causalcast.audit.engine.session import spark_session  # noqa: PLC0415
     from causalcast.audit.errors import AuditError  # noqa: PLC0415 - the other commands work without Spark
     from causalcast.audit.mapping.file import load_mapping  # noqa: PLC0415
     from causalcast.audit.pipeline import named_errors, refuse_options_of_a_broadcast  # noqa: PLC0415
     from causalcast.audit.rules import AuditRules  # noqa: PLC0415
     from causalcast.audit.watching import conclude  # noqa: PLC0415
+    from causalcast.spark.session import spark_session  # noqa: PLC0415
 
     screen = _Screen(console := stderr_console())
 

@@ -31,9 +31,9 @@ def demo(
     - `causalcast demo`
     """
     require("the demonstration", "audit", "pyspark", "pyarrow", "numpy", "pandas", "jinja2")
-    from causalcast.audit.errors import AuditError  # noqa: PLC0415 - optional, and slow to import
     from causalcast.demo.run import demonstrate  # noqa: PLC0415
     from causalcast.demo.workload import TalkPlan  # noqa: PLC0415
+    from causalcast.spark.errors import AuditError  # noqa: PLC0415 - optional, and slow to import
 
     try:
         is_as_expected = demonstrate(out, TalkPlan(), stdout_console())

@@ -158,13 +158,13 @@ def run(  # noqa: PLR0913, PLR0917 - the options of the command
     - `causalcast lab run mine.toml --seeds 1-30 --master spark://host:7077 --out s3a://bucket/lab`
     """
     require("lab run", "lab", *NEEDED)
-    from causalcast.audit.engine.session import spark_session  # noqa: PLC0415 - see `list_`
-    from causalcast.audit.errors import AuditError  # noqa: PLC0415
     from causalcast.audit.reading.storage import connectors_of  # noqa: PLC0415
     from causalcast.cli.auditing.audit import MASTER  # noqa: PLC0415
     from causalcast.lab.experiment import load, name_of  # noqa: PLC0415
     from causalcast.lab.steps import SweepPlan  # noqa: PLC0415
     from causalcast.lab.sweeps import summary  # noqa: PLC0415
+    from causalcast.spark.errors import AuditError  # noqa: PLC0415
+    from causalcast.spark.session import spark_session  # noqa: PLC0415 - see `list_`
 
     if master is not None and not MASTER.match(master):
         raise CommandError(
@@ -184,7 +184,7 @@ def run(  # noqa: PLR0913, PLR0917 - the options of the command
     try:
         with showing(name) as show:
             show("starting Spark")
-            with spark_session(master) as spark, connectors_of(spark):
+            with spark_session(master, name=f"lab run {name}") as spark, connectors_of(spark):
                 outcome = plan.carry_out(spark, functools.partial(_tell, show, time.monotonic()))
                 found = outcome.summary
                 files = [outcome.file, *([summary.write(found, save)] if save is not None and not found.failed else ())]
@@ -378,12 +378,12 @@ def _details(
     if "://" not in out and not Path(out, name_of(file), "rows").is_dir():
         return None
     require("lab export", "lab", *NEEDED)
-    from causalcast.audit.engine.session import spark_session  # noqa: PLC0415
-    from causalcast.audit.errors import AuditError  # noqa: PLC0415
     from causalcast.lab.steps import SweepPlan  # noqa: PLC0415
+    from causalcast.spark.errors import AuditError  # noqa: PLC0415
+    from causalcast.spark.session import spark_session  # noqa: PLC0415
 
     try:
-        with spark_session(None) as spark:
+        with spark_session(None, name="lab export") as spark:
             return SweepPlan(chosen, file, out, seeds, all_probes=False).details(spark)
     except AuditError as error:
         raise CommandError(str(error), error.exit_code) from error

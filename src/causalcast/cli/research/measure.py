@@ -61,12 +61,12 @@ def measure(
     - `causalcast measure build/trace build/links --by process`
     """
     require("measure", "lab", "pyspark", "pyarrow", "jinja2")
-    from causalcast.audit.engine.session import compile_plans, spark_session  # noqa: PLC0415 - slow to import
-    from causalcast.audit.errors import AuditError  # noqa: PLC0415
     from causalcast.audit.reading import storage  # noqa: PLC0415
     from causalcast.cli.auditing.audit import MASTER  # noqa: PLC0415
     from causalcast.lab import measure_page, measuring, reading  # noqa: PLC0415
     from causalcast.lab.sweeps import folder  # noqa: PLC0415
+    from causalcast.spark.errors import AuditError  # noqa: PLC0415
+    from causalcast.spark.session import compile_plans, spark_session  # noqa: PLC0415 - slow to import
 
     if master is not None and not MASTER.match(master):
         raise CommandError(
@@ -78,7 +78,7 @@ def measure(
     try:
         with (
             showing("Measuring") as show,
-            spark_session(master) as spark,
+            spark_session(master, name="measure") as spark,
             folder.using(spark),
             storage.output_folder(out) as local,
         ):

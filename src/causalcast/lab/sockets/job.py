@@ -10,19 +10,19 @@ from __future__ import annotations
 import pickle
 import socket
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final
 
 import msgspec
 import pyarrow as pa
 
-from causalcast.audit.engine import jobs
-from causalcast.audit.engine.session import is_connect, on_this_machine
 from causalcast.lab.errors import ExperimentInvalidError
 from causalcast.lab.metrics import PROBES
 from causalcast.lab.sockets.conduct import LONGEST_S, conduct
 from causalcast.lab.sockets.replay import replay
 from causalcast.lab.sweeps import records, task
 from causalcast.simulation import Crash, Network, Stream
+from causalcast.spark import internals, jobs
+from causalcast.spark.session import is_connect, on_this_machine
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence
@@ -74,8 +74,7 @@ def _slots(spark: SparkSession) -> int:
     with jobs.named_failures():
         if not on_this_machine(spark):
             spark.range(1).collect()  # waits for an executor
-        context: Any = spark.sparkContext._jsc.sc()
-        return max(1, int(context.maxNumConcurrentTasks(context.resourceProfileManager().defaultResourceProfile())))
+        return max(1, internals.task_slots(spark))
 
 
 def _mistakes(run: LabRun) -> Iterator[str]:

@@ -24,14 +24,14 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 from pyspark.errors import AnalysisException
 
-from causalcast.audit.engine import jobs
-from causalcast.audit.engine.session import columns_for
 from causalcast.audit.engine.spark import as_frame, as_table
 from causalcast.audit.errors import EnvironmentUnusable, InputUnusable
 from causalcast.audit.reading import storage
 from causalcast.lab.errors import ResultsUnusableError
 from causalcast.lab.experiment import Plot, Scalar
 from causalcast.lab.sweeps import records
+from causalcast.spark import jobs
+from causalcast.spark.session import columns_for
 from causalcast.trace import TraceEvent
 
 if TYPE_CHECKING:

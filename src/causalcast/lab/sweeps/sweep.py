@@ -16,12 +16,12 @@ from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
 from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
 
-from causalcast.audit.engine import jobs
-from causalcast.audit.engine.session import on_this_machine
-from causalcast.audit.errors import JobFailed
 from causalcast.lab.sweeps import records, task
 from causalcast.protocols.parameters import split
 from causalcast.simulation.simulator.trial import try_out
+from causalcast.spark import jobs
+from causalcast.spark.errors import JobFailed
+from causalcast.spark.session import on_this_machine
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Sequence
@@ -144,7 +144,9 @@ class _Schedule:
         self._folder = folder
         self._wishes = wishes
         self._maker = maker
-        self._group = f"causalcast-{uuid.uuid4().hex}"
+        self._name = folder.path.rpartition("/")[2]
+        # A tag of Spark Connect cannot have a comma.
+        self._group = f"causalcast-{self._name.replace(',', '-')}-{uuid.uuid4().hex}"
         # The largest go first, so that none of them is still running when all others are done.
         self._waiting = sorted(runs, key=lambda run: run.spec.nodes if run.spec else 0, reverse=True)
         self._suspects: list[list[LabRun]] = []
@@ -181,7 +183,7 @@ class _Schedule:
 
     def _job(self, runs: Sequence[LabRun]) -> list[Committed]:
         with jobs.named_failures():
-            jobs.join_group(self._spark, self._group)
+            jobs.join_group(self._spark, self._group, f"causalcast lab run {self._name}")
             return self._folder.commit(self._maker.rows(self._spark, runs, self._wishes))
 
     def _try_without_runs(self) -> None:

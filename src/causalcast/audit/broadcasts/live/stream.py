@@ -30,12 +30,12 @@ from typing import IO, TYPE_CHECKING, Final
 from urllib.parse import quote, unquote
 
 from causalcast.audit.broadcasts.live.follow import finished_files
-from causalcast.audit.engine import jobs
 from causalcast.audit.errors import EnvironmentUnusable, InputUnusable, JobFailed
 from causalcast.audit.mapping.file import FILE
 from causalcast.audit.mapping.frames import KAFKA_FILE, has_kafka_lines
 from causalcast.audit.reading import rotation
 from causalcast.audit.reading.storage import canonical
+from causalcast.spark import jobs
 from causalcast.whole_files import rename
 
 if TYPE_CHECKING:

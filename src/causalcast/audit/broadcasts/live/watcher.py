@@ -28,12 +28,12 @@ from causalcast.audit.broadcasts.logs import bundle_file
 from causalcast.audit.broadcasts.logs.bundles import bundle_logs, split
 from causalcast.audit.broadcasts.state import locked, version
 from causalcast.audit.engine.base import EngineName, LocalEngine, StageEngine
-from causalcast.audit.engine.session import spark_session
 from causalcast.audit.errors import InputUnusable, JobFailed
 from causalcast.audit.reading import reader
 from causalcast.audit.reading.sources import WATCH_STATE
 from causalcast.audit.result import Finding  # noqa: TC001 - msgspec reads the annotations
 from causalcast.audit.rules import DEFAULT_RULES, AuditRules
+from causalcast.spark.session import spark_session
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterator, Sequence

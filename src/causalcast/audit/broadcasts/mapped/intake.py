@@ -14,7 +14,6 @@ from causalcast.audit.broadcasts.mapped import numbering
 from causalcast.audit.broadcasts.mapped.account import MappingAccount
 from causalcast.audit.broadcasts.mapped.naming import LoggedNames, Naming
 from causalcast.audit.broadcasts.mapped.ordering import order_in
-from causalcast.audit.engine.progress import step
 from causalcast.audit.errors import InputUnusable
 from causalcast.audit.mapping import records
 from causalcast.audit.mapping.extraction import Extractor, SpanTally
@@ -22,6 +21,7 @@ from causalcast.audit.mapping.files import records_in
 from causalcast.audit.mapping.frames import FILE_COLUMN, pieces_of
 from causalcast.audit.reading import reader
 from causalcast.audit.reading.storage import by_connector
+from causalcast.spark.progress import step
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence

@@ -14,7 +14,6 @@ from typing import TYPE_CHECKING, Any, Final
 import msgspec
 import pyarrow as pa
 
-from causalcast.audit.engine.session import is_connect
 from causalcast.audit.errors import InputUnusable
 from causalcast.audit.mapping.extraction import SpanTally
 from causalcast.audit.mapping.file import load_mapping
@@ -24,6 +23,7 @@ from causalcast.audit.queues.monitor.arrivals import Arrival, ArrivalMaker, noti
 from causalcast.audit.queues.monitor.terms import MonitorTerms
 from causalcast.audit.queues.monitor.window import MessageWindow
 from causalcast.audit.reading.values import FileRefused
+from causalcast.spark.session import is_connect
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator

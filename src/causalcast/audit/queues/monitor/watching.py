@@ -45,7 +45,6 @@ from causalcast.audit.broadcasts.findings.outputs import write_whole
 from causalcast.audit.broadcasts.live.attempts import GOES_ON, Attempts
 from causalcast.audit.broadcasts.live.follow import poll
 from causalcast.audit.broadcasts.state import locked
-from causalcast.audit.engine.session import spark_session
 from causalcast.audit.errors import InputUnusable, JobFailed
 from causalcast.audit.mapping import records
 from causalcast.audit.mapping.extraction import Extractor
@@ -57,6 +56,7 @@ from causalcast.audit.queues.monitor.stream import STATUS, as_kafka_records, cas
 from causalcast.audit.queues.monitor.window import BucketStatus, MessageWindow
 from causalcast.audit.reading import reader
 from causalcast.audit.reading.formats import partition_in
+from causalcast.spark.session import spark_session
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
@@ -250,7 +250,7 @@ class QueueWatcher:
         attempts: Attempts,
     ) -> None:
         """Run the query until `stop` says so. Raises `JobFailed` if Spark fails it."""
-        from causalcast.audit.engine.jobs import named_failures  # noqa: PLC0415 - a folder needs no PySpark
+        from causalcast.spark.jobs import named_failures  # noqa: PLC0415 - a folder needs no PySpark
 
         refusals: list[InputUnusable] = []
         with named_failures():

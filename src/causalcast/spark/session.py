@@ -1,4 +1,4 @@
-"""The Spark session of an audit: the one that runs already, local mode, a cluster or Spark Connect.
+"""The Spark session of a sweep or an audit: the one that runs already, local mode, a cluster or Spark Connect.
 
 `javas` finds the Java of a new session, and `tuning` has its settings.
 
@@ -14,7 +14,6 @@ import importlib.util
 import logging
 import os
 import signal
-import subprocess
 import sys
 import tempfile
 import threading
@@ -23,8 +22,11 @@ from contextvars import ContextVar
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
-from causalcast.audit.engine.javas import release
-from causalcast.audit.engine.tuning import (
+from causalcast.extras import install_command
+from causalcast.spark import internals
+from causalcast.spark.errors import EnvironmentUnusable
+from causalcast.spark.javas import release
+from causalcast.spark.tuning import (
     INTERPRETED,
     PANDAS_3,
     environment_for,
@@ -33,8 +35,6 @@ from causalcast.audit.engine.tuning import (
     submit_arguments,
     with_connector,
 )
-from causalcast.audit.errors import EnvironmentUnusable
-from causalcast.extras import install_command
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -65,13 +65,14 @@ class _Own:
 
 @contextlib.contextmanager
 def spark_session(
-    master: str | None, given: SparkSession | None = None, *, connector: str | None = None
+    master: str | None, given: SparkSession | None = None, *, connector: str | None = None, name: str = "audit"
 ) -> Iterator[SparkSession]:
     """Yield the session that runs in this process, whichever thread began it, or a new one that ends with the block.
 
     `master` is a Spark master URL, or the `sc://` URL of a Connect server. `None` is what `spark-submit` or
     `PYSPARK_SUBMIT_ARGS` name, and else local mode on all cores. A `given` session is used instead, by nested
     calls too. `connector` is a module of Spark, which a new session fetches from Maven unless the user names jars.
+    A new application is called "causalcast `name`", unless the user has named it.
 
     Raises:
         EnvironmentUnusable: there is no suitable Java or PySpark, or the session does not start.
@@ -91,9 +92,9 @@ def spark_session(
     if release() < (4, 0) and importlib.util.find_spec("distutils") is None:
         raise EnvironmentUnusable("PySpark 3.5 needs distutils, which this Python lacks: run pip install setuptools")
     with _Own.lock:
-        if (session := _Own.session or _running()) is None:
+        if (session := _Own.session or internals.running_session()) is None:
             remote = _remote(master)
-            session = _Own.ending.enter_context(_connected(remote) if remote else _started(master, connector))
+            session = _Own.ending.enter_context(_connected(remote) if remote else _started(master, connector, name))
             _Own.session = session
         _Own.users += 1
     try:
@@ -132,20 +133,6 @@ def on_this_machine(session: SparkSession) -> bool:
     return not is_connect(session) and is_local(session.sparkContext.master)
 
 
-def _running() -> SparkSession | None:
-    """Return the session that already runs in this process, classic or Connect, if there is one."""
-    if connect := sys.modules.get("pyspark.sql.connect.session"):
-        found: SparkSession | None = connect.SparkSession.getActiveSession() or connect.SparkSession._default_session
-        if found is not None:
-            return found
-    from pyspark.sql import SparkSession  # noqa: PLC0415 - an optional dependency, and slow to import
-
-    kind = getattr(sys.modules["pyspark"], "SparkContext", None)  # the client package of Spark Connect has none
-    if kind is None or (context := kind._active_spark_context) is None:
-        return None
-    return SparkSession.getActiveSession() or SparkSession._instantiatedSession or SparkSession(context)
-
-
 def _is_submitted() -> bool:
     """Whether `spark-submit` started this process, and so its JVM runs already."""
     return "PYSPARK_GATEWAY_PORT" in os.environ
@@ -173,7 +160,7 @@ def _connected(url: str) -> Iterator[SparkSession]:
     except Exception as error:
         raise EnvironmentUnusable(f"{server}: {_first_line(error).replace(url, server)}") from error
     try:
-        grpc.channel_ready_future(session.client._channel).result(CONNECT_SECONDS)
+        grpc.channel_ready_future(internals.channel_of(session)).result(CONNECT_SECONDS)
     except grpc.FutureTimeoutError:
         session.release_session_on_close = False  # it would wait for the server
         session.stop()
@@ -185,12 +172,10 @@ def _connected(url: str) -> Iterator[SparkSession]:
 
 
 @contextlib.contextmanager
-def _started(master: str | None, connector: str | None) -> Iterator[SparkSession]:
+def _started(master: str | None, connector: str | None, name: str) -> Iterator[SparkSession]:
     """Yield a new classic session. Unless `spark-submit` began this process, the session ends with the block."""
     if not hasattr(sys.modules["pyspark"], "SparkContext"):
         raise EnvironmentUnusable("this PySpark is a client only: give --master sc://HOST, or use --engine local")
-    from pyspark import SparkContext  # noqa: PLC0415 - see _running
-
     if _is_submitted():  # the session ends with the job: YARN gives an application no second one
         with _own_interrupts():
             session = _start({"spark.master": master} if master else {}, {})
@@ -201,9 +186,9 @@ def _started(master: str | None, connector: str | None) -> Iterator[SparkSession
             stack.enter_context(tempfile.TemporaryDirectory(prefix="causalcast-spark-", ignore_cleanup_errors=True))
         )
         stack.enter_context(_without_interrupted_commands())
-        if SparkContext._gateway is None:
-            stack.callback(_end_gateway)
-        settings = settings_for(master, scratch)
+        if not internals.has_gateway():
+            stack.callback(internals.end_gateway)
+        settings = settings_for(master, scratch, name)
         if connector is not None:
             settings = with_connector(settings, connector, scratch)
         with _own_interrupts(), _printing_to_stderr() if connector else contextlib.nullcontext():
@@ -252,7 +237,7 @@ def _says_more_than_interrupted(record: logging.LogRecord) -> bool:
 
 def _start(settings: dict[str, Any], changes: dict[str, str | None]) -> SparkSession:
     """Start a session with some settings. The `changes` to the environment last only for the start."""
-    from pyspark.sql import SparkSession  # noqa: PLC0415 - see _running
+    from pyspark.sql import SparkSession  # noqa: PLC0415 - an optional dependency, and slow to import
 
     warnings.filterwarnings("ignore", PANDAS_3)
     before = {name: os.environ.get(name) for name in changes}
@@ -270,7 +255,7 @@ def _start(settings: dict[str, Any], changes: dict[str, str | None]) -> SparkSes
         return session
     # Only the JVM has read spark-defaults.conf and spark-env.sh.
     context: Any = session.sparkContext
-    chosen = context.getConf().get("spark.pyspark.python") or context._jvm.System.getenv("PYSPARK_PYTHON")
+    chosen = context.getConf().get("spark.pyspark.python") or internals.jvm_of(session).System.getenv("PYSPARK_PYTHON")
     context.pythonExec = chosen or sys.executable
     return session
 
@@ -285,26 +270,6 @@ def compile_plans(session: SparkSession) -> None:
     if _may_tune(session):
         for name in INTERPRETED.keys() - submit_arguments():
             session.conf.unset(name)
-
-
-def _end_gateway() -> None:
-    """End the JVM too, so that a later session can start with other settings and nothing is left running."""
-    from pyspark import SparkContext  # noqa: PLC0415 - see _running
-
-    gateway = SparkContext._gateway
-    if gateway is None:
-        return
-    gateway.shutdown()
-    process = getattr(gateway, "proc", None)
-    if process is not None:
-        process.stdin.close()
-        try:
-            process.wait(timeout=30)
-        except subprocess.TimeoutExpired:  # the verdict is in, and must not be lost to a slow end
-            process.kill()
-            process.wait()
-    SparkContext._gateway = None
-    SparkContext._jvm = None
 
 
 def _set(variables: dict[str, str | None]) -> None:

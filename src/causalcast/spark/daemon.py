@@ -32,7 +32,7 @@ _worker = daemon.worker
 def _load() -> None:
     """Import what the stages need, once in each worker, and exempt it from the garbage collection after every task."""
     gc.disable()
-    importlib.import_module("causalcast.audit.engine.imports").spare_pandas()
+    importlib.import_module("causalcast.spark.imports").spare_pandas()
     importlib.import_module("pyspark.worker")
     gc.freeze()
     gc.enable()

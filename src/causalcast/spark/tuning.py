@@ -1,4 +1,4 @@
-"""The settings and the environment with which the audit starts Spark: quiet logs, and a quick start in local mode."""
+"""The settings and the environment of a new session: quiet logs, and a quick start in local mode."""
 
 from __future__ import annotations
 
@@ -10,8 +10,8 @@ from pathlib import Path
 from typing import Final
 from xml.sax.saxutils import quoteattr
 
-from causalcast.audit.engine.javas import WRAPPER, find_java, release
-from causalcast.audit.errors import EnvironmentUnusable
+from causalcast.spark.errors import EnvironmentUnusable
+from causalcast.spark.javas import WRAPPER, find_java, release
 
 _LOG4J: Final = """\
 status = fatal
@@ -163,12 +163,12 @@ def submit_arguments() -> dict[str, str]:
     return found
 
 
-def settings_for(master: str | None, scratch: Path) -> dict[str, str]:
+def settings_for(master: str | None, scratch: Path, name: str = "audit") -> dict[str, str]:
     """Return the settings of a new session, where the user's win."""
     given = submit_arguments() | ({"spark.master": master} if master else {})
     settings = {
         "spark.master": "local[*]",
-        "spark.app.name": "causalcast audit",
+        "spark.app.name": f"causalcast {name}",
         "spark.ui.showConsoleProgress": "false",
     }
     if is_local(given.get("spark.master")):
@@ -183,7 +183,7 @@ def settings_for(master: str | None, scratch: Path) -> dict[str, str]:
             "spark.driver.bindAddress": "127.0.0.1",
             "spark.driver.memory": "3g",
             "spark.driver.maxResultSize": "0",
-            "spark.python.daemon.module": "causalcast.audit.engine.daemon",
+            "spark.python.daemon.module": "causalcast.spark.daemon",
             "spark.local.dir": str(scratch / "local"),
             "spark.sql.warehouse.dir": str(scratch / "warehouse"),
             "spark.driver.extraJavaOptions": f"{QUICK_JAVA} -Dderby.system.home={scratch / 'derby'}",

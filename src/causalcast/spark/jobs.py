@@ -7,8 +7,9 @@ import re
 import uuid
 from typing import TYPE_CHECKING, Any, Final
 
-from causalcast.audit.engine.session import is_connect
-from causalcast.audit.errors import EnvironmentUnusable, JobFailed
+from causalcast.spark import internals
+from causalcast.spark.errors import EnvironmentUnusable, JobFailed
+from causalcast.spark.session import is_connect
 from causalcast.version import __version__
 
 if TYPE_CHECKING:
@@ -31,12 +32,15 @@ def cores(session: SparkSession) -> int:
         return int(last.collect()[0][0]) + 1
 
 
-def join_group(session: SparkSession, group: str) -> None:
-    """Put the jobs that the calling thread starts from now on into a group, for `cancel_group`."""
+def join_group(session: SparkSession, group: str, description: str) -> None:
+    """Put the jobs that the calling thread starts from now on into a group, for `cancel_group`.
+
+    Spark's pages show the `description`. Connect has no such setting, and shows the group as a tag.
+    """
     if is_connect(session):
         session.addTag(group)
     else:
-        session.sparkContext.setLocalProperty(_GROUP, group)
+        session.sparkContext.setJobGroup(group, description)
 
 
 def cancel_group(session: SparkSession, group: str) -> None:
@@ -128,10 +132,7 @@ def _with_causes(error: Exception) -> str:
     if hasattr(error, "java_exception"):
         with contextlib.suppress(Exception):  # Java may have ended
             return str(error).partition("\n: ")[2] or str(error.java_exception)
-    # The stack trace of a streaming query's error leaves out its causes. That of its own cause has them.
-    cause = getattr(error, "_cause", None) or getattr(error, "cause", None)
-    traces = (getattr(each, "_stackTrace", None) or getattr(each, "stackTrace", None) for each in (error, cause))
-    return "\n".join([str(error), *filter(None, traces)])
+    return "\n".join([str(error), *internals.java_traces(error)])
 
 
 def said(error: str) -> str:

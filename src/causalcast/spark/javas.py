@@ -17,7 +17,7 @@ import sys
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from causalcast.audit.errors import EnvironmentUnusable
+from causalcast.spark.errors import EnvironmentUnusable
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
