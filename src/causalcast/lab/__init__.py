@@ -9,6 +9,7 @@ and `reports` and `export` show the outcome. `run`, `results` and `events` are f
 from __future__ import annotations
 
 import os
+import warnings
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
@@ -29,7 +30,7 @@ def run(
     events: bool = False,
     traces: bool = False,
 ) -> DataFrame:
-    """Sweep an experiment on your own Spark session, as `causalcast lab run` does, and return its `results`.
+    """Sweep an experiment on your own Spark session, as `causalcast lab run` does, and return its own `results`.
 
     `experiment` is a bundled name or a `.toml` file. The rows go to the folder `out/NAME`, a path or a URI, and runs
     that are there already are not repeated. The other arguments are the command's options. The audit's verdicts on
@@ -41,21 +42,25 @@ def run(
         AuditError: Spark cannot run a job.
     """
     from causalcast.lab.experiment import load  # noqa: PLC0415 - see `results`
+    from causalcast.lab.reading import read_results  # noqa: PLC0415
     from causalcast.lab.steps import SweepPlan  # noqa: PLC0415
 
     file = os.fspath(experiment)
     given = None if seeds is None else tuple(dict.fromkeys(seeds))
     plan = SweepPlan(load(file), file, os.fspath(out), given, quick, traces, events)
-    plan.carry_out(spark)
-    return results(spark, plan.path)
+    outcome = plan.carry_out(spark)
+    if outcome.warning:
+        warnings.warn(outcome.warning, stacklevel=2)
+    return read_results(spark, plan.path, partial=False, index=outcome.own)
 
 
 def results(spark: SparkSession, folder: str | os.PathLike[str], *, partial: bool = False) -> DataFrame:
     """Return what the probes of a sweep have measured as a DataFrame, with a row for each run and metric.
 
     `folder` is the path or URI of an experiment after `lab run`, such as `build/lab/NAME`. The rows are those of the
-    last sweep there. Their columns are `run`, `seed`, one for each parameter, `metric`, and `value` or `text`. Of a
-    distribution, `value` is the mean, and `values`, `counts` and `sum` have the rest.
+    last sweep there, unless that was a quick one which added nothing. Their columns are `run`, `seed`, one for each
+    parameter, `metric`, and `value` or `text`.
+    Of a distribution, `value` is the mean, and `values`, `counts` and `sum` have the rest.
 
     Raises:
         ResultsUnusableError: there is no sweep, or a file of it is missing or there twice. Also if a run has failed,

@@ -46,11 +46,14 @@ class Events(NamedTuple):
     """The lines of a trace that are no events."""
 
 
-def read_results(spark: SparkSession, source: str | os.PathLike[str], *, partial: bool) -> DataFrame:
-    """See `causalcast.lab.results`."""
+def read_results(
+    spark: SparkSession, source: str | os.PathLike[str], *, partial: bool, index: folder.SweepIndex | None = None
+) -> DataFrame:
+    """See `causalcast.lab.results`. An `index` is used in place of the folder's."""
     with folder.using(spark):
         there = folder.SweepFolder(source)
-        if (index := there.index(folder.RESULTS)) is None:
+        index = index or there.index(folder.RESULTS)
+        if index is None:
             return there.results_of_0_4(spark)
         _refuse_incomplete(there, index, partial=partial)
         there.check(spark, index.runs)

@@ -15,6 +15,7 @@ from causalcast.lab.experiment import name_of
 from causalcast.lab.sockets import job
 from causalcast.lab.sockets.beside import Beside, beside
 from causalcast.lab.sweeps import code, folder, gather, grid, summary, sweep, task
+from causalcast.model.loading import LoadError
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
@@ -37,6 +38,10 @@ class SweepOutcome(NamedTuple):
     audits: tuple[Audited, ...]
     stopped: int
     """How many runs never came to rest, and were stopped."""
+    own: folder.SweepIndex
+    """The runs of this sweep, whatever the folder's index has by now."""
+    warning: str
+    """A sentence on the finished runs that the folder's indices no longer have, or nothing."""
     beside: Sequence[Beside] = ()
     """Of a sweep on sockets: each figure beside the simulator's."""
 
@@ -88,7 +93,10 @@ class SweepPlan:
         """The runs. Raises `ExperimentInvalidError`."""
         if self.events and not self.experiment.run:
             raise ExperimentInvalidError(self.file, "--events needs a [run], and this experiment only calculates")
-        return grid.runs(self.experiment, self.file, quick=self.quick, seeds=self.seeds, all_probes=self.all_probes)
+        try:
+            return grid.runs(self.experiment, self.file, quick=self.quick, seeds=self.seeds, all_probes=self.all_probes)
+        except LoadError as error:
+            raise ExperimentInvalidError(self.file, str(error)) from None
 
     def check(self) -> None:
         """Raise `ExperimentInvalidError` for the mistakes that show without Spark."""
@@ -135,8 +143,10 @@ class SweepPlan:
             swept = sweep.sweep(spark, self.runs, there, wishes, progress, maker)
             kept = self._kept(swept.done, wishes)
             receipts = [swept.done[run.key].receipt for run in kept]
+            own = self._index(kept, swept)
+            left_out: set[str] = set()
             for name in (folder.RESULTS, folder.EVENTS) if self.events else (folder.RESULTS,):
-                there.write_index(name, self._index(kept, swept))
+                left_out |= self._renew_index(there, name, own)
             if wishes.traces and self.experiment.run:
                 there.copy_traces(spark, kept, swept.earlier)
             found = summary.Summary(
@@ -153,7 +163,28 @@ class SweepPlan:
             )
             file = summary.write(found, os.path.join(self.out, "quick") if self.quick else self.out)
         audits = tuple(receipt.audit for receipt in receipts if receipt.audit and wishes.traces)
-        return SweepOutcome(swept, found, file, audits, sum(receipt.was_stopped for receipt in receipts))
+        stopped = sum(receipt.was_stopped for receipt in receipts)
+        warning = (
+            f"The results in {self.path} now leave out {len(left_out):,} finished runs of an earlier sweep. "
+            "Sweep all cells and seeds to have them again; no finished run is repeated."
+        )
+        return SweepOutcome(swept, found, file, audits, stopped, own, warning if left_out else "")
+
+    def _renew_index(self, there: folder.SweepFolder, name: str, own: folder.SweepIndex) -> set[str]:
+        """Write the index `name`, and return the keys of the finished runs of today's code that it has lost.
+
+        A quick sweep is a check, so an index that has all its runs and more keeps them.
+        """
+        earlier = there.index(name) or own
+        current = self._current_keys(earlier)
+        left_out = current - {run.key for run in self.runs}
+        probes = {run.key: set(run.probes) for run in earlier.runs}
+        adds_nothing = not own.failures and all(set(run.probes) <= probes.get(run.key, set()) for run in own.runs)
+        if self.quick and left_out and adds_nothing and current == probes.keys():
+            there.write_index(name, msgspec.structs.replace(earlier, title=own.title, plots=own.plots, is_stale=False))
+            return set()
+        there.write_index(name, own)
+        return left_out
 
     def _kept(self, done: Mapping[str, folder.Committed], wishes: task.Wishes) -> list[folder.KeptRun]:
         return [
@@ -179,8 +210,12 @@ class SweepPlan:
 
     def _is_current(self, earlier: folder.SweepIndex) -> bool:
         """Whether the experiment and the code of today would make the runs of an earlier sweep."""
+        return self._current_keys(earlier) == {run.key for run in earlier.runs}
+
+    def _current_keys(self, earlier: folder.SweepIndex) -> set[str]:
+        """The keys of those runs of an earlier sweep that the experiment and the code of today would make."""
         keys = {run.key for run in earlier.runs}
         if keys <= {run.key for run in self.runs}:
-            return True
+            return keys
         seeds = list(dict.fromkeys(run.seed for run in earlier.runs))
-        return keys <= {run.key for run in grid.runs(self.experiment, self.file, seeds=seeds, all_probes=False)}
+        return keys & {run.key for run in grid.runs(self.experiment, self.file, seeds=seeds, all_probes=False)}

@@ -5,6 +5,7 @@ from __future__ import annotations
 import importlib
 import sys
 import traceback
+from importlib.machinery import FileFinder
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -52,7 +53,16 @@ def search_in(folder: Path, module: str) -> None:
     if top and ((folder / f"{top}.py").is_file() or (folder / top).is_dir()):
         if str(folder) not in sys.path:
             sys.path.append(str(folder))
-        importlib.invalidate_caches()
+        forget_listings()
+
+
+def forget_listings() -> None:
+    """Let imports see new files. `importlib.invalidate_caches` would also read all of Spark's archives again."""
+    for entry, finder in list(sys.path_importer_cache.items()):
+        if finder is None:
+            sys.path_importer_cache.pop(entry, None)
+        elif isinstance(finder, FileFinder):
+            finder.invalidate_caches()
 
 
 def describe(error: BaseException) -> str:

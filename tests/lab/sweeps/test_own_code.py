@@ -6,6 +6,7 @@ import pickle
 import shutil
 import sys
 from pathlib import Path
+from types import ModuleType
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 import msgspec
@@ -14,13 +15,14 @@ import pytest
 
 from causalcast.cli.app import _run
 from causalcast.lab import export
-from causalcast.lab.errors import ExperimentInvalidError
+from causalcast.lab.errors import ExperimentInvalidError, MeasurementError
 from causalcast.lab.experiment import load, parse
 from causalcast.lab.metrics import PROBES, Histogram, metrics_of
 from causalcast.lab.reports import latex
-from causalcast.lab.sweeps import records, spare
+from causalcast.lab.steps import SweepPlan
+from causalcast.lab.sweeps import code, records, spare
 from causalcast.lab.sweeps.grid import LabRun, runs
-from causalcast.lab.sweeps.task import Wishes, execute, measure
+from causalcast.lab.sweeps.task import JobOrder, Wishes, execute, measure
 from causalcast.lab.verdicts.estimate import interval
 from causalcast.model import Roster, Tag
 from causalcast.protocols import STACKS
@@ -104,6 +106,64 @@ def test_a_worker_needs_none_of_the_files_and_keeps_no_old_code(folder: Path) ->
         measured = executed(pickle.loads(pickle.dumps(run))).measured(run)
         assert measured["deliveries"] == deliveries
         assert measured["calls"] >= 180
+
+
+@pytest.mark.parametrize("place", ["loose", "site-packages"])
+@pytest.mark.parametrize("executor_has", ["the new files", "the old files", "an old copy ahead on its path", "nothing"])
+def test_a_run_has_the_code_of_its_key_whatever_the_executor_has(folder, place, executor_has):
+    folder = folder.rename(folder.with_name(place))
+    copy = shutil.copytree(folder, folder.with_name("copy"))
+    old = first(folder)
+    change(folder / "gossip.py", "self.upward(message)", "pass")
+    new = first(folder)
+    if executor_has == "the old files":
+        shutil.copytree(copy, folder, dirs_exist_ok=True)
+    elif executor_has == "an old copy ahead on its path":
+        sys.path.insert(0, str(copy))
+    elif executor_has == "nothing":
+        shutil.rmtree(folder)
+    assert [executed(run).measured(run)["deliveries"] for run in (old, new, old)] == [150, 0, 150]
+
+
+def test_an_installed_package_is_loaded_once_and_finds_its_data(folder):
+    package = folder.with_name("site-packages") / "calls"
+    package.mkdir(parents=True)
+    sys.path.append(str(package.parent))
+    (package / "loads").write_text("")
+    counting = "import importlib.resources as r\nf = r.files('calls') / 'loads'\nf.write_text(f.read_text() + 'x')\n"
+    (package / "__init__.py").write_text(counting + OWN_PROBE)
+    change(folder / "fanout.toml", "[probes]", '[probes]\n"calls:Calls" = {}')
+    run = first(folder)
+    assert all(executed(run).holds(run) for _ in range(3))
+    assert (package / "loads").read_text() == "xx", "once by the driver, and once by the worker"
+
+
+def test_an_executor_with_other_code_of_the_same_version_refuses(monkeypatch):
+    order = JobOrder.of([], Wishes())
+    monkeypatch.setattr(code, "library_checksum", lambda: "with another comment")
+    assert order.opened() == ([], Wishes())
+    monkeypatch.setattr(code, "library_digest", lambda _: "other")
+    with pytest.raises(MeasurementError, match=r"has loaded causalcast \S+other"):
+        order.opened()
+
+
+@pytest.mark.parametrize("edit", [("latency = {}", '"__main__:Calls" = {}'), ('"cbcast"', '"__main__:STACK"')])
+def test_code_in_main_is_refused_before_spark_starts(tmp_path, monkeypatch, edit):
+    notebook = ModuleType("__main__")
+    exec(OWN_PROBE, vars(notebook))
+    notebook.STACK = STACKS["cbcast"]
+    monkeypatch.setitem(sys.modules, "__main__", notebook)
+    file = write_tiny(tmp_path, edit)
+    with pytest.raises(ExperimentInvalidError, match="%%writefile"):
+        SweepPlan(load(file), file, str(tmp_path)).check()
+
+
+def test_the_cpu_limit_leaves_a_probe_a_fine_clock(folder):
+    readings = "len({time.process_time_ns() for _ in range(100) if sum(range(500))})"
+    (folder / "calls.py").write_text("import time" + OWN_PROBE.replace("self.calls}", readings + "}"))
+    change(folder / "fanout.toml", "[probes]", '[probes]\n"calls:Calls" = {}')
+    run = first(folder)
+    assert executed(run, 3600).measured(run)["calls"] > 50
 
 
 def test_an_endless_loop_fails_its_run_at_the_limit(folder: Path) -> None:

@@ -124,6 +124,19 @@ def test_two_starts_at_once_count_each_run_once_and_a_lost_or_copied_file_is_nam
         lab.results(spark, plan.path)
 
 
+def test_a_smaller_sweep_returns_its_own_runs_and_hides_no_other_in_silence(spark, tmp_path):
+    def count(rows):
+        return rows.select("run").distinct().count()
+
+    file = write_tiny(tmp_path)
+    assert count(lab.run(spark, file, tmp_path, events=True)) == 8
+    assert count(lab.run(spark, file, tmp_path, quick=True, events=True)) == 2
+    assert count(lab.results(spark, tmp_path / "tiny")) == count(lab.events(spark, tmp_path / "tiny")) == 8
+    with pytest.warns(UserWarning, match="leave out 4 finished runs"):
+        assert count(lab.run(spark, file, tmp_path, seeds=[2])) == 4
+    assert "leave out 4 finished runs" in invoke("lab", "run", file, "--seeds", "1", "--out", str(tmp_path)).stderr
+
+
 def test_events_outlast_a_sweep_without_them_until_the_experiment_changes(spark, tmp_path):
     plan = plan_of(tmp_path, quick=True, events=True)
     plan.carry_out(spark)

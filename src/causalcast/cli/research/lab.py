@@ -191,6 +191,8 @@ def run(  # noqa: PLR0913, PLR0917 - the options of the command
                 before = _kept(results, name) if quick and not sockets else None
     except AuditError as error:
         raise CommandError(str(error), error.exit_code) from error
+    if outcome.warning:
+        stderr_console().print(Text(outcome.warning), soft_wrap=True)
     if outcome.stopped:
         note = f"{outcome.stopped} runs never came to rest and were stopped; set until_ns where traffic is measured"
         stderr_console().print(Text(note), soft_wrap=True)

@@ -108,8 +108,7 @@ class Operations(_Work):
 class Cpu(_Work):
     """CPU time between a receive and what it brings about.
 
-    It is read from the thread's clock. While the timer of `--cpu-limit` runs, Linux advances the process's clock only
-    every few milliseconds, so most times would be 0.
+    It is read from the thread's clock, which leaves out the worker's other threads.
     """
 
     unit = "cpu_ns"

@@ -23,7 +23,7 @@ from typing import IO, TYPE_CHECKING, Any, Final
 import causalcast
 from causalcast.lab.errors import MeasurementError
 from causalcast.lab.sockets.relay import LOOPBACK, DelayingRelay
-from causalcast.lab.sweeps.code import importable
+from causalcast.lab.sweeps.importing import importable
 from causalcast.model.loading import describe
 
 if TYPE_CHECKING:

@@ -19,7 +19,7 @@ from causalcast.lab.metrics import probe
 from causalcast.lab.sockets import clocks
 from causalcast.lab.sockets.children import PATIENCE_S, MemberEndedError, MemberProcess
 from causalcast.lab.sockets.member import HOOKS, SocketMember
-from causalcast.lab.sweeps.code import importable
+from causalcast.lab.sweeps.importing import importable
 from causalcast.model.loading import describe
 from causalcast.simulation import process_names
 from causalcast.waiting import SLOW_POLL_S, block_until

@@ -3,22 +3,20 @@
 from __future__ import annotations
 
 import ast
-import contextlib
 import functools
 import hashlib
-import importlib
 import sys
-import tempfile
+from importlib import resources
 from importlib.machinery import PathFinder
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from causalcast.model.loading import LoadError
 from causalcast.version import __version__
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Sequence
+    from collections.abc import Iterable, Iterator
 
-_PACKAGE: Final = Path(__file__).parents[2]
 SIMULATING: Final = (
     "model",
     "protocols",
@@ -80,8 +78,28 @@ def digest_of(texts: Iterable[bytes]) -> str:
 @functools.cache
 def library_digest(parts: tuple[str, ...]) -> str:
     """The digest of these files and folders of causalcast."""
-    paths = [_PACKAGE / part for part in parts]
-    return digest_of(file.read_bytes() for path in paths for file in sorted(path.rglob("*.py")) or [path])
+    return digest_of(text for part in parts for text in _library_texts(part))
+
+
+@functools.cache
+def library_checksum() -> str:
+    """A checksum of the files of `code_version`. It is much cheaper than their digest, but a comment changes it."""
+    texts = (text for part in SIMULATING + MEASURING for text in _library_texts(part))
+    return hashlib.sha256(b"".join(texts)).hexdigest()
+
+
+@functools.cache
+def _library_texts(part: str) -> list[bytes]:
+    """The sources of a file or folder of causalcast, also from an archive. They are read once, as Python loads them."""
+    texts = []
+    todo = [resources.files("causalcast") / part]
+    while todo:
+        entry = todo.pop()
+        if entry.is_dir():
+            todo += sorted(entry.iterdir(), key=lambda each: each.name, reverse=True)
+        elif entry.name.endswith(".py"):
+            texts.append(entry.read_bytes())
+    return texts
 
 
 def code_version() -> str:
@@ -96,8 +114,16 @@ def modules_of(parts: Iterable[object]) -> set[str]:
 
 
 def sources(modules: Iterable[str]) -> tuple[UserModule, ...]:
-    """These modules and all that their import statements lead to, without Python, causalcast and other libraries."""
+    """These modules and all that their import statements lead to, without Python, causalcast and other libraries.
+
+    Raises `LoadError` for `__main__`, which on an executor is a program of Spark.
+    """
     todo = list(modules)
+    if "__main__" in todo:
+        raise LoadError(
+            "a stack, probe or property is defined in __main__, which executors cannot import: move it to a file, in a "
+            "notebook with %%writefile mine.py, and name it as mine:NAME"
+        )
     packages = {name.partition(".")[0] for name in todo}
     found: dict[str, UserModule | None] = {}
     while todo:
@@ -147,33 +173,3 @@ def write_sources(own: Iterable[UserModule], folder: Path) -> None:
         file = folder / source.file.relative_to(source.root)
         file.parent.mkdir(parents=True, exist_ok=True)
         file.write_bytes(source.text)
-
-
-@contextlib.contextmanager
-def importable(own: Sequence[UserModule]) -> Iterator[None]:
-    """Let exactly this code be imported afresh: from its location if it is there unchanged, otherwise from a copy.
-
-    A worker is used again for later runs, so nothing of the code stays behind.
-    """
-    own = [source for source in own if not source.installed]
-    tops = {source.module.partition(".")[0] for source in own}
-
-    def loaded() -> list[str]:
-        return [name for name in sys.modules if name.partition(".")[0] in tops]
-
-    path = list(sys.path)
-    before = {name: sys.modules.pop(name) for name in loaded()}
-    with contextlib.ExitStack() as stack:
-        if all(source.file.is_file() and source.file.read_bytes() == source.text for source in own):
-            sys.path += sorted({str(source.root) for source in own})
-        else:
-            sys.path.insert(0, stack.enter_context(tempfile.TemporaryDirectory(prefix="causalcast-code-")))
-            write_sources(own, Path(sys.path[0]))
-        importlib.invalidate_caches()
-        try:
-            yield
-        finally:
-            sys.path[:] = path
-            for name in loaded():
-                del sys.modules[name]
-            sys.modules.update(before)

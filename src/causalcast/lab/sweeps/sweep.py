@@ -37,6 +37,8 @@ BATCH_RUNS: Final = 250
 """The most runs that one job is offered."""
 MOST_JOBS: Final = 512
 """The most jobs at once. Each has a thread in the driver."""
+RECOUNT_S: Final = 10.0
+"""How often the cores are counted while no job ends, since a cluster may have grown."""
 CANCEL_S: Final = 0.5
 """How often the jobs of an interrupted sweep are cancelled, until none is left."""
 
@@ -93,7 +95,8 @@ class Simulated:
     most_runs = BATCH_RUNS
 
     def at_once(self, spark: SparkSession) -> int:
-        return jobs.cores(spark)
+        # A cluster with dynamic allocation adds executors only while tasks wait.
+        return jobs.cores(spark) * (1 if on_this_machine(spark) else 2)
 
     def rows(self, spark: SparkSession, runs: Sequence[LabRun], wishes: task.Wishes) -> DataFrame:
         carry_out = partial(task.carry_out, task.JobOrder.of(runs, wishes), BATCH_SECONDS)
@@ -165,7 +168,7 @@ class _Schedule:
                     while (self._waiting or self._suspects) and len(running) < at_once:
                         offered = self._suspects.pop() if self._suspects else self._share(at_once)
                         running[pool.submit(self._job, offered)] = offered
-                    for job in wait(running, return_when=FIRST_COMPLETED).done:
+                    for job in wait(running, RECOUNT_S, return_when=FIRST_COMPLETED).done:
                         self._settle(job, running.pop(job))
                     progress(SweepProgress(len(self.done) + len(self.failures), total))
             finally:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import _thread
 import contextlib
 import pickle
 import signal
@@ -16,8 +17,8 @@ from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
 from causalcast.lab.errors import MeasurementError
 from causalcast.lab.metrics import AUDIT, CALCULATIONS, ENDED, arguments, probe
 from causalcast.lab.metrics.base import checked
-from causalcast.lab.sweeps import records
-from causalcast.lab.sweeps.code import importable
+from causalcast.lab.sweeps import code, records
+from causalcast.lab.sweeps.importing import importable
 from causalcast.lab.sweeps.observe import LinkProbe, prepare
 from causalcast.lab.sweeps.spare import Spare
 from causalcast.model.loading import describe
@@ -41,6 +42,8 @@ if TYPE_CHECKING:
 
 CPU_LIMIT: Final = 3600.0
 """Seconds of CPU time that one run of a sweep may take unless told otherwise."""
+_LOOK_AGAIN_S: Final = 0.5
+"""The shortest pause between two checks of that limit. A run that catches the error gets it again."""
 
 
 class Wishes(NamedTuple):
@@ -69,16 +72,21 @@ class JobOrder(NamedTuple):
     @classmethod
     def of(cls, runs: Sequence[LabRun], wishes: Wishes) -> JobOrder:
         """Return the order for these runs."""
-        return cls(__version__, pickle.dumps((list(runs), wishes)))
+        return cls(__version__, pickle.dumps((list(runs), wishes, code.library_checksum(), code.code_version())))
 
     def opened(self) -> tuple[list[LabRun], Wishes]:
-        """Return the runs and the wishes. Raises `MeasurementError` on an executor with another version."""
+        """Return the runs and the wishes. Raises `MeasurementError` on an executor with other code."""
         if self.version != __version__:
             raise MeasurementError(
                 f"{socket.gethostname()} has causalcast {__version__}: install the driver's there, {self.version}"
             )
-        found: tuple[list[LabRun], Wishes] = pickle.loads(self.pickled)
-        return found
+        runs, wishes, checksum, code_version = pickle.loads(self.pickled)
+        if checksum != code.library_checksum() and code_version != code.code_version():
+            raise MeasurementError(
+                f"{socket.gethostname()} has loaded causalcast {code.code_version()}, and the driver {code_version}: "
+                "install the same code on both, and start Python and Spark again"
+            )
+        return runs, wishes
 
 
 class _BothSinks(NamedTuple):
@@ -190,18 +198,32 @@ def _audit(run: LabRun, trace: Path) -> records.Audited:
 
 @contextlib.contextmanager
 def _limited(seconds: float) -> Iterator[None]:
-    """Raise `TimeoutError` after so much CPU time, also inside a protocol's own endless loop; 0 is no limit."""
-    if threading.current_thread() is not threading.main_thread():  # Spark runs tasks in the main one
+    """Raise `TimeoutError` after so much CPU time, also inside a protocol's own endless loop; 0 is no limit.
+
+    A thread keeps the time. While a CPU timer of Linux is set, `time.process_time` advances only with the kernel's
+    ticks, so a probe would measure most short steps as 0.
+    """
+    if not seconds or threading.current_thread() is not threading.main_thread():  # Spark runs tasks in the main one
         yield
         return
+    deadline = time.process_time() + seconds
+    over = threading.Event()
+
+    def watch() -> None:
+        while not over.wait(max(deadline - time.process_time(), _LOOK_AGAIN_S)):
+            if time.process_time() >= deadline:
+                _thread.interrupt_main(signal.SIGVTALRM)
 
     def expire(*_: object) -> None:
-        raise TimeoutError(f"more than {seconds:g} CPU s; set until_ns, or raise --cpu-limit")
+        if not over.is_set():
+            raise TimeoutError(f"more than {seconds:g} CPU s; set until_ns, or raise --cpu-limit")
 
     before = signal.signal(signal.SIGVTALRM, expire)
-    signal.setitimer(signal.ITIMER_VIRTUAL, seconds, 1.0)
+    watcher = threading.Thread(target=watch, daemon=True)
+    watcher.start()
     try:
         yield
     finally:
-        signal.setitimer(signal.ITIMER_VIRTUAL, 0)
+        over.set()
+        watcher.join()
         signal.signal(signal.SIGVTALRM, before)
