@@ -56,8 +56,14 @@ def test_a_restarted_fixed_member_is_told_whichever_side_dials(stack, name):
             async with causalcast.open(name, stack=stack, **settings(name)) as again:
                 if not STACKS[stack].suspects:
                     await until(lambda: again.evicted)
-                with pytest.raises(EvictedError, match=rf"{name} was started again.* all members"):
+                if "leave" in STACKS[stack].capabilities:
+                    assert again.identity.startswith(f"{name}+")
                     await again.broadcast(b"x")
+                    for app in apps.values():
+                        await app.until_delivered(1)
+                else:
+                    with pytest.raises(EvictedError, match=rf"{name} was started again.* all members"):
+                        await again.broadcast(b"x")
             assert not any(app.group.evicted for app in apps.values())
 
     run(main())

@@ -266,8 +266,9 @@ class TreeStack(Stack):
 
     @property
     def orders_topics(self) -> bool:
-        # Without detours, each message has one path, of FIFO links.
-        return super().orders_topics or (self.dynamic and self.f == 0)
+        # Without detours, each message has one path, of FIFO links. A user's own membership may have no `f`.
+        f = inspect.signature(self.membership).parameters.get("f")
+        return super().orders_topics or (self.dynamic and f is not None and f.default == 0)
 
     @property
     def orders_plain_topics(self) -> bool:
