@@ -1,8 +1,7 @@
-"""Each of the five systems beside what its user would take instead: the CPU, bytes and latency of a delivery.
+"""Overlays and topics beside what their users would take instead: the CPU, bytes and latency of a delivery.
 
 | Comparison | Systems | Peers | Group |
 |---|---|---|---|
-| `tagged` | `tcb-dynamic` | the crate `tcb` | four processes, which all send |
 | `overlays` | `pc`, `cptcast` | hashicorp/memberlist | thirty members in one process, which all send |
 | `topics` | `vcube-ps`, `locamu` | NATS, Mosquitto at QoS 0 | a publisher, two subscribers and a hub, each a process |
 
@@ -13,8 +12,8 @@ have ended. What it spends while idle is taken off, as are its idle bytes. Bytes
 A message that is lost, repeated or out of its sender's order ends the run. Only memberlist promises neither order nor
 arrival, so its losses are counted. It also gossips on a timer, so read its CPU together with its latency.
 
-It needs Linux. Each system gets a network namespace, which needs root. Without one, bytes are not counted and the crate
-is skipped, since it listens on all addresses. A peer whose toolchain or server is missing is skipped too.
+It needs Linux. Each system gets a network namespace, which needs root. Without one, bytes are not counted.
+A peer whose toolchain or server is missing is skipped. `bench_delivery` and `bench_quiet` set TCB beside NATS.
 """
 
 from __future__ import annotations
@@ -73,7 +72,6 @@ class Comparison(NamedTuple):
 
 
 COMPARISONS: Final = {
-    "tagged": Comparison(("crate tcb", "tcb-dynamic"), 4, 4, range(4), PacedLoad(4_000, 1, 0), 1),
     "overlays": Comparison(
         ("memberlist", "pc", "cptcast"),
         30,
@@ -115,8 +113,6 @@ class MeasuredSystem:
     async def start(self, exits: AsyncExitStack, logs: Path) -> None:
         """Start all processes, and wait until they are ready. Raises `UnavailableError` and `RunError`."""
         self._is_isolated = enter_new_network()
-        if self.name == "crate tcb" and not self._is_isolated:
-            raise UnavailableError("it listens on all addresses, and a network namespace needs root and `ip`")
         members = self._comparison.members
         if self._server:
             members -= 1

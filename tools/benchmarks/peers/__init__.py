@@ -1,6 +1,6 @@
-"""The programs that `bench_peers` measures: `member.py`, and the drivers in `memberlist` and `tcb`.
+"""The programs that `bench_peers` measures: `member.py`, and the driver in `memberlist`.
 
-All three have the arguments `FIRST LAST SENDERS ADDRESS ...`. A process runs the members `FIRST` to `LAST`, and the
+Both have the arguments `FIRST LAST SENDERS ADDRESS ...`. A process runs the members `FIRST` to `LAST`, and the
 first `SENDERS` members of the group send in turn. It answers each line of its input with one line:
 
 | Input | What it does | Answer |

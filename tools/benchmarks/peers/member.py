@@ -104,7 +104,7 @@ class Members:
     async def get_ready(self) -> None:
         """Wait until the members can get every message."""
         for place, group in self._groups.items():
-            while self._system in ("tcb-dynamic", "vcube-ps") and len(group.connected()) < len(self._addresses) - 1:
+            while self._system == "vcube-ps" and len(group.connected()) < len(self._addresses) - 1:
                 await asyncio.sleep(0.1)
             # In VCube-PS only subscribers may publish.
             is_interested = place >= self._senders or self._system == "vcube-ps"

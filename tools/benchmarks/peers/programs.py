@@ -39,8 +39,6 @@ def _build(name: str, *commands: list[str]) -> Path:
 
 def member_command(system: str) -> list[str]:
     """Return the command that runs members of `system`. It may need the network. Raises `UnavailableError`."""
-    if system == "crate tcb":
-        return [str(_build("tcb", [_program("cargo"), "build", "--quiet", "--release"]) / "target/release/member")]
     if system == "memberlist":
         return [str(_build("memberlist", [_program("go"), "build", "-mod=mod", "-buildvcs=false"]) / "member")]
     if system == "mosquitto" and importlib.util.find_spec("paho") is None:
