@@ -1,7 +1,7 @@
-"""Build the sdist and the wheel of the last commit in `dist`, and try the README's three installs on them: `make dist`.
+"""Build the sdist and the wheel of the last commit in `dist`, and try the README's examples on them: `make dist`.
 
-Each way in gets a new environment outside the clone, from each source: the wheel, the sdist and a git URL. Its install
-command and its example are read from the README. `causalcast demo` runs from the wheel and from the git URL, once the
+Each way in gets a new environment outside the clone, from each source: the wheel, the sdist and a git URL. Its
+example is read from the README. `causalcast demo` runs from the wheel and from the git URL, once the
 command that it prints has installed Spark.
 
 The store's core is compiled once, when pip builds the wheel from the sdist. auditwheel gives that wheel a tag that an
@@ -32,6 +32,11 @@ from tests.cli.reader import INSTALL, ROOT, carry_out
 SOURCES = ("wheel", "sdist", "git")
 SOURCES_OF_DEMO = ("wheel", "git")
 PLAIN = {compiled.PURE_VARIABLE: "1"}
+EXTRAS = {
+    "Replicated data in Python": "",
+    "A Redis at several sites": "[store]",
+    "An audit of your own logs": "[audit-local]",
+}
 NO_COMPILER = {"CC": "false"}
 RELEASE_TOOLS = ("auditwheel>=6,<7", "patchelf; sys_platform == 'linux'", "twine>=6")
 # pip would take an earlier build of the same sdist from its cache, compiled or not.
@@ -40,10 +45,10 @@ ENVIRONMENT |= {"PIP_NO_CACHE_DIR": "1", "PIP_DISABLE_PIP_VERSION_CHECK": "1"}
 
 
 def ways_in(readme):
-    """The sections under "Built on it", by their titles."""
+    """The sections under "Built on it", by their titles. `EXTRAS` has what each needs."""
     chapter = readme.partition("\n## Built on it\n")[2].partition("\n## ")[0]
     sections = dict(re.findall(r"(?ms)^### (.*?)\n(.*?)(?=^### |\Z)", chapter))
-    assert len(sections) == 3, f"the README has these ways in: {list(sections)}"
+    assert sections.keys() == EXTRAS.keys(), f"the README has these ways in: {list(sections)}"
     return sections
 
 
@@ -142,10 +147,9 @@ class Distribution:
         git_url = self.clone.as_uri().replace("file://", "git+file://localhost")  # older pips want a host
         return {"wheel": self.wheel.as_uri(), "sdist": self.sdist.as_uri(), "git": git_url}[source]
 
-    def try_way_in(self, source, section):
-        """Install as a section of the README says, but from `source`, and run its example. Return what that took."""
-        variables, extras = install_command(section)
-        variables |= NO_COMPILER
+    def try_way_in(self, source, extras, section):
+        """Install only `extras` from `source`, and run a section of the README. Return what that took."""
+        variables = PLAIN | NO_COMPILER
         with self._environment() as (folder, programs):
             environment = programs.parent
             empty = megabytes(environment / "lib")
@@ -192,7 +196,7 @@ def main():
         for source in [options.source] if options.source else SOURCES:
             for title, section in sections.items():
                 print(f"{source}: {title}: ", end="", flush=True)
-                print(f"works; installed {distribution.try_way_in(source, section)}", flush=True)
+                print(f"works; installed {distribution.try_way_in(source, EXTRAS[title], section)}", flush=True)
             if source in SOURCES_OF_DEMO:
                 print(f"{source}: causalcast demo: ", end="", flush=True)
                 print(f"works; {distribution.try_demo(source)}", flush=True)

@@ -138,9 +138,10 @@ def test_the_command_and_the_package_name_one_version(tmp_path):
     assert said == f"causalcast {causalcast.__version__} (store core: {compiled.core()})\n"
 
 
-def test_each_way_in_has_its_own_install_and_none_waits_for_the_compiler():
-    installs = list(map(install_command, ways_in((ROOT / "README.md").read_text(encoding="utf-8")).values()))
-    assert installs == [(PLAIN, ""), (PLAIN, "[store]"), (PLAIN, "[audit-local]")]
+def test_the_readme_has_one_install_for_all_its_examples_which_does_not_wait_for_the_compiler():
+    readme = (ROOT / "README.md").read_text(encoding="utf-8")
+    assert install_command(readme) == (PLAIN, "[lab,store]")
+    assert all("```" in section for section in ways_in(readme).values())
 
 
 def test_the_changelog_begins_with_the_version_that_is_built():

@@ -212,30 +212,15 @@ class Figure(NamedTuple):
         return " to ".join(ends)
 
 
-class Headline(NamedTuple):
-    """A sentence of the README, and the figures that fill it. The sentence names the case that they are from."""
-
-    sentence: str
-    figures: tuple[Figure, ...]
-
-
-HEADLINES = (
-    Headline(
-        "Among four members that send in bursts, a causal delivery costs {} times the CPU of nats-py with its server, "
-        "and {} times with a journal in the mode `interval`, which is not the default. Among fifty members without "
-        "journals, at one message a second for each sender, it costs {} times the CPU of NATS.",
-        (
-            Figure("delivery", "ratio_to_nats", FOUR_MEMBERS + "tcb-dynamic"),
-            Figure("delivery", "ratio_to_nats", FOUR_MEMBERS + "tcb-dynamic, journal, interval"),
-            Figure("quiet", "ratio_to_nats", ".* sends?\\b.*"),
-        ),
+HEADLINES = {
+    "TCB, four members, in bursts": Figure("delivery", "ratio_to_nats", FOUR_MEMBERS + "tcb-dynamic"),
+    "TCB, four fixed members, in bursts, each message on disk": Figure(
+        "delivery", "ratio_to_nats", FOUR_MEMBERS + "tcb, journal, every-message"
     ),
-)
-
-
-def headlines() -> list[str]:
-    """The README's sentences about speed."""
-    return [sentence.format(*(figure.text() for figure in figures)) for sentence, figures in HEADLINES]
+    "TCB, fifty members, one message a second for each sender": Figure("quiet", "ratio_to_nats", ".* sends?\\b.*"),
+    "LoCaMu, four nodes, 20 messages a second, without idle time": Figure("peers", "steady_times_the_peer", "locamu"),
+}
+"""The README's figures about speed, by the case that each is from. All are ratios to the CPU time of NATS."""
 
 
 def sections() -> Iterator[tuple[str, str, str]]:

@@ -165,14 +165,16 @@ def probes() -> str:
 
 
 def readme_figures(compared: PaperComparison) -> str:
-    """The README's list of figures. The first is about causal broadcast."""
+    """The README's table of speed, and its paragraph on the works' claims."""
+    rows = [(case, figure.text()) for case, figure in performance.HEADLINES.items()]
+    speed = table(("Case", "CPU time of a delivery, over NATS with its Python client"), rows)
     verdicts = Counter(claim.verdict for claim in claims(compared))
-    reproduced = (
-        f"The simulator [repeats the works' experiments](docs/research/reproduction.md). "
-        f"Of their {verdicts.total()} claims, {verdicts['holds']} hold and {verdicts['holds in part']} hold in part. "
-        f"{count(figures(compared))}"
+    return (
+        f"{speed}\nWe [repeat the works' experiments](docs/research/reproduction.md). "
+        f"Of {verdicts.total()} claims that a language model drew from the works, {verdicts['holds']} hold in our "
+        f"simulator or by calculation, {verdicts['holds in part']} hold in part, {verdicts['does not hold']} do not, "
+        f"and {verdicts['not comparable']} could not be compared. {compared.agreement}\n"
     )
-    return "".join(f"- {sentence}\n" for sentence in (*performance.headlines(), reproduced))
 
 
 def account(compared: PaperComparison, summaries: dict[str, summary.Summary]) -> Iterator[tuple[str, str]]:
