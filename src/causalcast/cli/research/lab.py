@@ -20,6 +20,7 @@ from rich.text import Text
 from causalcast.cli.common.console import forget_stdout, stderr_console, stdout_console
 from causalcast.cli.common.errors import EXIT_FAILED, CommandError
 from causalcast.cli.common.progress import showing, time_left
+from causalcast.cli.research.doubts import printing_warnings
 from causalcast.cli.research.folders import local_only
 from causalcast.extras import require
 
@@ -101,6 +102,7 @@ def list_(results: Results = None, json: Json = False) -> None:
 
 
 @lab.command("run")
+@printing_warnings()
 def run(  # noqa: PLR0913, PLR0917 - the options of the command
     experiment: Annotated[str, typer.Argument(metavar="NAME|FILE", help="A name from `lab list`, or a .toml file.")],
     quick: Annotated[
@@ -234,6 +236,7 @@ def _show_beside(experiment: Experiment, rows: Sequence[Beside]) -> None:
 
 
 @lab.command("show")
+@printing_warnings()
 def show(
     experiment: Annotated[str, typer.Argument(metavar="NAME|FILE", help="A name from `lab list`, or a .toml file.")],
     results: Results = None,
@@ -266,6 +269,7 @@ def show(
 
 
 @lab.command("compare")
+@printing_warnings()
 def compare(
     experiments: Annotated[
         list[str] | None, typer.Argument(metavar="[NAME|FILE]...", help="The experiments to compare.")
@@ -324,6 +328,7 @@ def compare(
 
 
 @lab.command("export")
+@printing_warnings()
 def export(
     experiment: Annotated[str, typer.Argument(metavar="NAME|FILE", help="A name from `lab list`, or a .toml file.")],
     out: Annotated[Path, typer.Option(metavar="DIR", callback=local_only, help="Where to write.")],

@@ -8,7 +8,6 @@ import functools
 import math
 import os
 import time
-import warnings
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
 
@@ -20,6 +19,7 @@ from causalcast.cli.common.errors import TRACEBACK_VARIABLE, CommandError
 from causalcast.cli.common.progress import showing, time_left
 from causalcast.cli.common.tolerance import Tolerance, tolerating
 from causalcast.cli.research.breach import properties_of, save_schedule, show_schedule
+from causalcast.cli.research.doubts import printing_warnings
 from causalcast.cli.research.replay import replay_file
 from causalcast.model import CausalcastError, ProtocolViolationError
 from causalcast.protocols import DEFAULT_STACK, stack
@@ -153,7 +153,7 @@ def simulate(  # noqa: PLR0913, PLR0917 - the options of the command
     checked = properties_of(properties)
     if until is not None and not math.isfinite(until * 1e9):
         raise CommandError(f"--until: {until} is no number of seconds", 2)
-    with _printing_warnings():
+    with printing_warnings():
         modelled = scenario.network_of(network, delay, matrix, reorder, regions, nodes)
     described = Scenario(
         stack_name,
@@ -166,7 +166,7 @@ def simulate(  # noqa: PLR0913, PLR0917 - the options of the command
     )
     _refuse_mistakes(described, seed, save_overlay)
     started = time.perf_counter()
-    with _printing_warnings(), _sink(trace) as sink, showing("Simulating") as tell, _naming_failures():
+    with printing_warnings(), _sink(trace) as sink, showing("Simulating") as tell, _naming_failures():
         # A schedule must name the stack so that a replay finds it.
         chosen = dataclasses.replace(stack(stack_name), name=stack_name)
         overview = RunOverview()
@@ -212,18 +212,6 @@ def simulate(  # noqa: PLR0913, PLR0917 - the options of the command
         _show(simulator, list(overview.rows()), wall, trace, verdict, check)
     if verdict is not None and verdict.violation is not None:
         raise typer.Exit(EXIT_VIOLATED)
-
-
-@contextlib.contextmanager
-def _printing_warnings() -> Iterator[None]:
-    """Print Python's warnings like the command's own, without their lines of source."""
-
-    def show(message: Warning | str, *_: object, **__: object) -> None:
-        stderr_console().print(f"Warning: {message}.", markup=False, highlight=False, soft_wrap=True)
-
-    with warnings.catch_warnings():
-        warnings.showwarning = show
-        yield
 
 
 def _warn(simulator: Simulator, *, after_joins: bool) -> None:
