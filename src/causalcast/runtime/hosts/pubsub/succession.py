@@ -167,6 +167,8 @@ class SuccessionHost(IdentityHost):
     def _forget_silence(self, peer: ProcessId) -> None:
         self._detector.silent.pop(peer, None)
         self._unstarted.discard(peer)
+        # An ended incarnation is never called back. Its entry would keep the successor watched without a connection.
+        self.peers.announced.discard(self._identity_of(peer))
 
     def _remove(self, identity: ProcessId) -> None:
         self._end(self._name_of(identity), "evicted")
