@@ -52,7 +52,7 @@ class Repair(msgspec.Struct, array_like=True):
             return []
         silent = _among(self.asked + self.due, ~trusted)
         if self.has_lapsed or not silent or self.periods > PATIENCE_PERIODS:
-            self.to_skip = sorted(self.lost.values(), key=lambda cut: sum(cut.values()))
+            self.to_skip = sorted(self.lost.values(), key=_size)
             self.lost = {}
         self.has_lapsed &= bool(self.asked or self.due)
         candidates = _among(self.due, trusted & subscribers) or _among(self.due, trusted)
@@ -70,6 +70,16 @@ class Repair(msgspec.Struct, array_like=True):
         self.first = None
         return self._ask(_among(self.due, trusted))
 
+    def next_skip(self, delivered: dict[int, int], delivered_there: dict[int, int]) -> dict[int, int]:
+        """Return the smallest answer so far that means a gap both here and at another subscriber, or an empty one.
+
+        The other may be too late to get that answer itself. Say that both hold a:2 and lack a:1. This one was told by b
+        to skip a:1, and b has since forgotten a:2 too. With b's answer alone, the other would skip a:2, which it has.
+        """
+        cuts = (*self.to_skip, *self.lost.values())
+        shared = (cut for cut in cuts if _exceeds(cut, delivered) and _exceeds(cut, delivered_there))
+        return min(shared, key=_size, default={})
+
     def _ask(self, slots: list[int]) -> list[int]:
         self.due = sorted(set(self.due).difference(slots))
         self.asked += slots
@@ -78,3 +88,11 @@ class Repair(msgspec.Struct, array_like=True):
 
 def _among(slots: list[int], members: int) -> list[int]:
     return [slot for slot in slots if members >> slot & 1]
+
+
+def _size(cut: dict[int, int]) -> int:
+    return sum(cut.values())
+
+
+def _exceeds(cut: dict[int, int], delivered: dict[int, int]) -> bool:
+    return any(counter > delivered.get(column, 0) for column, counter in cut.items())
