@@ -51,7 +51,10 @@ def test_a_request_that_comes_late_takes_no_changes_away():
 
 @pytest.mark.parametrize("compression", ["never", "always"])
 @pytest.mark.parametrize("kind", ["apply", "take_state"])
-def test_a_copy_under_load_gets_through_connections_that_each_carry_a_part_of_it(compression, kind, caplog):
+def test_a_copy_under_load_gets_through_connections_that_each_carry_a_part_of_it(compression, kind, caplog, limits):
+    # A reset drops what the proxy's kernel has not sent yet, which is most of the bytes. A chunk must fit in the rest.
+    limits(STATE_CHUNK_BYTES=32 * 1024)
+
     async def main():
         state, taken = random.Random(1).randbytes(2_000_000), []
         proxy = Proxy(listen := free_address())
