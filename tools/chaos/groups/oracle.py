@@ -82,6 +82,8 @@ class Life:
     """The topics between their events `Subscribed` and `Unsubscribed`."""
     unmarked: set[str] = field(default_factory=set)
     """The topics of which `open` tells nothing, since an iteration hides these events or a journal has gone back."""
+    iterated: set[str] = field(default_factory=set)
+    """The topics that it reads by iterations of their own. Their order against the others is up to the program."""
     given_back: set[bytes] = field(default_factory=set)
     """The payloads of its `Lost` events."""
     delivered: int = 0
@@ -260,7 +262,7 @@ class Oracle:
             self.fail("order", f"{what} after one of its effects")
         elif lacking := sent.causes & self.lacks(life, sent.topic):
             self.fail("order", f"{what} before its cause {self.describe(lacking)}, and without a gap")
-        elif self._has_one_order and (lacking := sent.all_causes & sum(self.lacks(life, each) for each in life.since)):
+        elif self._has_one_order and (lacking := sent.all_causes & self._lacks_beside(life, sent.topic)):
             self.fail("order of topics", f"{what} before its cause {self.describe(lacking)}, and without a gap")
         if sent.topic not in life.open and sent.topic not in life.unmarked:
             self.fail("not subscribed", what)
@@ -272,6 +274,11 @@ class Oracle:
         life.past[sent.topic] |= sent.causes | bit
         life.past[ALL_TOPICS] |= sent.all_causes | bit
         self.counts["deliveries"] += 1
+
+    def _lacks_beside(self, life: Life, topic: str) -> int:
+        """Return what `life` lacks of the topics that it reads in one stream with `topic`."""
+        together = () if topic in life.iterated else life.since.keys() - life.iterated
+        return sum(self.lacks(life, each) for each in together)
 
     def lacks(self, life: Life, topic: str) -> int:
         """Return the messages of `topic` since the subscription that `life` has neither got nor been told of."""
