@@ -5,6 +5,7 @@
 | TCB | None. |
 | Overlays | A fault has held the message up until it was too old, or until too many others had been sent. |
 | Overlays | A member has restored its effect from a journal, which has no messages. |
+| Overlays | Another member has just merged its effect after a gap, and so can pass on only its state. |
 | LoCaMu | A fault has held the message up while more was sent than a node keeps. |
 | VCube-PS | The member has subscribed during a fault, and the message is no longer retained. |
 | VCube-PS | As before with an older message, and a member that has subscribed after this one cannot send it. |
@@ -36,6 +37,8 @@ CUBE_KEEPS_S: Final = 290.0
 """Five minutes, less two of the periods in which publications age."""
 GAP_DELAY_S: Final = 10.0
 """On VCube-PS a gap comes up to two periods after the last answer."""
+PASSING_S: Final = 5.0
+"""Within this time a merged state reaches the next member."""
 _SILENCING: Final = (*ABSENCES, "one-way", "crash", "power")
 AFTERMATH_S: Final = 60.0
 """For so long after a fault, members may still be looking for each other."""
@@ -52,6 +55,8 @@ class GapReasons:
         self.lives: dict[str, Life] = {}
         """By name, the lives that have not ended."""
         self._life_ended_at = -math.inf
+        self._merges: list[tuple[float, str, int]] = []
+        """The recent merges of an overlay: when, by whom, and of which messages."""
         self._plan = plan
         self._oracle = oracle
         self._now = now
@@ -78,6 +83,8 @@ class GapReasons:
 
         With a state, the oldest decides, since a merge brings the newer ones along.
         """
+        if missed and self._plan.has_state and self._plan.system in OVERLAYS and self._is_passed_on(life, missed):
+            return
         if not missed or missed & self.restored:
             return
         oracle = self._oracle
@@ -87,6 +94,17 @@ class GapReasons:
         if not self._has_reason(life, sent, number):
             what = f"{oracle.describe(1 << number)}, sent {self._now() - sent.at:.0f} s ago"
             oracle.fail("gap", f"{life.identity} has no reason to miss {missed.bit_count()} messages, such as {what}")
+
+    def _is_passed_on(self, life: Life, missed: int) -> bool:
+        """Record a merge, and return whether other members have just merged all of `missed`. Those were judged."""
+        now = self._now()
+        self._merges = [each for each in self._merges if now - each[0] <= PASSING_S]
+        first_hand = missed
+        for _, identity, merged in self._merges:
+            if identity != life.identity:
+                first_hand &= ~merged
+        self._merges.append((now, life.identity, missed))
+        return not first_hand
 
     def _has_reason(self, life: Life, sent: Sent, number: int) -> bool:
         system = self._plan.system
