@@ -36,6 +36,8 @@ class EvictionReasons:
     """The evictions that the faults so far allow."""
 
     def __init__(self, world: World) -> None:
+        self.joined_at: dict[str, float] = {}
+        """By identity, when it has joined."""
         self._world = world
         self._contacts: dict[str, set[str]] = {}
         """By identity, the identities through which it may have joined."""
@@ -46,6 +48,7 @@ class EvictionReasons:
 
     def entered(self, member: Member, life: Life, members: tuple[str, ...]) -> None:
         """Record that `life` has joined a group of `members`."""
+        self.joined_at.setdefault(life.identity, self._world.loop.time())
         if self._world.plan.system == "locamu":
             contacts = {each for each in members if member_name(each) == parent(member.name)}
         else:

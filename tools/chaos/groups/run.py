@@ -169,7 +169,11 @@ async def _operate(world: World) -> None:
 
 
 def _is_left_to_a_vote(world: World, group: Group, identity: str) -> bool:
-    has_majority = 2 * (len(group.connected()) + 1) > len(group.members)
+    # A join cannot become stable while `identity` is absent, so a later member counts on neither side.
+    voters = [group.identity, *group.connected()]
+    ended_at = world.ended_at.get(identity, world.loop.time())
+    later = sum(world.evictions.joined_at.get(each, 0.0) > ended_at for each in voters)
+    has_majority = 2 * (len(voters) - later) > len(group.members) - later
     return world.plan.system == "tcb-dynamic" and has_majority and member_name(identity) not in world.journaled
 
 
