@@ -11,6 +11,7 @@ from causalcast.cli.common.console import stdout_console
 from causalcast.cli.common.errors import EXIT_FAILED, CommandError
 from causalcast.cli.research.folders import local_only
 from causalcast.extras import require
+from causalcast.spark.errors import AuditError
 
 OUT: Final = Path("build/demo")
 
@@ -33,7 +34,6 @@ def demo(
     require("the demonstration", "audit", "pyspark", "pyarrow", "numpy", "pandas", "jinja2")
     from causalcast.demo.run import demonstrate  # noqa: PLC0415
     from causalcast.demo.workload import TalkPlan  # noqa: PLC0415
-    from causalcast.spark.errors import AuditError  # noqa: PLC0415 - optional, and slow to import
 
     try:
         is_as_expected = demonstrate(out, TalkPlan(), stdout_console())

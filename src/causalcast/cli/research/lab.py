@@ -23,6 +23,7 @@ from causalcast.cli.common.progress import showing, time_left
 from causalcast.cli.research.doubts import printing_warnings
 from causalcast.cli.research.folders import local_only
 from causalcast.extras import require
+from causalcast.spark.errors import AuditError
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -165,7 +166,6 @@ def run(  # noqa: PLR0913, PLR0917 - the options of the command
     from causalcast.lab.experiment import load, name_of  # noqa: PLC0415
     from causalcast.lab.steps import SweepPlan  # noqa: PLC0415
     from causalcast.lab.sweeps import summary  # noqa: PLC0415
-    from causalcast.spark.errors import AuditError  # noqa: PLC0415
     from causalcast.spark.session import spark_session  # noqa: PLC0415 - see `list_`
 
     if master is not None and not MASTER.match(master):
@@ -386,7 +386,6 @@ def _details(
         return None
     require("lab export", "lab", *NEEDED)
     from causalcast.lab.steps import SweepPlan  # noqa: PLC0415
-    from causalcast.spark.errors import AuditError  # noqa: PLC0415
     from causalcast.spark.session import spark_session  # noqa: PLC0415
 
     try:

@@ -16,6 +16,7 @@ from causalcast.cli.common.errors import CommandError
 from causalcast.cli.common.progress import showing
 from causalcast.extras import require
 from causalcast.printable import printable
+from causalcast.spark.errors import AuditError
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -65,7 +66,6 @@ def measure(
     from causalcast.cli.auditing.audit import MASTER  # noqa: PLC0415
     from causalcast.lab import measure_page, measuring, reading  # noqa: PLC0415
     from causalcast.lab.sweeps import folder  # noqa: PLC0415
-    from causalcast.spark.errors import AuditError  # noqa: PLC0415
     from causalcast.spark.session import compile_plans, spark_session  # noqa: PLC0415 - slow to import
 
     if master is not None and not MASTER.match(master):

@@ -46,7 +46,7 @@ class UserModule(NamedTuple):
 
     @property
     def installed(self) -> bool:
-        """Whether it belongs to an installed package, which workers must have installed too."""
+        """Whether it belongs to an installed package, whose data files and compiled parts workers must have too."""
         return self.root.name in {"site-packages", "dist-packages"}
 
 

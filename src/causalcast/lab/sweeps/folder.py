@@ -1,7 +1,7 @@
 """The folder of one experiment's sweeps, at a path or a URI.
 
     NAME/rows/batch=ID/part-*.parquet   the rows of `records`, which one Spark job has written and committed
-    NAME/sweep.json                     the `SweepIndex` of the last sweep
+    NAME/sweep.json                     the `SweepIndex` of the last sweep, unless that was a quick one within a fuller
     NAME/events.json                    that of the last sweep with events
     NAME/traces/KEY.parquet             a copy of each audited trace, for `causalcast audit`
 

@@ -1,7 +1,8 @@
 """A sweep on Spark: jobs carry out the runs that a folder lacks, and Spark commits their rows there.
 
-A job has one task, and as many jobs run at once as there are cores. So what a job has committed outlasts the sweep, and
-a run whose process is killed fails no job but its own. Spark's commit protocol settles retries and speculation.
+A job has one task, and as many jobs run at once as there are cores. On a cluster as many again wait.
+So what a job has committed outlasts the sweep, and a run whose process is killed fails no job but its own.
+Spark's commit protocol settles retries and speculation.
 
 A job costs more than a tiny run, and nobody knows beforehand which runs are tiny. So a job is offered many runs, begins
 them for `BATCH_SECONDS`, and leaves the rest to later jobs. The runs of a job that fails are tried again in two halves,
