@@ -22,7 +22,9 @@ those it wants to hear of, messages arrive in the order sent while the link last
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, TypeAlias, TypeVar
+import functools
+from types import UnionType
+from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple, Protocol, TypeAlias, TypeVar, get_args, get_origin
 
 import msgspec
 
@@ -35,6 +37,7 @@ Timer: TypeAlias = "Hashable"
 T = TypeVar("T")
 
 _SCALARS: Final = frozenset({int, str, bytes, bool, float, type(None)})
+_COMPOSITES: Final = frozenset({tuple, list, set, frozenset, dict, UnionType})
 
 
 class CarriedMessage(NamedTuple):
@@ -53,8 +56,11 @@ class WireMessage(msgspec.Struct, frozen=True, array_like=True, gc=False):
         """Return the application's messages of which this frame is a copy. Link rows and probes count by it.
 
         A class with a payload of its own overrides this. Any other frame carries what the frames within it carry,
-        in whichever structs and collections they lie. `roster` names the places of version vectors. Costs O(fields).
+        in whichever structs and collections they lie. `roster` names the places of version vectors. Costs O(fields),
+        or O(1) if the declared types of the fields leave no room for a frame.
         """
+        if not _may_contain_frames(type(self)):
+            return []
         found: list[CarriedMessage] = []
         parts: list[Any] = [msgspec.structs.astuple(self)]
         for part in parts:
@@ -67,6 +73,21 @@ class WireMessage(msgspec.Struct, frozen=True, array_like=True, gc=False):
             elif isinstance(part, tuple | list | set | frozenset):
                 parts += [each for each in part if type(each) not in _SCALARS]
         return found
+
+
+@functools.cache
+def _may_contain_frames(kind: type) -> bool:
+    """Return whether any field of the struct `kind` is declared as more than scalars and collections of scalars."""
+    try:
+        hints = [field.type for field in msgspec.structs.fields(kind)]
+    except (NameError, AttributeError, TypeError):  # an annotation that only a type checker can resolve
+        return True
+    for hint in hints:
+        if get_origin(hint) in _COMPOSITES and get_args(hint):
+            hints += get_args(hint)
+        elif get_origin(hint) is not Literal and hint not in (*_SCALARS, ...):
+            return True
+    return False
 
 
 class BroadcastMessage(WireMessage, frozen=True, array_like=True, gc=False):

@@ -43,6 +43,23 @@ def test_a_frame_carries_what_the_frames_in_it_carry_in_any_collection(inside):
     assert sorted(Wrapper(Wrapper(inside)).carries(ROSTER)) == [CarriedMessage("a", 1, 1), CarriedMessage("b", 7, 2)]
 
 
+@pytest.mark.parametrize(
+    "declared", [tuple, tuple[WireMessage, ...], tuple[int | WireMessage] | None, tuple[object], "NotImported"]
+)
+def test_a_field_is_searched_unless_its_type_rules_frames_out(declared):
+    kind = msgspec.defstruct("Frame", [("number", int), ("inside", declared)], bases=(WireMessage,))
+    assert kind(1, ()).carries(ROSTER) == []
+    assert kind(1, (FIRST,)).carries(ROSTER) == [CarriedMessage("a", 1, 1)]
+
+
+def test_a_frame_of_scalars_is_not_searched(monkeypatch):
+    class Counts(WireMessage, frozen=True):
+        counts: tuple[tuple[str, int], ...] | None
+
+    monkeypatch.delattr(msgspec.structs, "astuple")
+    assert Counts((("a", 1),)).carries(ROSTER) == []
+
+
 def test_the_names_of_a_control_frames_fields_declare_nothing():
     class Digest(WireMessage, frozen=True):
         origin: str
