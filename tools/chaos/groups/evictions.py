@@ -23,6 +23,7 @@ from chaos.groups.plan import parent
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
+    from causalcast import Group
     from chaos.groups.members import Member, World
     from chaos.groups.oracle import Life
 
@@ -36,9 +37,11 @@ class EvictionReasons:
     """The evictions that the faults so far allow."""
 
     def __init__(self, world: World) -> None:
-        self.joined_at: dict[str, float] = {}
-        """By identity, when it has joined."""
         self._world = world
+        self._joined_at: dict[str, float] = {}
+        """By identity, when it has joined."""
+        self._missed: dict[str, set[str]] = {}
+        """By leaver, the members that it could not reach when it left."""
         self._contacts: dict[str, set[str]] = {}
         """By identity, the identities through which it may have joined."""
         self._removals: set[tuple[str, frozenset[str]]] = set()
@@ -48,7 +51,7 @@ class EvictionReasons:
 
     def entered(self, member: Member, life: Life, members: tuple[str, ...]) -> None:
         """Record that `life` has joined a group of `members`."""
-        self.joined_at.setdefault(life.identity, self._world.loop.time())
+        self._joined_at.setdefault(life.identity, self._world.loop.time())
         if self._world.plan.system == "locamu":
             contacts = {each for each in members if member_name(each) == parent(member.name)}
         else:
@@ -58,6 +61,24 @@ class EvictionReasons:
     def _was_in_reach(self, member: Member, identity: str) -> bool:
         has_run = self._world.ended_at.get(identity, math.inf) >= member.started_at
         return has_run and (self._can_hear(member, identity) or self._apart_s(member.name, identity) < SLACK_S)
+
+    def leaves(self, member: Member, group: Group) -> None:
+        """Record whom `member` cannot reach as it begins to leave its `group`."""
+        reached = {each for each in group.connected() if (member.name, each) not in self._apart}
+        self._missed[group.identity] = set(group.members) - reached - {group.identity}
+
+    def has_majority(self, group: Group, identity: str) -> bool:
+        """Return whether those that `group` reaches are a majority against the dead `identity`, as the manual counts.
+
+        No join or leave becomes stable while `identity` is absent. So a later member counts on neither side. A leaver
+        that missed a voter counts against, since the voters cannot tell a death from a split in which the other side
+        has that leaver's vote. Without a majority, the members ask the operator, and `backlog_limit` bounds them.
+        """
+        voters = {group.identity, *group.connected()}
+        absent_since, _ = self._apart.get((member_name(group.identity), identity), (math.inf, math.inf))
+        later = {each for each in voters if self._joined_at.get(each, 0.0) > absent_since - LOOK_S}
+        leavers = {leaver for leaver, missed in self._missed.items() if missed & voters}
+        return len(voters - later) > len(leavers.union(group.members) - voters)
 
     def allow(self, identity: str, known: tuple[str, ...]) -> None:
         """Record that a member which knows the members `known` has a reason to evict `identity`."""

@@ -169,12 +169,8 @@ async def _operate(world: World) -> None:
 
 
 def _is_left_to_a_vote(world: World, group: Group, identity: str) -> bool:
-    # A join cannot become stable while `identity` is absent, so a later member counts on neither side.
-    voters = [group.identity, *group.connected()]
-    ended_at = world.ended_at.get(identity, world.loop.time())
-    later = sum(world.evictions.joined_at.get(each, 0.0) > ended_at for each in voters)
-    has_majority = 2 * (len(voters) - later) > len(group.members) - later
-    return world.plan.system == "tcb-dynamic" and has_majority and member_name(identity) not in world.journaled
+    has_votes = world.plan.system == "tcb-dynamic" and member_name(identity) not in world.journaled
+    return has_votes and world.evictions.has_majority(group, identity)
 
 
 async def _judge_recovery(world: World, workload: Workload) -> None:

@@ -197,6 +197,24 @@ def test_the_successors_of_a_deploy_evict_the_member_that_was_dead_throughout() 
     assert others(run, "c") == ["d"]
 
 
+@pytest.mark.parametrize("joins_late", [False, True])
+@pytest.mark.parametrize(
+    ("missed", "replays_0_5", "evicts"), [("", False, True), ("z", False, True), ("b", False, False), ("", True, False)]
+)
+def test_a_leaver_prevents_an_eviction_only_if_it_missed_a_voter(joins_late, missed, replays_0_5, evicts) -> None:
+    run = world("a b z", "job") if joins_late else world("a b job z")
+    run.do(CrashStep("z"))
+    if joins_late:
+        run.do(JoinStep("job", "a"))
+        run.settle()
+    member(run, "job").leave(missed.split())
+    run.settle()
+    for name in "ab":
+        member(run, name).members.rules_of_0_5 = replays_0_5
+    vote_apart(run, {"z"})
+    assert ("z" not in others(run, "a")) == evicts
+
+
 def test_a_vote_that_is_taken_back_does_not_count() -> None:
     run = world("ann bob cat")
     member(run, "bob").vote(["cat"])
