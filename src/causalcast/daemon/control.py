@@ -109,6 +109,8 @@ def _handler(group: Group, leave: asyncio.Event) -> Any:
                 await writer.drain()
         except (OSError, TimeoutError, ValueError):
             return  # who asks nothing, too much, or does not read the answer gets none
+        except RuntimeError:
+            return  # uvloop raises this for a write to a client that has gone
         except asyncio.CancelledError:
             return  # the node ends; Python 3.11 prints a traceback for a handler that ends cancelled
         finally:

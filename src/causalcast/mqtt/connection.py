@@ -160,7 +160,8 @@ class MqttConnection(asyncio.Protocol):
         if may_read != self.is_reading and not self.transport.is_closing():
             self.is_reading = may_read
             if may_read:
-                self.transport.resume_reading()
+                with contextlib.suppress(RuntimeError):  # see `_deliver`
+                    self.transport.resume_reading()
             else:
                 self.transport.pause_reading()
 
@@ -201,7 +202,7 @@ class MqttConnection(asyncio.Protocol):
         self.state = CLOSED
         # Closing a socket that still gets input would reset it, and the client might never read why it was refused.
         if self.transport.can_write_eof():
-            with contextlib.suppress(OSError):
+            with contextlib.suppress(OSError, RuntimeError):  # see `_deliver`
                 self.transport.write_eof()
         else:
             self.transport.close()
@@ -214,7 +215,10 @@ class MqttConnection(asyncio.Protocol):
             deliveries = session.output(self, self._broker.tree) if session is not None and is_due else ()
             if not (replies or deliveries):
                 return
-            self.transport.write(b"".join((replies, *deliveries)))
+            try:
+                self.transport.write(b"".join((replies, *deliveries)))
+            except RuntimeError:
+                return  # uvloop's transport after a reset is not `is_closing`, and raises. `connection_lost` follows.
             replies = b""
 
     def fail(self, error: PacketError) -> None:

@@ -18,6 +18,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from causalcast.cli.common.errors import CommandError
+from causalcast.cli.common.event_loop import new_event_loop
 from causalcast.daemon import health
 from causalcast.extras import require
 from causalcast.runtime.transport.address import Address
@@ -65,7 +66,7 @@ def run(launch: SiteLaunch) -> None:
     fit_open_files(launch.config)
     gc.set_threshold(GC_THRESHOLD)
     gc.freeze()  # the modules live for ever, and a pass over them takes tens of milliseconds
-    with asyncio.Runner(loop_factory=_new_loop) as runner:
+    with asyncio.Runner(loop_factory=new_event_loop) as runner:
         try:
             runner.run(_serve(launch))
         except OSError as error:
@@ -108,11 +109,3 @@ def _metrics_port(server: SiteServer, address: str) -> contextlib.AbstractAsyncC
 def _lacks_traceback(record: logging.LogRecord) -> bool:
     """An error with a traceback ends the site, and is then printed as one line."""
     return not record.exc_info
-
-
-def _new_loop() -> asyncio.AbstractEventLoop:
-    with contextlib.suppress(ImportError):
-        import uvloop  # noqa: PLC0415 - optional
-
-        return uvloop.new_event_loop()
-    return asyncio.new_event_loop()
