@@ -112,7 +112,7 @@ _EXPORT: Final = Form(
 _NODE: Final = Form(
     usage="NAME [OPTIONS]",
     groups={
-        "The group": "--listen --join --peers --advertise --group --stack --f --topics --compression",
+        "The group": "--listen --join --peers --advertise --group --stack --f --topics --compression --ack-delay",
         "Absent members": "--grace-period --evict-after --backlog-limit",
         "Disk": "--journal --durability --pin-address",
         "As a replica of the data types": "--replica --hold --followers --load --export",

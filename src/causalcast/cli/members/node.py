@@ -17,6 +17,7 @@ import typer
 import causalcast
 from causalcast.cli.common.client_tls import client_context
 from causalcast.cli.common.errors import EXIT_EVICTED, CommandError
+from causalcast.cli.common.event_loop import new_event_loop
 from causalcast.cli.common.settings import Config
 from causalcast.cli.common.tolerance import Tolerance, tolerating
 from causalcast.cli.members.credentials import tls_from
@@ -94,6 +95,10 @@ def node(  # noqa: PLR0913, PLR0917 - the options of the command
     backlog_limit: Annotated[
         int, typer.Option(metavar="BYTES", min=1, help="The most bytes to keep for unreachable members.")
     ] = BACKLOG_BYTES,
+    ack_delay: Annotated[
+        float | None,
+        typer.Option(metavar="SECONDS", help="Acknowledge this late, which saves CPU in a large, quiet group."),
+    ] = None,
     stack_name: Annotated[
         str | None,
         typer.Option(
@@ -269,6 +274,7 @@ def node(  # noqa: PLR0913, PLR0917 - the options of the command
         "evict_after": evict_after,
         "grace_period": None if grace_period == math.inf else grace_period,
         "backlog_limit": backlog_limit,
+        "ack_delay": ack_delay,
         "pin_address": pin_address,
         "secret_file": secret_file,
         "compression": compression,
@@ -311,7 +317,10 @@ def node(  # noqa: PLR0913, PLR0917 - the options of the command
     # Where topics are all that there is, nobody is subscribed to the group itself.
     by_topic = topics or (chosen.topics and chosen.topic_message is None and not chosen.one_order)
     servers = {Address.parse(text): full for text, full in ((health, False), (metrics, True)) if text}
-    asyncio.run(_run(member, listen, control, servers, keeper, broker, by_topic=by_topic))
+    # uvloop reads a new connection although it is paused, which would take the first bytes from the broker's TLS.
+    has_mqtt_tls = broker is not None and any(port.tls for port in ports)
+    with asyncio.Runner(loop_factory=None if has_mqtt_tls else new_event_loop) as runner:
+        runner.run(_run(member, listen, control, servers, keeper, broker, by_topic=by_topic))
 
 
 def _check_no_broker(journal: Path | None, *, has_options: bool) -> None:

@@ -43,6 +43,7 @@ class GroupOptions(TypedDict, total=False):
     evict_after: float | None
     grace_period: float | None
     backlog_limit: int
+    ack_delay: float | None
     pin_address: bool
 
 

@@ -136,11 +136,16 @@ class Holder:
                 continue
             if tag.counter == last:
                 await quorum.wait(group, tag)
-            await poll_until(partial(self._is_replicated, name, tag, quorum), check=self._host.check_open)
+            await self._wait_for_holders(name, tag, quorum)
 
-    def _is_replicated(self, name: str, tag: Tag, quorum: Quorum) -> bool:
+    async def _wait_for_holders(self, name: str, tag: Tag, quorum: Quorum) -> None:
         group = self._host.group
-        return tag.counter <= self.stable or quorum.is_reached_among(group.holdings[name], group, tag)
+
+        def has_spread() -> bool:
+            return tag.counter <= self.stable or quorum.is_reached_among(group.holdings[name], group, tag)
+
+        if not has_spread():
+            await group.stored(tag, lambda _: has_spread())
 
     def load(self) -> None:
         """Take up the names that the journal holds."""

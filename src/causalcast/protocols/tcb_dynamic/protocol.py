@@ -271,6 +271,22 @@ class DynamicProtocol:
         """How many messages of `origin`, which is known, are delivered here; of this process, how many it has sent."""
         return self._ledger.delivered[origin]
 
+    def taken(self, origin: ProcessId) -> int:
+        """How many messages of `origin`, which is known, the application has taken."""
+        return self._ledger.taken[origin]
+
+    def needs_phantom(self, name: ProcessId, origin: ProcessId, counter: int) -> bool:
+        """Whether the member `name` has not acknowledged that message, and no phantom of it waits here."""
+        ledger = self._ledger
+        past = ledger.vectors.heard.get(name)
+        if past is None or origin not in ledger.taken or name in ledger.phantoms.waiting:
+            return False
+        return ledger.vectors.count(past, origin) < counter
+
+    def acknowledge_to(self, askers: Iterable[ProcessId]) -> None:
+        """See `DynamicTCB.acknowledge_to`."""
+        self._ordering.acknowledge_to(askers)
+
     def step(self, step: str, topic: str) -> None:
         """Call the method named `step` of `multicast` for `topic`. Journals store these names."""
         if step == "begin":

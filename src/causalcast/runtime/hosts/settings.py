@@ -8,8 +8,9 @@ from dataclasses import dataclass, field, fields
 from typing import TYPE_CHECKING, Final, get_args
 
 from causalcast.model import CausalcastError
+from causalcast.protocols.ordering.idle import phantom_delay_ns
 from causalcast.protocols.registry import require
-from causalcast.runtime.limits import BACKLOG_BYTES, EVICT_AFTER_LEAST_S, FRAME_LIMIT, GRACE_S
+from causalcast.runtime.limits import ACK_DELAY_MOST_S, BACKLOG_BYTES, EVICT_AFTER_LEAST_S, FRAME_LIMIT, GRACE_S
 from causalcast.runtime.transport.compression import Compression
 
 if TYPE_CHECKING:
@@ -36,6 +37,7 @@ _NEEDS: Final[dict[str, Capability]] = {
     "evict_after": "auto-evict",
     "grace_period": "auto-evict",
     "backlog_limit": "auto-evict",
+    "ack_delay": "replicated",
     "merge": "merge",
 }
 """The capability that an option needs. The options that are neither here nor for all stacks need "state"."""
@@ -74,6 +76,7 @@ class Settings:
     evict_after: float | None = None
     grace_period: float | None = GRACE_S
     backlog_limit: int = BACKLOG_BYTES
+    ack_delay: float | None = None
     apply: Callable[[Message], object] | None = None
     merge: Callable[[str, bytes, bytes], bytes] | None = None
     observe: Callable[[Event], object] | None = None
@@ -114,6 +117,10 @@ class Settings:
         """Whether the program may have been written for 0.1.0, in which `peers` were the members for good."""
         return bool(self.peers) and self.stack is None and _ABOUT_CONNECTIONS.issuperset(self._given_options())
 
+    def phantom_slowdown(self, members: int) -> float:
+        """Return the factor by which `ack_delay` stretches the delays of phantoms among so many `members`."""
+        return max(1.0, (self.ack_delay or 0) * 1e9 / phantom_delay_ns(members))
+
     def check(self, stack: Stack) -> None:
         """Raise `UnsupportedByStackError` for an option that `stack` cannot use, else `ValueError` or `TypeError`."""
         given = self._given_options()
@@ -128,6 +135,8 @@ class Settings:
             raise ValueError(f"compression is one of {', '.join(get_args(Compression))}, not {self.compression!r}")
         if self.backlog_limit < 1:
             raise ValueError(f"backlog_limit is a number of bytes above 0, not {self.backlog_limit}")
+        if self.ack_delay is not None and not 0 <= self.ack_delay <= ACK_DELAY_MOST_S:
+            raise ValueError(f"ack_delay is a number of seconds from 0 to {ACK_DELAY_MOST_S:g}, not {self.ack_delay}")
         if self.bulk_from is not None and self.load is None:
             raise ValueError("bulk_from keeps rows for load: give load too")
         # The rows of held topics begin with a control character.

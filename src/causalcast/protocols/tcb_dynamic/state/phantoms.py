@@ -73,17 +73,19 @@ class Phantoms:
         """Cancel the phantom that is due, because this process leaves or is out."""
         self.idle.spoke()
 
+    def unspared(self, names: Sequence[ProcessId]) -> Sequence[ProcessId]:
+        """Return those of `names` that get the phantoms of this process directly."""
+        return [name for name in names if name not in self.spared] if self.spared else names
+
     def speak(
-        self, neighbours: Sequence[ProcessId], taken: Mapping[str, int], context: tuple[RawDot, ...], digest: int
+        self, receivers: Sequence[ProcessId], taken: Mapping[str, int], context: tuple[RawDot, ...], digest: int
     ) -> None:
-        """Send this process's next phantom to those of its `neighbours` that are not spared."""
+        """Send this process's next phantom to `receivers`."""
         self._sent += 1
         dots = sum(taken[column] for column in columns_of(self._name))
         phantom = Spoken(self._name, dots, self._sent, context, digest)
         self._keep(phantom)
-        if self.spared:
-            neighbours = [name for name in neighbours if name not in self.spared]
-        self._port.send(neighbours, phantom)
+        self._port.send(receivers, phantom)
 
     def receive(self, phantom: Spoken) -> None:
         """Let `phantom` wait, unless a newer one of its origin has arrived."""

@@ -51,6 +51,7 @@ class Collector:
         self._cursor: RelayCursor | None = None
         """What all subscribers have been given. It is `None` while there are none."""
         self._next_part: asyncio.TimerHandle | None = None
+        self._next_part_at = 0.0
         self._is_gathering = False
 
     async def serve(self, rpc: Rpc) -> None:
@@ -88,11 +89,15 @@ class Collector:
         """Pass a new phantom on soon, together with those that come meanwhile."""
         if not self._is_gathering:
             self._is_gathering = True
-            self._send_in(gathering_ns(len(self._mesh.links) + 1) / 1e9)
+            members = len(self._mesh.links) + 1
+            gathering_s = gathering_ns(members) / 1e9 * self._host.settings.phantom_slowdown(members)
+            # A part is also the heartbeat, which must not be late.
+            self._send_in(min(gathering_s, self._next_part_at - self._loop.time()))
 
     def _send_in(self, seconds: float) -> None:
         if self._next_part is not None:
             self._next_part.cancel()
+        self._next_part_at = self._loop.time() + seconds
         self._next_part = self._loop.call_later(seconds, self._send)
 
     def _send(self) -> None:

@@ -1,0 +1,110 @@
+"""A member that waits for the acknowledgement of a message asks for it, and so need not wait for the phantoms' timer.
+
+A request is an `ASK_TAKEN` frame that names the message. Its receiver answers as soon as its application has taken that
+message, with a phantom to the asker alone. The timer still sends the usual phantom to all. So a wait costs O(members)
+frames, and a request that is lost or cannot be sent costs only time. Only the answer is an input for the journal.
+
+The waiters of one turn of the event loop share one request, for the last of their messages. It leaves in the same write
+as that message. All requests that are due at once share one answer.
+
+A member whose last phantom still waits here for its causes is not asked, because a newer phantom replaces a waiting
+one. For example, tokyo's messages reach paris 20 ms later than they reach london. If paris asked london every 5 ms,
+each answer would name a message of tokyo that is still under way, and none would ever count.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from causalcast.runtime.journal.inputs import AnsweredRequests
+from causalcast.runtime.limits import ACK_REQUESTS
+from causalcast.runtime.transport.frames import ask_taken_frame
+
+if TYPE_CHECKING:
+    import asyncio
+    from collections.abc import Awaitable, Callable
+
+    from causalcast.model import ProcessId
+    from causalcast.runtime.hosts.dynamic.core import MemberCore
+
+
+class AckRequests:
+    """Both sides of the requests at one member. All tables are keyed by a peer and the origin of a message."""
+
+    def __init__(self, host: MemberCore, *, change: Callable[[], Awaitable[None]], hurry: Callable[[], None]) -> None:
+        """`change` waits for the host's next input. `hurry` exempts the next output from the pace of syncs."""
+        self._host = host
+        self._mesh = host.mesh
+        self._change = change
+        self._hurry = hurry
+        self.unsent: dict[tuple[ProcessId, ProcessId], int] = {}
+        """The counters of the requests that wait for `push`."""
+        self._asked: dict[tuple[ProcessId, ProcessId], int] = {}
+        """The highest counter that was asked for since the last tick."""
+        self._unanswered: dict[tuple[ProcessId, ProcessId], set[int]] = {}
+        """The counters that peers have asked for. No set is empty."""
+        self._answering: asyncio.Task[None] | None = None
+        self._mesh.on_ask_taken = self._receive
+
+    def ask(self, origin: ProcessId, counter: int) -> None:
+        """Ask the members that have not acknowledged a message, unless they were asked. This costs O(members).
+
+        A waiter calls this whenever it wakes, because a member that cannot be asked now may be later.
+        """
+        protocol = self._host.protocol
+        for peer in protocol.gauges.neighbours:
+            is_news = self._asked.get((peer, origin), 0) < counter
+            if is_news and self._reads_requests(peer) and protocol.needs_phantom(peer, origin, counter):
+                self._asked[peer, origin] = counter
+                self.unsent[peer, origin] = counter
+                self._mesh.flush_soon()
+
+    def push(self) -> None:
+        """Hand the `unsent` requests to their links, which are about to write."""
+        for (peer, origin), counter in self.unsent.items():
+            if self._reads_requests(peer):
+                self._mesh.links[peer].signal(ask_taken_frame(origin, counter))
+        self.unsent.clear()
+        self._hurry()
+
+    def tick(self) -> None:
+        """Let the waiters ask again, since a request ends with its connection."""
+        self._asked.clear()
+
+    def _reads_requests(self, peer: ProcessId) -> bool:
+        link = self._mesh.links.get(peer)
+        return link is not None and link.connected and link.hello is not None and link.hello.answers
+
+    def _receive(self, peer: ProcessId, origin: ProcessId, counter: int) -> None:
+        if origin not in self._host.protocol.known:
+            return
+        counters = self._unanswered.setdefault((peer, origin), set())
+        if len(counters) < ACK_REQUESTS:
+            counters.add(counter)
+        if self._answering is None or self._answering.done():
+            self._answering = self._mesh.spawn(self._answer())
+
+    async def _answer(self) -> None:
+        """Answer each request when its message is taken, until none is left."""
+        host = self._host
+        while True:
+            if (askers := self._pop_due()) and host.is_member:
+                host.perform(AnsweredRequests(askers))
+                self._hurry()
+            if not self._unanswered:
+                return
+            await self._change()
+
+    def _pop_due(self) -> list[ProcessId]:
+        """Drop the requests that are due or about former members, and return the peers that are to be answered."""
+        protocol = self._host.protocol
+        askers = set()
+        for (peer, origin), counters in list(self._unanswered.items()):
+            if origin not in protocol.known or not protocol.listens_to(peer):
+                counters.clear()
+            elif (taken := protocol.taken(origin)) >= min(counters):
+                askers.add(peer)
+                counters.difference_update([counter for counter in counters if counter <= taken])
+            if not counters:
+                del self._unanswered[peer, origin]
+        return sorted(askers)
