@@ -21,6 +21,7 @@ from chaos.groups.faults import Faults
 from chaos.groups.members import World
 from chaos.groups.oracle import Oracle
 from chaos.groups.plan import FIXED_LIMITS, LIMITS, OVERLAYS, Plan, parent
+from chaos.groups.waits import PROMPT_S
 from chaos.groups.workload import Workload
 from chaos.shrinking import reduced, shrunk
 from chaos.sites.probes import HITS
@@ -183,7 +184,17 @@ async def _judge_recovery(world: World, workload: Workload) -> None:
             await _comes_true(world, "memory", checks.MemoryCheck(world), FORGETTING_S)
             if world.plan.system == "tcb-dynamic":
                 await _comes_true(world, "stable", lambda: tags.never_stable(oracle, world.lives), HEALING_S)
+            if world.plan.waits:
+                await _judge_waits(world, workload)
             oracle.counts["recoveries judged"] += 1
+
+
+async def _judge_waits(world: World, workload: Workload) -> None:
+    """Have each member in turn send and wait, so that no other message acknowledges its message."""
+    workload.waits.is_healthy = True
+    for member in world.members.values():
+        workload.send(member, world.topics[0])
+        await asyncio.sleep(2 * PROMPT_S)
 
 
 async def _is_one_group(world: World, workload: Workload) -> bool:
@@ -264,7 +275,8 @@ def _without_options(plan: Plan) -> Iterator[Plan]:
     for names in reduced(list(plan.limits)):
         yield replace(plan, limits={name: plan.limits[name] for name in names})
     plain = Plan(plan.seed, plan.stack, plan.names)
-    for field in ("one_name", "behind_nat", "kept_messages", "has_state", "distance_s", "iterates", "scope"):
+    options = ("one_name", "behind_nat", "kept_messages", "has_state", "distance_s", "iterates", "scope")
+    for field in (*options, "waits", "ack_delay"):
         if getattr(plan, field):
             yield replace(plan, **{field: getattr(plain, field)})
 

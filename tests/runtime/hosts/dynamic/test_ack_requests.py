@@ -101,7 +101,7 @@ def test_concurrent_waiters_share_one_request_and_third_members_get_no_answer(cl
         return await asyncio.gather(*(write(cluster["a"], 3) for _ in range(50)))
 
     assert max(cluster.run(many())) < PROMPT_S
-    assert 1 <= requests["b"] == requests["c"] <= 2  # the first message of a burst may leave alone
+    assert 1 <= requests["b"] == requests["c"] <= 2  # a burst may give the event loop a turn
     assert {name: link.next_number - before[name] for name, link in links.items()} == {"a": requests["b"], "c": 0}
     cluster.advance(0.06)
     assert [cluster[name].status().stable for name in "abc"] == [50] * 3
@@ -143,7 +143,7 @@ def test_an_earlier_release_is_not_asked(cluster, requests, monkeypatch):
 
 def test_answers_that_overtake_their_causes_do_not_replace_each_other_for_ever(cluster):
     start(cluster)
-    cluster.network.latency_s["c", "a"] = 0.02
+    cluster.link("c", "a", round_trip=0.04)
 
     async def load():
         waiters = []
