@@ -3,6 +3,7 @@
 import asyncio
 import math
 from collections import Counter
+from unittest.mock import AsyncMock
 
 import pytest
 from msgspec.structs import replace
@@ -166,14 +167,14 @@ def test_a_sender_without_room_asks(cluster, limits):
 @pytest.mark.parametrize("names", SIZES)
 def test_ack_delay_bounds_stability_and_alarms_nobody(cluster, names, monkeypatch):
     takers = start(cluster, names, ack_delay=5)
-    asked = []
-    monkeypatch.setattr(ForkDetector, "_ask_soon", lambda _, address: asked.append(address))
+    compare = AsyncMock(return_value=None)
+    monkeypatch.setattr(ForkDetector, "compare", compare)
     for count in range(4):
         takers.send("b", 1, every_s=3)
         assert {cluster[name].status().stable for name in names} == {count}
         cluster.advance(2.05)
         assert {cluster[name].status().stable for name in names} == {count + 1}
-    assert not asked
+    assert not compare.called
     assert not takers.silent
 
 
