@@ -1,4 +1,4 @@
-"""A running overlay of release 0.4.0 is upgraded one member at a time, and shows the same names throughout."""
+"""A running overlay is upgraded one member at a time. It carries bursts, and shows the same names throughout."""
 
 import asyncio
 import contextlib
@@ -9,14 +9,16 @@ import pytest
 
 from harness.ports import free_ports
 from harness.processes import Child
-from harness.releases import GAPLESS_RELEASE, environment_of
+from harness.releases import GAPLESS_RELEASE, LAST_RELEASE, environment_of
 
 PROGRAM = str(Path(__file__).with_name("overlay_member.py"))
+BURST = 30
 
 
 @pytest.mark.sampled(1)
 @pytest.mark.parametrize("stack", ["cptcast", "pc"])
-def test_each_member_gets_each_message_under_its_senders_identity(stack, tmp_path):
+@pytest.mark.parametrize("release", [LAST_RELEASE, GAPLESS_RELEASE])
+def test_each_member_gets_each_message_under_its_senders_identity(stack, release, tmp_path):
     addresses = dict(zip(("a", "b", "c", "new", "old"), (f"127.0.0.1:{port}" for port in free_ports(5)), strict=True))
     members = {}
     identities = {}
@@ -24,14 +26,15 @@ def test_each_member_gets_each_message_under_its_senders_identity(stack, tmp_pat
     async def start(exits, name, *, is_old):
         join = f"{addresses['a']},{addresses['b']}" if members else ""
         child = Child(name, [sys.executable, PROGRAM, name, stack, addresses[name], join], tmp_path)
-        child.environment = environment_of(GAPLESS_RELEASE) if is_old else None
+        child.environment = environment_of(release) if is_old else None
         members[name] = await exits.enter_async_context(child)
         identities[name] = (await child.read_line()).split()[1].decode()
         for each in members.values():
-            each.tell(f"after {identities[name]}")
+            each.tell("\n".join(BURST * [f"after {identities[name]}"]))
         for receiver, each in members.items():
-            got = sorted([(await each.read_line()).decode().strip() for _ in range(len(members) - 1)])
-            assert got == sorted(f"{identities[at]} after {identities[name]}" for at in members if at != receiver)
+            due = BURST * [f"{identities[at]} after {identities[name]}" for at in members if at != receiver]
+            assert sorted([(await each.read_line()).decode().strip() for _ in due]) == sorted(due)
+        assert not any("no correct member" in each.log.read_text() for each in members.values())
 
     async def main():
         async with contextlib.AsyncExitStack() as exits, asyncio.timeout(120):

@@ -63,6 +63,8 @@ from causalcast.protocols.ordering.path import PathMessage
 from causalcast.protocols.port import WireMessage
 
 if TYPE_CHECKING:
+    from collections.abc import Callable, Sequence
+
     from causalcast.model import ProcessId
     from causalcast.protocols.dissemination.identity import MessageId
     from causalcast.protocols.dissemination.retention import Retention
@@ -120,7 +122,7 @@ class CPTCast(PRC):
     not delivered here.
     """
 
-    __slots__ = ("_grafted", "_lazy", "_missing", "_pruning", "_stuck", "_unsaid", "_waiting", "_withheld")
+    __slots__ = ("_batch", "_grafted", "_lazy", "_missing", "_pruning", "_stuck", "_unsaid", "_waiting", "_withheld")
 
     wire_types: ClassVar[tuple[type[WireMessage], ...]] = (*PRC.wire_types, Announce, Graft, Prune)
     timers: ClassVar[tuple[str, ...]] = (*PRC.timers, MISSING_TIMER, STUCK_TIMER, PRUNING_TIMER)
@@ -151,6 +153,11 @@ class CPTCast(PRC):
         """By missing message, the announcers that were asked for it."""
         self._stuck: dict[ProcessId, WireMessage] | None = None
         """The head of each blocked link when `STUCK_TIMER` was set; `None` while that timer is not set."""
+        self._batch: Callable[[ProcessId, Sequence[MessageId]], None] | None = None
+
+    def batch_acks(self, send: Callable[[ProcessId, Sequence[MessageId]], None]) -> None:
+        """Let the host take several `Ack`s for a peer in one call. It must keep their place among all that is sent."""
+        self._batch = send
 
     # ------------------------------------------------------------------ outgoing
 
@@ -228,20 +235,31 @@ class CPTCast(PRC):
         if queue is None or name not in queue:
             return
         head = next(iter(queue))
-        size = len(queue.pop(name).payload)  # type: ignore[attr-defined] # only a `PathMessage` has a name
-        if 2 * self._withheld[sender] >= self._room and self._pace is not None:
-            self._pace.advanced(sender, size)
-        self._withheld[sender] -= size
+        self._dequeue(sender, queue, (name,))
         if head == name:
             self._release(sender, queue)
         else:
             self._port.send((sender,), Ack(*name))
 
     def _has_all(self, sender: ProcessId, counts: dict[ProcessId, int]) -> None:
-        """Call `_has` for all that `counts` cover behind the head. The head gets an answer of its own."""
-        for name in list(islice(self._waiting.get(sender, ()), 1, None)):
-            if isinstance(name, tuple) and name[1] <= counts.get(name[0], 0):
-                self._has(sender, name)
+        """Do as `_has` for all that `counts` cover behind the head. The head gets an answer of its own."""
+        queue = self._waiting.get(sender, {})
+        names = [name for name in islice(queue, 1, None) if type(name) is tuple and name[1] <= counts.get(name[0], 0)]
+        self._dequeue(sender, queue, names)
+        if self._batch is None:
+            for name in names:
+                self._port.send((sender,), Ack(*name))
+        elif names:
+            self._batch(sender, names)
+
+    def _dequeue(self, peer: ProcessId, queue: Queue, names: Sequence[MessageId]) -> None:
+        """Remove the messages `names` from the `queue` for `peer`, which needs no payload of them."""
+        for name in names:
+            size = len(queue[name].payload)  # type: ignore[attr-defined] # only a `PathMessage` has a name
+            del queue[name]
+            if 2 * self._withheld[peer] >= self._room and self._pace is not None:
+                self._pace.advanced(peer, size)
+            self._withheld[peer] -= size
 
     # ------------------------------------------------------------------ incoming
 
@@ -287,6 +305,19 @@ class CPTCast(PRC):
                 self._lazy[sender] = None
         else:
             super().receive(sender, message)
+
+    def receive_acks(self, sender: ProcessId, names: Sequence[MessageId]) -> None:
+        """Handle an `Ack` of `sender` for each of `names`, in order."""
+        waiting = self._waiting
+        expected = self._expected if sender in self._in else {}
+        for name in names:
+            if sender in waiting and name in waiting[sender]:
+                self._has(sender, name)
+            # `_came`, without a call for each name.
+            if name in expected and sender in (links := expected[name]):
+                links.remove(sender)
+                if not links:
+                    del expected[name]
 
     def _skipped(self, sender: ProcessId, ends: dict[ProcessId, int]) -> None:
         super()._skipped(sender, ends)

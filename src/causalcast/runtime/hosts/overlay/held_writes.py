@@ -32,6 +32,14 @@ class HeldWrites:
 
     def hold(self, session: Session, frames: int) -> bool:
         """Return whether `session` may wait with so many more `frames`. If so, it is written by the period's end."""
+        self.count(frames)
+        if self._frames > HELD_FRAMES or not session.connected or (session.unsent and not session.is_held):
+            return False
+        self._sessions.add(session)
+        return True
+
+    def count(self, frames: int) -> None:
+        """Add `frames` to those of the present period, and release all sessions if these are too many."""
         if self._timer is None:
             loop = asyncio.get_running_loop()
             # Waking a process costs more than a write, so the members of one machine end their periods together.
@@ -39,11 +47,6 @@ class HeldWrites:
         self._frames += frames
         if self._frames > HELD_FRAMES:
             self._release()
-            return False
-        if not session.connected or (session.unsent and not session.is_held):
-            return False
-        self._sessions.add(session)
-        return True
 
     def stop(self) -> None:
         """End the present period now."""

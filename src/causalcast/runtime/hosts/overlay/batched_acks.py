@@ -1,0 +1,37 @@
+"""A member of CPTCast sends the acknowledgements of one step to a neighbour in one frame.
+
+In a burst, a member sends about four `Ack`s for each delivery. The host collects them, and sends them at the end of the
+step, or ahead of the next other message to that neighbour. So nothing waits, and the order on each link stays. The
+frame lists every message, because PRC needs each link to account for each message exactly once.
+
+Only hosts on sockets do this: the simulator counts the messages of the protocol as it was published.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from causalcast.protocols import WireMessage
+from causalcast.protocols.dissemination.cptcast import ORIGINS_SAID
+from causalcast.protocols.dissemination.prc import Ack
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from causalcast.protocols.dissemination.identity import MessageId
+    from causalcast.runtime.hosts.overlay.session import Session
+
+
+class AckBatch(WireMessage, frozen=True, array_like=True, gc=False, tag=189):
+    """An `Ack` for each of several messages, in order. Releases before 0.6 cannot read it."""
+
+    counts: tuple[tuple[str, int], ...]
+    """The origin and the counter of each message. `origins` finds the field by this name."""
+
+
+def batched(names: Sequence[MessageId], session: Session | None) -> list[WireMessage]:
+    """Return the messages that acknowledge `names` to the peer of `session`. Each fits the smallest frame."""
+    # What follows the end of a session goes on a new one, and the peer may run another release by then.
+    if len(names) == 1 or session is None or session.said_all or not session.paces:
+        return [Ack(*name) for name in names]
+    return [AckBatch(tuple(names[first : first + ORIGINS_SAID])) for first in range(0, len(names), ORIGINS_SAID)]

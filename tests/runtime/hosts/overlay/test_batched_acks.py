@@ -1,0 +1,80 @@
+"""A member of `cptcast` acknowledges a burst in few frames, and each link still accounts for each message."""
+
+import asyncio
+from collections import Counter, defaultdict
+from unittest.mock import Mock
+
+import pytest
+
+from causalcast.protocols.dissemination.cptcast import ORIGINS_SAID
+from causalcast.protocols.dissemination.prc import Ack
+from causalcast.runtime.hosts.overlay.batched_acks import AckBatch, batched
+from causalcast.runtime.hosts.overlay.host import SessionHost
+from causalcast.runtime.hosts.overlay.origins import origins_in, renamed
+from tests.runtime.hosts.overlay.fleet import play
+from tests.runtime.internals import host_of
+
+MEMBERS = 8
+BURST = 300
+
+
+async def bursts(fleet):
+    peers = await fleet.begin(*(f"m{number}" for number in range(1, MEMBERS)))
+    for size in (1, 1, 1, BURST):
+        for number in range(size):
+            peers[number % MEMBERS].send(b"x")
+        await asyncio.sleep(3)
+    assert sum(len(peer.messages) for peer in peers) == (BURST + 3) * (MEMBERS - 1)
+    for peer in peers:
+        tables = host_of(peer.group).process.tables()
+        assert (tables["expected"], tables["waiting"]) == (0, 0)
+
+
+def recorded(monkeypatch, method):
+    """Return, by link, the messages that pass through this method of the hosts from now on."""
+    links = defaultdict(list)
+    original = getattr(SessionHost, method)
+
+    def record(host, destinations, message):
+        for peer in destinations:
+            links[host.name, peer].append(message)
+        original(host, destinations, message)
+
+    monkeypatch.setattr(SessionHost, method, record)
+    return links
+
+
+def test_a_burst_takes_fewer_acknowledging_frames_than_deliveries(monkeypatch):
+    framed = recorded(monkeypatch, "_enqueue")
+    play(bursts, "cptcast")
+    kinds = Counter(type(message) for messages in framed.values() for message in messages)
+    assert 0 < kinds[Ack] + kinds[AckBatch] < BURST * (MEMBERS - 1) / 2
+
+
+def test_each_link_keeps_the_order_in_which_the_protocol_has_sent(monkeypatch):
+    def singles(message):
+        return [Ack(*name) for name in message.counts] if isinstance(message, AckBatch) else [message]
+
+    monkeypatch.setattr("causalcast.protocols.dissemination.cptcast.CPTCast.batch_acks", lambda *_: None)
+    sent = recorded(monkeypatch, "send")
+    framed = recorded(monkeypatch, "_enqueue")
+    play(bursts, "cptcast")
+    assert framed != sent
+    assert {link: [each for message in framed[link] for each in singles(message)] for link in framed} == sent
+
+
+@pytest.mark.parametrize("session", [None, Mock(paces=False, said_all=False), Mock(paces=True, said_all=True)])
+def test_a_peer_that_may_run_an_earlier_release_gets_single_acknowledgements(session):
+    assert batched([("a", 1), ("b", 1)], session) == [Ack("a", 1), Ack("b", 1)]
+
+
+def test_a_long_batch_is_split():
+    names = [("a", counter) for counter in range(ORIGINS_SAID + 1)]
+    first, second = batched(names, Mock(paces=True, said_all=False))
+    assert [*first.counts, *second.counts] == names
+
+
+def test_the_origins_of_a_batch_are_told_and_renamed():
+    batch = AckBatch((("a", 1), ("b", 1), ("a", 2)))
+    assert set(origins_in(batch)) == {"a", "b"}
+    assert renamed(batch, {"a": "a+1"}) == AckBatch((("a+1", 1), ("b", 1), ("a+1", 2)))
