@@ -11,6 +11,8 @@ import time
 from dataclasses import replace
 from unittest import mock
 
+import msgspec
+
 import causalcast
 from causalcast.daemon import control
 from causalcast.protocols.tcb_dynamic.protocol import DynamicProtocol
@@ -23,6 +25,8 @@ from causalcast.runtime.journal.journal import Journal
 from causalcast.runtime.journal.page_file import PageFile
 from causalcast.runtime.journal.replacement import Replacement
 from causalcast.runtime.links.mesh import Mesh
+from causalcast.runtime.links.reopening_mesh import ReopeningLink
+from causalcast.runtime.links.tree_mesh import RestingLink
 from causalcast.runtime.transport.frames import LinkError
 
 # Private functions that a test wraps, or calls to make its input.
@@ -35,6 +39,7 @@ volume_word = tail._volume_word
 JOIN = Bootstrap, "_join"
 COPY_STATE = Bootstrap, "_copy"
 BE_ADMITTED = Bootstrap, "_be_admitted"
+ENQUEUE_FRAME = SessionHost, "_enqueue"
 JUDGE_SILENCE = FailureDetector, "_judge"
 OPEN_PAGE_FILE = PageFile, "_open"
 MOVE_JOURNALS = Replacement, "_move"
@@ -51,6 +56,13 @@ def replace_decoder(patch, host, decode):
 def replace_dialling(patch, mesh, attempt):
     """Replace an overlay's attempt to connect to a peer."""
     patch.setattr(mesh, "_attempt", attempt)
+
+
+def greet_as_release_0_5(patch):
+    """Take out of the hellos of trees and cubes what later releases have added."""
+    tree, cube = RestingLink._hello, ReopeningLink._hello
+    patch.setattr(RestingLink, "_hello", lambda link: msgspec.structs.replace(tree(link), upward=False))
+    patch.setattr(ReopeningLink, "_hello", lambda link: msgspec.structs.replace(cube(link), epoch=None))
 
 
 def executing_by(file, execute):

@@ -81,6 +81,11 @@ class ReopeningLink(FixedLink):
         self._follow(hello)
         super()._check(hello)
 
+    def _open(self, hello: Hello) -> None:
+        # Release 0.5.0 does not ask for the acknowledgements that it waits for when it closes.
+        self.saves_acknowledgements = hello.epoch is not None
+        super()._open(hello)
+
     def _follow(self, hello: Hello) -> None:
         if hello.roster == self._me.roster:
             self._check_settings(hello)
@@ -130,6 +135,13 @@ class ReopeningMesh(Mesh):
     def expect(self, peer: ProcessId) -> None:
         """Count the silence of `peer` from now."""
         self._last_heard[self.links[peer]] = self._loop.time()
+
+    def _tick(self) -> None:
+        # An earlier write must not postpone a late acknowledgement by another period: the peer counts that as silence.
+        for link, connection in self._connections.items():
+            if link.owes_acknowledgement:
+                connection.wrote = False
+        super()._tick()
 
     def _new_link(self, peer: ProcessId) -> FixedLink:
         return ReopeningLink(self._me, peer, self._epochs)

@@ -1,8 +1,11 @@
 """`TreeMesh` keeps the links of a node of a tree, which rest while nothing is sent.
 
-Whoever is sent a frame acknowledges it at once, or sends heartbeats while it does not read or the frame is still
-coming. So silence counts only while a frame is unacknowledged, and an idle node has one timer, of `RESTING_S`. A node
-that has not said `rests` in its hello gets heartbeats, and owes them, as members of other stacks do.
+Whoever is sent a frame acknowledges it by its next tick, or sends heartbeats while it does not read or the frame is
+still coming. So silence counts only while a frame is unacknowledged, and an idle node has one timer, of `RESTING_S`.
+A node that has not said `rests` in its hello gets heartbeats, and owes them, as members of other stacks do.
+
+While all is well, a busy node ticks when its protocol reports, once a second. Its acknowledgements then share the
+wake-up and the writes of those reports. While a link needs watching, it ticks every `TICK_S`.
 """
 
 from __future__ import annotations
@@ -11,7 +14,7 @@ from typing import TYPE_CHECKING, Final, Protocol
 
 from msgspec.structs import replace
 
-from causalcast.runtime.limits import HEARTBEAT_S, RESTING_S, SILENCE_S
+from causalcast.runtime.limits import HEARTBEAT_S, LATE_ACK_S, RESTING_S, SILENCE_S, SUSPECT_S
 from causalcast.runtime.links.dynamic_mesh import DynamicMesh, DynamicMeshHost
 from causalcast.runtime.links.member_link import MemberLink
 from causalcast.runtime.transport.frames import PARTED, LinkError
@@ -57,6 +60,11 @@ class RestingLink(MemberLink):
     def _hello(self) -> Hello:
         return replace(super()._hello(), rests=True, lean=True, upward=True)
 
+    def _open(self, hello: Hello) -> None:
+        # Release 0.5.0 would count the delay as silence, and wait for it when it leaves.
+        self.saves_acknowledgements = hello.upward
+        super()._open(hello)
+
 
 def _is_idle(link: MemberLink, connection: Connection[MemberLink], now: float) -> bool:
     """Return whether nothing is expected of the peer of `link`, so that its silence means nothing."""
@@ -72,8 +80,14 @@ class TreeMesh(DynamicMesh):
     _usual = (PARTED,)
     _dynamic_host: TreeMeshHost
     _asleep = False
+    _tick_due = 0.0
     _last_beat = 0.0
     _last_resting_beat = 0.0
+
+    @property
+    def patience_s(self) -> float:
+        """How long a connected peer may owe an answer: `SUSPECT_S` for its line, and the delay that it is allowed."""
+        return SUSPECT_S if self._is_hurried else SUSPECT_S + LATE_ACK_S
 
     def introduced(self, connection: Connection[MemberLink], hello: Hello) -> MemberLink:
         host = self._dynamic_host
@@ -88,11 +102,12 @@ class TreeMesh(DynamicMesh):
         return link
 
     def flush_soon(self) -> None:
-        self.wake()
+        if self._asleep:
+            self.wake()
         super().flush_soon()
 
     def received(self, link: MemberLink, bodies: Sequence[bytes]) -> None:
-        if bodies or link.receiving:
+        if self._asleep and (bodies or link.receiving):
             self.wake()
         super().received(link, bodies)
 
@@ -104,27 +119,51 @@ class TreeMesh(DynamicMesh):
         self.wake()
         super().ended(connection, error)
 
-    def wake(self) -> None:
-        """Look at the links every `TICK_S` again, because something has happened."""
-        if self._asleep and self._ticking is not None and not self._closed:
-            self._ticking.cancel()
-            self._begin_ticking()
-            for connection in self._connections.values():
-                connection.heard = self._last_tick
+    def sending_to(self, peer: ProcessId) -> bool:
+        """Return whether `peer` has a link. If nothing was expected of it so far, its silence counts from now."""
+        link = self.link_to(peer)
+        if link is not None and not link.resend_bytes and (connection := self._connections.get(link)) is not None:
+            now = self._loop.time()
+            if _is_idle(link, connection, now):
+                connection.heard = now
+        return link is not None
 
-    def _begin_ticking(self) -> None:
+    def wake(self) -> None:
+        """Look at the links within `TICK_S`, because something has happened."""
+        if self._ticking is None or self._closed:
+            return
+        now = self._loop.time()
+        if self._asleep:
+            for connection in self._connections.values():
+                connection.heard = now
+        if self._asleep or self._tick_due > now + TICK_S:
+            self._begin_ticking()
+
+    def tick_now(self) -> None:
+        """Do the next tick at once, so that its acknowledgements leave with what was just pushed."""
+        if self._ticking is not None and not self._asleep and not self._closed:
+            self._tick()
+
+    def _begin_ticking(self, pause_s: float = TICK_S) -> None:
         self._asleep = False
-        self._last_tick = self._loop.time()
-        self._ticking = self._loop.call_later(TICK_S, self._tick)
+        self._tick_at(self._loop.time() + pause_s)
+
+    def _tick_at(self, due: float) -> None:
+        if self._ticking is not None:
+            self._ticking.cancel()
+        self._tick_due = due
+        self._ticking = self._loop.call_at(due, self._tick)
 
     def _tick(self) -> None:
         now = self._loop.time()
         # Whoever was stopped or busy itself has no ground to call others silent.
-        excuses = self._asleep or now - self._last_tick > HEARTBEAT_S
+        excuses = self._asleep or now - self._tick_due > HEARTBEAT_S - TICK_S
         beats = now - self._last_beat >= HEARTBEAT_S
         resting_beats = now - self._last_resting_beat >= RESTING_S - TICK_S
         self._asleep = False
+        self._tick_due = now
         busy = False
+        is_calm = True
         for link, connection in list(self._connections.items()):
             is_idle = _is_idle(link, connection, now)
             can_hear = connection.reading and connection.made
@@ -134,13 +173,17 @@ class TreeMesh(DynamicMesh):
                 connection.drop(LinkError(f"nothing was heard for {SILENCE_S:g} s"))
             is_awaited = not is_idle or not connection.reading or link.receiving
             busy |= is_awaited
-            if resting_beats or (beats and is_awaited):
+            is_answering = link.connected and link.saves_acknowledgements and now - connection.heard < HEARTBEAT_S
+            is_calm &= (is_idle or is_answering) and connection.reading and not link.receiving
+            if resting_beats or link.owes_acknowledgement or (beats and is_awaited):
                 link.keep_alive()
                 connection.flush()
         self._last_beat = now if beats else self._last_beat
         self._last_resting_beat = now if resting_beats else self._last_resting_beat
-        if self._dynamic_host.look() or busy or self._flushing:
+        if self._dynamic_host.look() or not is_calm:
             self._begin_ticking()
+        elif busy or self._flushing:
+            self._begin_ticking(LATE_ACK_S)
         else:
             self._asleep = True
-            self._ticking = self._loop.call_at(self._last_resting_beat + RESTING_S, self._tick)
+            self._tick_at(self._last_resting_beat + RESTING_S)

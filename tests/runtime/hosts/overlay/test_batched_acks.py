@@ -12,7 +12,7 @@ from causalcast.runtime.hosts.overlay.batched_acks import AckBatch, batched
 from causalcast.runtime.hosts.overlay.host import SessionHost
 from causalcast.runtime.hosts.overlay.origins import origins_in, renamed
 from tests.runtime.hosts.overlay.fleet import play
-from tests.runtime.internals import host_of
+from tests.runtime.internals import ENQUEUE_FRAME, host_of
 
 MEMBERS = 8
 BURST = 300
@@ -30,22 +30,22 @@ async def bursts(fleet):
         assert (tables["expected"], tables["waiting"]) == (0, 0)
 
 
-def recorded(monkeypatch, method):
+def recorded(monkeypatch, owner, method):
     """Return, by link, the messages that pass through this method of the hosts from now on."""
     links = defaultdict(list)
-    original = getattr(SessionHost, method)
+    original = getattr(owner, method)
 
     def record(host, destinations, message):
         for peer in destinations:
             links[host.name, peer].append(message)
         original(host, destinations, message)
 
-    monkeypatch.setattr(SessionHost, method, record)
+    monkeypatch.setattr(owner, method, record)
     return links
 
 
 def test_a_burst_takes_fewer_acknowledging_frames_than_deliveries(monkeypatch):
-    framed = recorded(monkeypatch, "_enqueue")
+    framed = recorded(monkeypatch, *ENQUEUE_FRAME)
     play(bursts, "cptcast")
     kinds = Counter(type(message) for messages in framed.values() for message in messages)
     assert 0 < kinds[Ack] + kinds[AckBatch] < BURST * (MEMBERS - 1) / 2
@@ -56,8 +56,8 @@ def test_each_link_keeps_the_order_in_which_the_protocol_has_sent(monkeypatch):
         return [Ack(*name) for name in message.counts] if isinstance(message, AckBatch) else [message]
 
     monkeypatch.setattr("causalcast.protocols.dissemination.cptcast.CPTCast.batch_acks", lambda *_: None)
-    sent = recorded(monkeypatch, "send")
-    framed = recorded(monkeypatch, "_enqueue")
+    sent = recorded(monkeypatch, SessionHost, "send")
+    framed = recorded(monkeypatch, *ENQUEUE_FRAME)
     play(bursts, "cptcast")
     assert framed != sent
     assert {link: [each for message in framed[link] for each in singles(message)] for link in framed} == sent

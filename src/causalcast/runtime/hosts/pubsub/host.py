@@ -168,6 +168,7 @@ class PubSubHost(SuccessionHost):
             self.perform(EpochEnded())
 
     async def finish(self) -> None:
+        self._mesh.hurry()
         if self.must_join_anew and not self.is_evicted:
             self.say(self._listeners, Holders({self.name: Holder(self.epoch, self._mesh.me.incarnation, "left")}))
             await self.wait_to_be_heard()
