@@ -44,14 +44,14 @@ class Repair(msgspec.Struct, array_like=True):
         """Return whether an answer or a gap is still to come."""
         return bool(self.lost or self.to_skip or _among(self.asked, trusted))
 
-    def end_period(self, trusted: int, subscribers: int) -> list[int]:
-        """Renew `to_skip`, and return the member to ask now, if there is one."""
+    def end_period(self, trusted: int, subscribers: int, *, may_skip: bool = True) -> list[int]:
+        """Renew `to_skip`, and return the member to ask now, if any. Without `may_skip`, `lost` waits a period."""
         self.to_skip = []
         self.periods = self.periods + 1 if self.lost else 0
         if _among(self.asked, trusted):
             return []
         silent = _among(self.asked + self.due, ~trusted)
-        if self.has_lapsed or not silent or self.periods > PATIENCE_PERIODS:
+        if may_skip and (self.has_lapsed or not silent or self.periods > PATIENCE_PERIODS):
             self.to_skip = sorted(self.lost.values(), key=_size)
             self.lost = {}
         self.has_lapsed &= bool(self.asked or self.due)
