@@ -30,7 +30,7 @@ from benchmarks.report import Case, write
 from harness.releases import LAST_RELEASE, environment_of
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable
+    from collections.abc import Awaitable, Callable, Sequence
     from multiprocessing.connection import Connection
 
 ALL_AT_ONCE: Final = "all send at the same moment"
@@ -38,12 +38,15 @@ ALL_SPREAD: Final = "all send, spread over the second"
 ONE: Final = "one sends"
 IDLE: Final = "idle"
 LOADS: Final = (ALL_AT_ONCE, ALL_SPREAD, ONE, IDLE)
+ACK_DELAY_S: Final = 5
 SECONDS: Final = 12
 SETTLE_S: Final = 6
 """The pause before each load, in which what the last one has left behind ends."""
 PROCESSES: Final = multiprocessing.get_context("fork")
 
 _counts: Final[Counter[str]] = Counter()
+_options: Final[dict[str, Any]] = {}
+"""Further arguments of `causalcast.open`, which the forked members inherit."""
 
 
 def _count_writes() -> None:
@@ -73,7 +76,7 @@ async def _connect(index: int, address: str, exits: AsyncExitStack) -> tuple[str
             _counts["deliveries"] += type(event) is causalcast.Delivered
             _counts["stable"] += type(event) is causalcast.Stable
 
-    group = causalcast.open(f"m{index:03}", listen="127.0.0.1:0", join=[address] if address else [])
+    group = causalcast.open(f"m{index:03}", listen="127.0.0.1:0", join=[address] if address else [], **_options)
     await exits.enter_async_context(group)
     exits.callback(asyncio.create_task(take()).cancel)
     return address or group.address, lambda: group.broadcast(PAYLOAD)
@@ -135,9 +138,9 @@ def _run_member(index: int, size: int, address: str, control: Connection) -> Non
     asyncio.run(_member(index, size, address, control))
 
 
-def _measured(system: str, size: int) -> Any:
+def _measured(system: str, size: int, loads: Sequence[str] = LOADS) -> Any:
     """Run `_measure` in a process of its own, which may import another release."""
-    line = [sys.executable, "-m", __spec__.name, f"--members={size}", f"--only={system}"]
+    line = [sys.executable, "-m", __spec__.name, f"--members={size}", f"--only={system}", "--loads", *loads]
     environment = environment_of(LAST_RELEASE) if system == "last" else None
     return json.loads(subprocess.run(line, env=environment, stdout=subprocess.PIPE, check=True).stdout)
 
@@ -146,15 +149,19 @@ def main() -> None:
     """Measure and report."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--members", type=int, default=50)
-    parser.add_argument("--only", choices=("this", "last", "nats"), help="print the raw counts of one system")
+    parser.add_argument("--only", choices=("this", "delayed", "last", "nats"), help="print the raw counts of one system")
     parser.add_argument("--loads", nargs="+", choices=LOADS, default=LOADS, help="with --only")
     options = parser.parse_args()
+    if options.only == "delayed":
+        _options["ack_delay"] = ACK_DELAY_S
     if options.only:
         print(json.dumps(_measure(options.members, options.loads, with_nats=options.only == "nats")))
         return
     ours, last, theirs = (_measured(system, options.members) for system in ("this", "last", "nats"))
     cases = []
-    for load, counts in ours.items():
+    delayed = _measured("delayed", options.members, [ONE])[ONE]
+    rows = [(load, load, counts) for load, counts in ours.items()]
+    for name, load, counts in (*rows, (f"{ONE}, ack_delay={ACK_DELAY_S}", ONE, delayed)):
         figures = {
             "percent_of_a_core": 100 * counts["cpu_s"] / (SECONDS + 1),
             "ratio_to_last_release": counts["cpu_s"] / last[load]["cpu_s"],
@@ -164,7 +171,7 @@ def main() -> None:
             figures["us_per_delivery"] = 1e6 * counts["cpu_s"] / deliveries
             figures["ratio_to_nats"] = counts["cpu_s"] / theirs[load]["cpu_s"]
             figures["writes_per_delivery"] = counts["writes"] / deliveries
-        cases.append(Case(load, figures))
+        cases.append(Case(name, figures))
     write("quiet", cases)
 
 

@@ -150,6 +150,10 @@ class DynamicProtocol:
         """Whether `name` is present, and not being evicted."""
         return self._members.listens_to(name)
 
+    def listened(self) -> list[ProcessId]:
+        """The members that this process `listens_to`."""
+        return self._members.listened()
+
     def has_left(self, name: ProcessId) -> bool:
         """Whether `name` is one of the `gone` that were not evicted."""
         return self._members.has_left(name)
@@ -307,6 +311,10 @@ class DynamicProtocol:
     def lag(self, name: ProcessId) -> int:
         """How many messages of this process `name` is not known to have taken."""
         return self._ledger.lag(name)
+
+    def lags(self) -> dict[ProcessId, int]:
+        """The `lag` of each member that has one."""
+        return self._ledger.lags()
 
     def lacking(self, name: ProcessId) -> dict[ProcessId, tuple[int, int]]:
         """By origin whose messages `name` may lack: the count that it is known to have, and that of this process."""

@@ -62,6 +62,11 @@ class PeerClocks:
             self.revision += 1
         return now_ns
 
+    def due(self, peers: Collection[ProcessId]) -> list[ProcessId]:
+        """Return those of `peers` whose reading is missing or old. This costs O(members)."""
+        now = time.perf_counter()
+        return [peer for peer in peers if self._due_at.get(peer, now) <= now]
+
     def question_for(self, peer: ProcessId) -> int:
         """Return the number of the `ASK_TIME` frame that `peer` is to be sent now, or 0 if none is due."""
         now = time.perf_counter()

@@ -241,6 +241,14 @@ class DotLedger:
         past = self.vectors.heard.get(name)
         return 0 if past is None else self.taken[self.name] - self.vectors.count(past, self.name)
 
+    def lags(self) -> dict[ProcessId, int]:
+        """The `lag` of each member that has one."""
+        sent = self.taken[self.name]
+        lanes = self.vectors.lanes
+        shift = lanes.shifts[self.vectors.view.columns[self.name]]
+        heard = self.vectors.heard.items() if sent else ()
+        return {name: lag for name, past in heard if (lag := sent - (past >> shift & lanes.mask))}
+
     def lacking(self, name: ProcessId) -> dict[ProcessId, tuple[int, int]]:
         """By origin whose messages `name` may lack: the count that it is known to have, and that of this process."""
         past = self.vectors.heard.get(name)

@@ -150,15 +150,19 @@ class MemberTable:
 
     def present(self) -> list[ProcessId]:
         """The other members that have neither left nor been evicted. Members under eviction are included."""
-        return [name for name, other in self.others.items() if other.status == PRESENT]
+        return [name for name in self.others if name not in self.gone] if self.gone else list(self.others)
 
     def accepts(self, sender: ProcessId) -> bool:
         """Whether messages from `sender` itself count: it is known, and neither evicted nor being evicted."""
-        return sender in self.others and not self.is_evicted(sender) and sender not in self.evicting
+        return sender in self.others and self.others[sender].status != EVICTED and sender not in self.evicting
 
     def listens_to(self, name: ProcessId) -> bool:
         """Whether `name` is present, and not being evicted."""
-        return self.accepts(name) and self.others[name].status == PRESENT
+        return name in self.others and name not in self.gone and name not in self.evicting
+
+    def listened(self) -> list[ProcessId]:
+        """The members that this process `listens_to`."""
+        return list(filter(self.listens_to, self.others) if self.gone or self.evicting else self.others)
 
     def is_stranger(self, name: ProcessId) -> bool:
         """Whether `name` may be a member whose join is not delivered here."""

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Final
 import msgspec
 
 from causalcast.protocols.ordering.idle import Idle
-from causalcast.protocols.tcb_dynamic.wire.messages import SpareRequest, Spoken, columns_of
+from causalcast.protocols.tcb_dynamic.wire.messages import CONTROL, SpareRequest, Spoken, columns_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
@@ -128,7 +128,7 @@ class Phantoms:
         context: tuple[RawDot, ...] = ()
         missing: list[RawDot] = []
         for origin, phantom in list(self.waiting.items()):
-            is_current = origin in counted and sum(delivered[column] for column in columns_of(origin)) <= phantom.dots
+            is_current = origin in counted and delivered[origin] + delivered[origin + CONTROL] <= phantom.dots
             if is_current:
                 if phantom.context is not context:  # the phantoms of a relayed batch share their contexts
                     context = phantom.context

@@ -45,7 +45,7 @@ class HostSnapshots:
         if (recorder := host.recorder) is None:
             return
         journal = recorder.journal
-        keeps_backlog = bool(host.flow_control.absent())
+        keeps_backlog = not host.reachability.unheard.isdisjoint(host.protocol.present())
         self._is_at_rest |= self._rest.has_begun(journal.logged, time.monotonic(), keeps_backlog=keeps_backlog)
         is_backlog_over = bool(host.pages.released) and not host.pages
         if self._rests_on_unsaved_rows(journal) or self._is_at_rest or is_backlog_over:

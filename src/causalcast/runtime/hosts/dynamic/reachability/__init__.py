@@ -59,6 +59,11 @@ class Reachability:
         """The members that no way has heard for too long, each with its seconds of silence."""
         return self._detector.silent
 
+    @property
+    def unheard(self) -> set[ProcessId]:
+        """The peers whose own link was down or had missed its heartbeats at the last look. A tick visits only these."""
+        return self._detector.unheard
+
     def is_reachable(self, name: ProcessId) -> bool:
         """Return whether the messages of `name` come now, by its own link or through a relay."""
         has_a_way = self._host.mesh.is_connected(name) or bool(self._relays.supplier_of(name))
@@ -129,7 +134,7 @@ class Reachability:
 
     def tick(self) -> None:
         """Begin the relays that are needed, and choose the collector."""
-        self._relays.tick()
+        self._relays.tick(self.unheard)
         self._subscription.tick()
 
     async def serve(self, rpc: Rpc, request: OpenRelay) -> None:

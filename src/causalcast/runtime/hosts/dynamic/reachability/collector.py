@@ -29,7 +29,7 @@ from causalcast.runtime.links.rpc import OpenRelay
 from causalcast.runtime.transport.frames import LinkError
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
+    from collections.abc import Callable
 
     from causalcast.model import ProcessId
     from causalcast.protocols.tcb_dynamic.delivery.relay import RelayCursor
@@ -155,7 +155,7 @@ class Subscription:
         """Subscribe to the best collector, and wake the links that no collector stands for. This costs O(members)."""
         now = self._loop.time()
         if now - self._last_part >= ABSENT_S:
-            self._rest_only(())
+            self._rest_only({})
         self._last_heard.forget_collected(resting=self._sent)
         collector = self._choose(now)
         if collector != self._collector:
@@ -193,7 +193,7 @@ class Subscription:
             # The cause may be this member's own link, or an overloaded group. Trying each member would add to that.
             self._paused_until = self._loop.time() + SILENCE_S
             self._failed_at[collector] = self._loop.time()
-            self._rest_only(())
+            self._rest_only({})
         except LinkError:
             if self._last_part < began:
                 self._failed_at[collector] = self._loop.time()
@@ -226,21 +226,19 @@ class Subscription:
             host.perform(Relayed(collector, part.batch))
         if host.protocol.awaits_causes:
             self._look_soon()  # a resting link may have broken unnoticed, and need a relay
-        resting = []
-        for name, quiet_s in part.quiet_s.items():
-            link = mesh.links.get(name)
-            if link is not None and link.connected and link.peer_echoes:
-                resting.append(name)
-                self._last_heard.note_collected(name, quiet_s, sent_before=self._sent.get(name, 0))
-        sparing = host.protocol.sparing
-        self._rest_only(name for name in resting if name in sparing or host.protocol.listens_to(name))
+        resting = mesh.vouch_for(part.quiet_s, sent_before=self._sent)
+        self._last_heard.note_collected(part.quiet_s, resting)
+        for name in resting.keys() - host.protocol.sparing:
+            if not host.protocol.listens_to(name):
+                del resting[name]
+        self._rest_only(resting)
 
-    def _rest_only(self, names: Iterable[ProcessId]) -> None:
-        """Have exactly the members `names` spare this one."""
+    def _rest_only(self, sent: dict[ProcessId, int]) -> None:
+        """Have exactly the members in `sent` spare this one. See `_sent` for the values."""
         host = self._host
-        self._sent = {name: self._mesh.links[name].next_number for name in names}
-        woken = host.protocol.sparing - self._sent.keys()
-        if host.is_member and self._sent.keys() != host.protocol.sparing:
+        self._sent = sent
+        if sent.keys() != host.protocol.sparing and host.is_member:
+            woken = host.protocol.sparing - sent.keys()
             host.perform(AskedToBeSpared(sorted(self._sent)))
             self._look_soon()
             for name in woken:

@@ -12,7 +12,7 @@ import logging
 from typing import TYPE_CHECKING
 
 from causalcast.runtime.journal.inputs import Suspected, Voted, Withdrawn
-from causalcast.runtime.limits import CALM_S, DETECTIONS, HEARTBEAT_S, SILENCE_S
+from causalcast.runtime.limits import CALM_S, DETECTIONS, SILENCE_S
 from causalcast.runtime.transport.identity import is_expected_back, member_name
 
 if TYPE_CHECKING:
@@ -47,6 +47,8 @@ class FailureDetector:
         self._is_out_of_room = is_out_of_room
         self.silent: dict[ProcessId, float] = {}
         """The members that were not heard for longer than `_patience`, each with its seconds of silence."""
+        self.unheard: set[ProcessId] = set()
+        """See `Reachability.unheard`."""
         self._host = host
         self._mesh = host.mesh
         self._settings = host.settings
@@ -58,8 +60,6 @@ class FailureDetector:
         self._step = min(self._patience / 2, host.settings.evict_after or SILENCE_S) / DETECTIONS
         self._pause = self._step
         """The time from the last look to the next. It is longer than `_step` only while the group is calm."""
-        self._progress = -1
-        """The progress of all links at the last look."""
 
     def start(self) -> None:
         """Begin to look periodically."""
@@ -76,7 +76,6 @@ class FailureDetector:
         if self._pause > self._step and self._ticking is not None and not self._ticking.cancelled():
             self._ticking.cancel()
             self._ticking = asyncio.get_running_loop().call_later(self._step, self._look)
-            self._progress = -1
 
     def _look(self) -> None:
         host = self._host
@@ -89,12 +88,12 @@ class FailureDetector:
         self._pause = self._step
         if not host.is_member:
             return
-        present = [name for name in host.protocol.present() if host.protocol.accepts(name)]
-        joiners = list(filter(host.protocol.waits, {*self._mesh.links, *host.protocol.gauges.joiners}))
-        self._silence = {
-            name: min(self._silence.get(name, 0.0) + passed, self._last_heard.silence_s(name))
-            for name in (*present, *joiners)
-        }
+        protocol = host.protocol
+        present = protocol.listened()
+        joiners = list(filter(protocol.waits, {*self._mesh.links, *protocol.gauges.joiners}.difference(present)))
+        silence, self.unheard = self._last_heard.survey((*protocol.known, *joiners))
+        before = self._silence
+        self._silence = {name: min(before.get(name, 0.0) + passed, silence[name]) for name in (*present, *joiners)}
         for name in [name for name in joiners if self._silence[name] > self._patience]:
             host.perform(Withdrawn(name))
         self._announce(present)
@@ -107,13 +106,11 @@ class FailureDetector:
             self._ticking = loop.call_later(pause, self._look)
 
     def _calm_pause(self) -> float:
-        """Return how long the next look may wait: longer while a collector serves all, and most while nothing moves."""
+        """Return how long the next look may wait: longer while a collector serves all."""
         host = self._host
         if not (self._subscription.covers_all and host.protocol.gauges.is_steady) or host.protocol.awaits_causes:
             return 0.0
-        before = self._progress
-        self._progress = sum(link.progress for link in self._mesh.links.values())
-        return CALM_S if self._progress == before else HEARTBEAT_S
+        return CALM_S
 
     def _announce(self, present: list[ProcessId]) -> None:
         """Update `silent`, and tell the application and the log who has become silent or is back."""
@@ -143,9 +140,10 @@ class FailureDetector:
             if patience is not None and self._silence[name] > patience and host.protocol.accepts(name):
                 host.log(logging.WARNING, f"nothing was heard of {name} for {self._silence[name]:.1f} s: it is evicted")
                 host.perform(Suspected(name))
-        for name in present:
+        own_name = member_name(host.name)
+        for name in [name for name in present if own_name in name]:
             # A clone and its original may join at once, and a returning contact may bring a join that was given up.
-            is_namesake = member_name(name) == member_name(host.name) and host.protocol.listens_to(name)
+            is_namesake = member_name(name) == own_name and host.protocol.listens_to(name)
             # Of two that are connected only the smaller identity evicts, so that they do not evict each other.
             prevails = name in self.silent or (host.name < name and self._mesh.is_connected(name))
             if is_namesake and prevails:

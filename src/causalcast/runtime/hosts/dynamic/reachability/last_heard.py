@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING
 from causalcast.runtime.limits import ABSENT_S, ANSWER_LEAST_S, STALLED_S
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Iterable
+    from collections.abc import Collection, Iterable, Mapping
 
     from causalcast.model import ProcessId
     from causalcast.runtime.links.dynamic_mesh import DynamicMesh
@@ -40,11 +40,27 @@ class LastHeard:
 
     def silence_s(self, name: ProcessId) -> float:
         """Return for how long neither this member, nor a relay, nor the collector has heard `name`."""
-        collected = self._by_collector.get(name)
-        connection = None if collected is None else self._mesh.connection(name)
-        # The excuses for the rest of a link come from the collector, whose own time is the more exact one.
-        by_link = connection.spoke if connection is not None and connection.reading else self._mesh.heard(name)
-        return self._now() - max(by_link, self._by_relay.get(name, 0.0), collected or 0.0)
+        return self.survey((name,))[0][name]
+
+    def survey(self, names: Iterable[ProcessId]) -> tuple[dict[ProcessId, float], set[ProcessId]]:
+        """Return the `silence_s` of each of `names`, and those for which `is_heard` is false."""
+        now = self._now()
+        silence = {}
+        unheard = set()
+        for name in names:
+            connection = self._mesh.connection(name)
+            if connection is None:
+                heard = self._mesh.heard(name)
+                unheard.add(name)
+            else:
+                heard = connection.heard
+                if now - heard >= ABSENT_S:
+                    unheard.add(name)
+                # The excuses for the rest of a link come from the collector, whose own time is the more exact one.
+                if name in self._by_collector and connection.reading:
+                    heard = connection.spoke
+            silence[name] = now - max(heard, self._by_relay.get(name, 0.0), self._by_collector.get(name, 0.0))
+        return silence, unheard
 
     # ------------------------------------------------------------------ by the peer's own link
 
@@ -103,16 +119,16 @@ class LastHeard:
         """Forget what suppliers have said of `name`, whose relay has ended."""
         self._by_relay.pop(name, None)
 
-    def note_collected(self, name: ProcessId, quiet_s: float, *, sent_before: int) -> None:
-        """Note that the collector heard `name` `quiet_s` ago, which excuses its link. See `DynamicMesh.vouch_for`."""
-        self._by_collector[name] = self._now() - max(quiet_s, 0.0)
-        self._mesh.vouch_for(name, sent_before=sent_before)
+    def note_collected(self, quiet_s: Mapping[ProcessId, float], names: Iterable[ProcessId]) -> None:
+        """Note that the collector heard each of `names` its `quiet_s` ago."""
+        now = self._now()
+        for name in names:
+            seconds = quiet_s[name]
+            self._by_collector[name] = now - seconds if seconds > 0 else now
 
     def forget_collected(self, *, resting: Collection[ProcessId]) -> None:
         """Forget what collectors have said of the peers that are not `resting`, and whose links know better by now."""
-
-        def is_latest(name: ProcessId, heard: float) -> bool:
+        for name in self._by_collector.keys() - resting:
             connection = self._mesh.connection(name)
-            return name in resting or (connection is not None and connection.spoke < heard)
-
-        self._by_collector = {name: heard for name, heard in self._by_collector.items() if is_latest(name, heard)}
+            if connection is None or connection.spoke >= self._by_collector[name]:
+                del self._by_collector[name]

@@ -152,13 +152,13 @@ class Relays:
 
     # ------------------------------------------------------------------ when a relay is needed
 
-    def tick(self) -> None:
+    def tick(self, unheard: set[ProcessId]) -> None:
         """Begin a relay that is needed: one at a time, since the group may be overloaded.
 
-        This costs O(members), and a pass over the graph while dots wait.
+        Only the `unheard` and the late members can need one. Finding the latter costs a pass over the graph while dots wait.
         """
         protocol = self._host.protocol
-        others = list(filter(protocol.listens_to, protocol.present()))
+        others = protocol.listened()
         self._tell_askers(others)
         for route in self._routes.values():
             if self._unasked(route):
@@ -167,10 +167,11 @@ class Relays:
             return
         now = self._loop.time()
         late_s = self._measure_lateness(now)
-        down = [name for name in others if self._is_down(name, is_awaited=name in late_s)]
+        troubled = [name for name in others if name in unheard or name in late_s]
+        down = [name for name in troubled if self._is_down(name, is_awaited=name in late_s)]
         self._down = {name: self._down.get(name, now) for name in down}
         self._resting_until = {name: until for name, until in self._resting_until.items() if until > now}
-        for name in others:
+        for name in troubled:
             if name in self._routes or name in self._mesh.barred or self._mesh.refusal(name):
                 continue
             if name in self._down:
