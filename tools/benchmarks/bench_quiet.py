@@ -149,7 +149,9 @@ def main() -> None:
     """Measure and report."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--members", type=int, default=50)
-    parser.add_argument("--only", choices=("this", "delayed", "last", "nats"), help="print the raw counts of one system")
+    parser.add_argument(
+        "--only", choices=("this", "delayed", "last", "nats"), help="print the raw counts of one system"
+    )
     parser.add_argument("--loads", nargs="+", choices=LOADS, default=LOADS, help="with --only")
     options = parser.parse_args()
     if options.only == "delayed":

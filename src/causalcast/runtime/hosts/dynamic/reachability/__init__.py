@@ -48,7 +48,9 @@ class Reachability:
         """Answers the questions about a peer's own link."""
         self._relays = Relays(host, self.last_heard, takes_messages, next_relayed)
         self._collector = Collector(host, self.last_heard, next_relayed)
-        self._subscription = Subscription(host, self.last_heard, self.look_soon, is_patient=is_patient(host.settings))
+        self._subscription = Subscription(
+            host, self.last_heard, self.look_soon, self._share_wake_up, is_patient=is_patient(host.settings)
+        )
         self._detector = FailureDetector(host, self.last_heard, self._subscription, on_look, is_out_of_room)
         self._pacing = RepairPacing(host, self._relays)
 
@@ -131,6 +133,11 @@ class Reachability:
     def look_soon(self) -> None:
         """Look at the members again soon, because something has happened."""
         self._detector.look_soon()
+
+    def _share_wake_up(self) -> None:
+        """Do the periodic work with the collector's heartbeat, since wake-ups are most of an idle member's cost."""
+        self._host.mesh.share_tick()
+        self._detector.share_look()
 
     def tick(self) -> None:
         """Begin the relays that are needed, and choose the collector."""

@@ -127,8 +127,16 @@ class Subscription:
     """
 
     def __init__(
-        self, host: MemberCore, last_heard: LastHeard, look_soon: Callable[[], None], *, is_patient: bool
+        self,
+        host: MemberCore,
+        last_heard: LastHeard,
+        look_soon: Callable[[], None],
+        on_idle: Callable[[], None],
+        *,
+        is_patient: bool,
     ) -> None:
+        """`on_idle` is called after each part without phantoms, while all links rest."""
+        self._on_idle = on_idle
         self._look_soon = look_soon
         self._is_patient = is_patient
         self._last_heard = last_heard
@@ -232,6 +240,8 @@ class Subscription:
             if not host.protocol.listens_to(name):
                 del resting[name]
         self._rest_only(resting)
+        if not part.batch and self.covers_all:
+            self._on_idle()
 
     def _rest_only(self, sent: dict[ProcessId, int]) -> None:
         """Have exactly the members in `sent` spare this one. See `_sent` for the values."""

@@ -12,7 +12,7 @@ import logging
 from typing import TYPE_CHECKING
 
 from causalcast.runtime.journal.inputs import Suspected, Voted, Withdrawn
-from causalcast.runtime.limits import CALM_S, DETECTIONS, SILENCE_S
+from causalcast.runtime.limits import CALM_S, DETECTIONS, HEARTBEAT_S, SILENCE_S
 from causalcast.runtime.transport.identity import is_expected_back, member_name
 
 if TYPE_CHECKING:
@@ -76,6 +76,13 @@ class FailureDetector:
         if self._pause > self._step and self._ticking is not None and not self._ticking.cancelled():
             self._ticking.cancel()
             self._ticking = asyncio.get_running_loop().call_later(self._step, self._look)
+
+    def share_look(self) -> None:
+        """Look now if a calm pause would end within `HEARTBEAT_S`, for a caller that wakes so often."""
+        is_nearly_due = self._looked + self._pause < asyncio.get_running_loop().time() + HEARTBEAT_S
+        if is_nearly_due and self._pause > self._step and self._ticking is not None and not self._ticking.cancelled():
+            self._ticking.cancel()
+            self._look()
 
     def _look(self) -> None:
         host = self._host

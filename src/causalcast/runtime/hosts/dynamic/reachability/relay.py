@@ -155,7 +155,7 @@ class Relays:
     def tick(self, unheard: set[ProcessId]) -> None:
         """Begin a relay that is needed: one at a time, since the group may be overloaded.
 
-        Only the `unheard` and the late members can need one. Finding the latter costs a pass over the graph while dots wait.
+        Only `unheard` and late members can need one. Finding the latter costs a pass over the graph while dots wait.
         """
         protocol = self._host.protocol
         others = protocol.listened()
