@@ -279,6 +279,10 @@ class DynamicProtocol:
         """How many messages of `origin`, which is known, the application has taken."""
         return self._ledger.taken[origin]
 
+    def acknowledged_counts(self, origin: ProcessId) -> dict[ProcessId, int]:
+        """See `DotLedger.acknowledged_counts`."""
+        return self._ledger.acknowledged_counts(origin)
+
     def needs_phantom(self, name: ProcessId, origin: ProcessId, counter: int) -> bool:
         """Whether the member `name` has not acknowledged that message, and no phantom of it waits here."""
         ledger = self._ledger

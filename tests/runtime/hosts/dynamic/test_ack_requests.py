@@ -3,7 +3,7 @@
 import asyncio
 import math
 from collections import Counter
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 from msgspec.structs import replace
@@ -106,6 +106,42 @@ def test_concurrent_waiters_share_one_request_and_third_members_get_no_answer(cl
     assert {name: link.next_number - before[name] for name, link in links.items()} == {"a": requests["b"], "c": 0}
     cluster.advance(0.06)
     assert [cluster[name].status().stable for name in "abc"] == [50] * 3
+
+
+def test_many_writers_wake_only_for_their_own_messages_and_ask_seldom(cluster, requests):
+    start(cluster)
+    group = cluster["a"]
+    is_enough = Mock(return_value=False)
+
+    async def writer():
+        for _ in range(5):
+            await write(group, 3)
+
+    async def many():
+        bystander = asyncio.create_task(group.stored(await group.broadcast(b"x"), is_enough))
+        await asyncio.gather(*(writer() for _ in range(200)))
+        bystander.cancel()
+
+    assert cluster.run(timed(many())) < 5 * 0.025
+    assert requests["b"] < 50
+    assert is_enough.call_count < 6
+
+
+@pytest.mark.parametrize("error", [causalcast.GroupClosedError, causalcast.EvictedError])
+def test_a_waiter_learns_at_once_that_its_member_ends(cluster, error):
+    start(cluster)
+
+    async def scene():
+        waiter = asyncio.create_task(write(cluster["a"], 4))
+        await asyncio.sleep(0.1)
+        if error is causalcast.EvictedError:
+            cluster["b"].evict("a")
+        else:
+            await cluster["a"].close(0)
+        with pytest.raises(error):
+            await asyncio.wait_for(waiter, 0.05)
+
+    cluster.run(scene())
 
 
 def test_a_slow_application_answers_when_it_has_taken_the_message(cluster):

@@ -275,12 +275,19 @@ class DotLedger:
         member has taken every message of a forgotten member. Source: Younes 2023, future work, "K-stability".
         """
         origin, counter = dot
-        heard = {name: past for name, past in self.vectors.heard.items() if self._has_spoken(name)}
         is_forgotten = origin not in self.taken
-        names = [name for name in heard if is_forgotten or self.vectors.count(heard[name], origin) >= counter]
-        if is_forgotten or self.taken[origin] >= counter:
-            names.append(self.name)
+        names = [name for name, count in self.acknowledged_counts(origin).items() if is_forgotten or count >= counter]
         return names if among is None else [name for name in names if name in among]
+
+    def acknowledged_counts(self, origin: ProcessId) -> dict[ProcessId, int]:
+        """For each member that counts in `acknowledged_by`, how many messages of `origin` it has; 0 if forgotten."""
+        vectors = self.vectors
+        is_known = origin in self.taken
+        shift = vectors.lanes.shifts[vectors.view.columns[origin]] if is_known else 0
+        mask = vectors.lanes.mask if is_known else 0
+        counts = {name: past >> shift & mask for name, past in vectors.heard.items() if self._has_spoken(name)}
+        counts[self.name] = self.taken.get(origin, 0)
+        return counts
 
     def _has_spoken(self, name: ProcessId) -> bool:
         return name in self.phantoms.spoken or any(self.delivered[column] for column in columns_of(name))

@@ -14,14 +14,14 @@ each answer would name a message of tokyo that is still under way, and none woul
 
 from __future__ import annotations
 
+import asyncio
 from typing import TYPE_CHECKING
 
 from causalcast.runtime.journal.inputs import AnsweredRequests
-from causalcast.runtime.limits import ACK_REQUESTS
+from causalcast.runtime.limits import ACK_REQUEST_HOLD_S, ACK_REQUESTS
 from causalcast.runtime.transport.frames import ask_taken_frame
 
 if TYPE_CHECKING:
-    import asyncio
     from collections.abc import Awaitable, Callable
 
     from causalcast.model import ProcessId
@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 
 
 class AckRequests:
-    """Both sides of the requests at one member. All tables are keyed by a peer and the origin of a message."""
+    """Both sides of the requests at one member."""
 
     def __init__(self, host: MemberCore, *, change: Callable[[], Awaitable[None]], hurry: Callable[[], None]) -> None:
         """`change` waits for the host's next input. `hurry` exempts the next output from the pace of syncs."""
@@ -37,32 +37,39 @@ class AckRequests:
         self._mesh = host.mesh
         self._change = change
         self._hurry = hurry
-        self.unsent: dict[tuple[ProcessId, ProcessId], int] = {}
-        """The counters of the requests that wait for `push`."""
+        self.unsent: dict[ProcessId, int] = {}
+        """By origin, the counter of the request that waits for `push`."""
+        self._hold: asyncio.TimerHandle | None = None
         self._asked: dict[tuple[ProcessId, ProcessId], int] = {}
-        """The highest counter that was asked for since the last tick."""
+        """By peer and origin, the highest counter that was asked for since the last tick."""
         self._unanswered: dict[tuple[ProcessId, ProcessId], set[int]] = {}
-        """The counters that peers have asked for. No set is empty."""
+        """By peer and origin, the counters that the peer has asked for. No set is empty."""
         self._answering: asyncio.Task[None] | None = None
         self._mesh.on_ask_taken = self._receive
 
-    def ask(self, origin: ProcessId, counter: int) -> None:
-        """Ask the members that have not acknowledged a message, unless they were asked. This costs O(members).
+    def ask(self, origin: ProcessId, counter: int, *, more_follow: bool = False) -> None:
+        """With the next write, ask the members that have not acknowledged a message. This costs O(1).
 
-        A waiter calls this whenever it wakes, because a member that cannot be asked now may be later.
+        If `more_follow`, the request waits for the last of them, but no longer than `ACK_REQUEST_HOLD_S`.
         """
-        protocol = self._host.protocol
-        for peer in protocol.gauges.neighbours:
-            is_news = self._asked.get((peer, origin), 0) < counter
-            if is_news and self._reads_requests(peer) and protocol.needs_phantom(peer, origin, counter):
-                self._asked[peer, origin] = counter
-                self.unsent[peer, origin] = counter
-                self._mesh.flush_soon()
+        self.unsent[origin] = max(counter, self.unsent.get(origin, 0))
+        if not more_follow:
+            self._release()
+        elif self._hold is None:
+            self._hold = asyncio.get_running_loop().call_later(ACK_REQUEST_HOLD_S, self._release)
+
+    def ask_the_rest(self, origin: ProcessId, counter: int) -> None:
+        """`ask` if a member is due that could not be asked before. This costs O(members)."""
+        if self._hold is None and origin not in self.unsent and self._peers_to_ask(origin, counter):
+            self.ask(origin, counter)
 
     def push(self) -> None:
-        """Hand the `unsent` requests to their links, which are about to write."""
-        for (peer, origin), counter in self.unsent.items():
-            if self._reads_requests(peer):
+        """Hand the `unsent` requests to the links, which are about to write."""
+        if self._hold is not None:
+            return
+        for origin, counter in self.unsent.items():
+            for peer in self._peers_to_ask(origin, counter):
+                self._asked[peer, origin] = counter
                 self._mesh.links[peer].signal(ask_taken_frame(origin, counter))
         self.unsent.clear()
         self._hurry()
@@ -70,6 +77,19 @@ class AckRequests:
     def tick(self) -> None:
         """Let the waiters ask again, since a request ends with its connection."""
         self._asked.clear()
+
+    def _release(self) -> None:
+        if self._hold is not None:
+            self._hold.cancel()
+            self._hold = None
+        self._mesh.flush_soon()
+
+    def _peers_to_ask(self, origin: ProcessId, counter: int) -> list[ProcessId]:
+        protocol = self._host.protocol
+        unasked = [peer for peer in protocol.gauges.neighbours if self._asked.get((peer, origin), 0) < counter]
+        return [
+            each for each in unasked if self._reads_requests(each) and protocol.needs_phantom(each, origin, counter)
+        ]
 
     def _reads_requests(self, peer: ProcessId) -> bool:
         link = self._mesh.links.get(peer)
