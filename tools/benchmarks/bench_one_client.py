@@ -34,12 +34,12 @@ COMMANDS: Final[dict[str, Callable[[int], bytes]]] = {
 
 
 @contextlib.contextmanager
-def replicated_redis(appendfsync: str) -> Iterator[RedisProcess]:
+def replicated_redis(appendfsync: str, replicas: int = SERVERS - 1) -> Iterator[RedisProcess]:
     """A Redis whose replicas are connected."""
     options = "--appendonly", "yes", "--appendfsync", appendfsync, "--repl-diskless-sync-delay", "0"
     with contextlib.ExitStack() as stack:
         (primary,) = stack.enter_context(redis("redis-server", *options))
-        for _ in range(SERVERS - 1):
+        for _ in range(replicas):
             follows = "--replicaof", "127.0.0.1", str(primary.port)
             (replica,) = stack.enter_context(redis("redis-server", *options, *follows))
             until(partial(_is_linked, replica), "a replica of Redis")
