@@ -1,4 +1,4 @@
-"""Members of 0.2.0 stay in a group whose other members use a collector, or would widen their waves."""
+"""Members of earlier releases stay in a group whose other members use a collector, requests or wider waves."""
 
 import asyncio
 import contextlib
@@ -58,6 +58,27 @@ def test_all_becomes_stable_beside_a_collector(format_3_release):
             for application in applications:
                 await application.until_stable(7)
             assert await asyncio.to_thread(old.stdout.readline) == "has all\n"
+            group.evict("a")
+
+    run(main(), 100, real_time=True)
+
+
+@pytest.mark.timeout(120)
+def test_a_wait_counts_a_collector_of_the_last_release_and_breaks_no_link_to_it(last_release):
+    async def main():
+        async with contextlib.AsyncExitStack() as exits:
+            join = []
+            for name in "bcdefgh":
+                group = causalcast.open(name, listen="127.0.0.1:0", join=join, send_only=True, ack_delay=1)
+                join = [(await exits.enter_async_context(group)).address]
+            options = {"listen": "127.0.0.1:0", "join": join}
+            old = exits.enter_context(old_member(last_release, "a", options, {"Delivered": 10, "Stable": 10}))
+            await until(lambda: "a" in host_of(group).protocol.sparing)
+            connection = host_of(group).mesh.connection("a")
+            for _ in range(10):
+                await group.replicated(await group.broadcast(b"x"), 8)
+            assert await asyncio.to_thread(old.stdout.readline) == "has all\n"
+            assert host_of(group).mesh.connection("a") is connection
             group.evict("a")
 
     run(main(), 100, real_time=True)

@@ -1,12 +1,13 @@
 """In a large group, phantoms and liveness go through one member, and idle links rest. Time is simulated."""
 
+import itertools
 import random
 
 import pytest
 
 from causalcast.audit import assert_causal
 from causalcast.protocols.ordering.idle import phantom_delay_ns
-from causalcast.runtime.limits import SILENCE_S
+from causalcast.runtime.limits import HEARTBEAT_S, SILENCE_S
 from causalcast.testing import Cluster
 from causalcast.testing.network import Wire
 from tests.effort import examples
@@ -43,6 +44,19 @@ def seconds_until(cluster, condition):
         cluster.advance(0.01 if cluster.network.loop.time() < began + 1 else 0.1)
         assert cluster.network.loop.time() < began + 60
     return cluster.network.loop.time() - began
+
+
+def test_an_idle_member_writes_only_when_the_collector_has_woken_it(cluster, group):
+    cluster.advance(10)
+    resting = resting_links(cluster)
+    times = []
+    cluster.network.observer = lambda *_: times.append(group.now())
+    for _ in range(60):
+        cluster.advance(0.5)
+        assert resting_links(cluster) == resting
+    beats = 30 / HEARTBEAT_S
+    assert sum(later - earlier > 0.2 for earlier, later in itertools.pairwise(times)) <= beats
+    assert 2 * beats < len(times) / (len(NAMES) - 1) < 2.5 * beats
 
 
 def test_writes_grow_with_the_members_and_not_with_their_square(cluster, group, monkeypatch):

@@ -7,6 +7,8 @@ Nothing has to be agreed. Each member subscribes to the least name that it reach
 their phantoms and heartbeats that the collector says it hears. It takes the request back as soon as the collector
 leaves an origin out, or falls silent itself. So members with different collectors, and earlier releases, only cost
 more. A hung member is noticed after `SILENCE_S` as before, since each part says when the collector last heard it.
+
+Waking a process costs more than its periodic work. So an idle subscriber does that work when a part arrives.
 """
 
 from __future__ import annotations
