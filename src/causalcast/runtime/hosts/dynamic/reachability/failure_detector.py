@@ -97,7 +97,7 @@ class FailureDetector:
             return
         protocol = host.protocol
         present = protocol.listened()
-        joiners = list(filter(protocol.waits, {*self._mesh.links, *protocol.gauges.joiners}.difference(present)))
+        joiners = list(filter(protocol.waits, {*self._mesh.links, *protocol.gauges.joiners}))
         silence, self.unheard = self._last_heard.survey((*protocol.known, *joiners))
         before = self._silence
         self._silence = {name: min(before.get(name, 0.0) + passed, silence[name]) for name in (*present, *joiners)}
