@@ -133,6 +133,11 @@ def on_this_machine(session: SparkSession) -> bool:
     return not is_connect(session) and is_local(session.sparkContext.master)
 
 
+def has_executors(session: SparkSession) -> bool:
+    """Whether a session may have executors apart from its driver. `local-cluster[...]` has, on this machine."""
+    return is_connect(session) or str(session.sparkContext.master).partition("[")[0] != "local"
+
+
 def _is_submitted() -> bool:
     """Whether `spark-submit` started this process, and so its JVM runs already."""
     return "PYSPARK_GATEWAY_PORT" in os.environ

@@ -22,7 +22,7 @@ from causalcast.protocols.parameters import split
 from causalcast.simulation.simulator.trial import try_out
 from causalcast.spark import jobs
 from causalcast.spark.errors import JobFailed
-from causalcast.spark.session import on_this_machine
+from causalcast.spark.session import has_executors, on_this_machine
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Sequence
@@ -97,7 +97,7 @@ class Simulated:
 
     def at_once(self, spark: SparkSession) -> int:
         # A cluster with dynamic allocation adds executors only while tasks wait.
-        return jobs.cores(spark) * (1 if on_this_machine(spark) else 2)
+        return jobs.cores(spark) * (2 if has_executors(spark) else 1)
 
     def rows(self, spark: SparkSession, runs: Sequence[LabRun], wishes: task.Wishes) -> DataFrame:
         carry_out = partial(task.carry_out, task.JobOrder.of(runs, wishes), BATCH_SECONDS)
