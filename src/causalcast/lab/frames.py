@@ -110,7 +110,10 @@ def cause_wait(events: DataFrame, by: Sequence[str] = ()) -> DataFrame:
 
 
 def metadata(events: DataFrame, by: Sequence[str] = ()) -> DataFrame:
-    """`metadata_bytes`: the bytes beside the payload of each copy, its frame included. The probe is `metadata`."""
+    """`metadata_bytes`: the bytes beside the payload of each copy, its frame included. The probe is `metadata`.
+
+    The messages of one frame have equal shares of its bytes. So select messages with `by`: a filter may split frames.
+    """
     return _distribution(events, "metadata_bytes", by)
 
 
@@ -171,8 +174,7 @@ def values(events: DataFrame, metrics: Collection[str], by: Sequence[str], of_ru
         [_of_messages(events, asked, by, of_run)] if (asked := [each for each in metrics if each in _VALUES]) else []
     )
     if "metadata_bytes" in metrics:
-        copies = events.where("event = 'send' and origin is not null")
-        parts.append(copies.select(*columns, sql.lit("metadata_bytes"), sql.col("overhead_bytes").cast("double")))
+        parts.append(_copies(events).select(*columns, sql.lit("metadata_bytes"), "_share"))
     found = parts[0].union(parts[1]) if len(parts) > 1 else parts[0]
     return found.toDF(*of_run, *by, "_metric", "_value").where("_value is not null")
 
@@ -208,6 +210,18 @@ def _distribution(events: DataFrame, metric: str, by: Sequence[str]) -> DataFram
     require(events, metric)
     found = values(events, [metric], _listed(by)).groupBy(*named(by)).agg(*statistics(sql.col("_value")))
     return found.select(*named(by), sql.lit(metric).alias("metric"), *STATISTICS)
+
+
+def _copies(events: DataFrame) -> DataFrame:
+    """The `send` rows of messages, each with its `_share` of the frame's overhead.
+
+    The rows of a frame follow each other, and the first has the whole overhead: 90, 0, 0, 40 become 30, 30, 30, 40.
+    """
+    copies = events.where("event = 'send' and origin is not null and overhead_bytes is not null")
+    moment = ["time_ns", "_run", "process", "peer"]
+    so_far = Window.partitionBy(*moment).orderBy("seq").rowsBetween(Window.unboundedPreceding, Window.currentRow)
+    framed = copies.withColumn("_run", _run(events)).withColumn("_frame", sql.sum("overhead_bytes").over(so_far))
+    return framed.withColumn("_share", sql.avg("overhead_bytes").over(Window.partitionBy(*moment, "_frame")))
 
 
 def _of_messages(events: DataFrame, metrics: Sequence[str], by: Sequence[str], of_run: Sequence[str]) -> DataFrame:

@@ -57,7 +57,10 @@ class Entries(Probe):
 
 
 class MetadataBytes(Probe):
-    """The bytes that travel beside each copy of a payload. Control frames carry no payload, and are left out."""
+    """The bytes that travel beside each copy of a payload. Control frames carry no payload, and are left out.
+
+    The messages of one frame have equal shares of its bytes.
+    """
 
     metrics: ClassVar = (
         Metric("metadata_bytes", "B", "bytes beside the payload of each copy, its frame included", distribution=True),
@@ -73,9 +76,8 @@ class MetadataBytes(Probe):
     def sent(self, process: ProcessId, destinations: Sequence[ProcessId], message: WireMessage) -> None:
         if inside := message.carries(self._roster):
             size = FRAME_HEADER_BYTES + len(msgspec.msgpack.encode(message))
-            self._bytes[size - sum(each.payload_bytes for each in inside)] += len(destinations)
-            # Further messages of a frame share the bytes of the first.
-            self._bytes[0] += (len(inside) - 1) * len(destinations)
+            overhead = size - sum(each.payload_bytes for each in inside)
+            self._bytes[overhead / len(inside)] += len(inside) * len(destinations)
 
     def result(self) -> Mapping[str, Measured]:
         return {"metadata_bytes": Histogram(+self._bytes)}
