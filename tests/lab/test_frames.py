@@ -34,9 +34,11 @@ source = "ours"
 shows = "That probes and DataFrames agree."
 
 [[together]]
-system = ["tcb-dynamic", "pc", "cptcast", "vcube-ps", "locamu(routed=true)", "causal-aggregation-off"]
-work = ["broadcasts", "broadcasts", "broadcasts", "topic", "topic", "broadcasts"]
-trouble = ["none", "none", "none", "none", "none", "crash"]
+system = [
+    "tcb-dynamic", "pc", "cptcast", "vcube-ps", "locamu(routed=true)", "causal-aggregation-off", "causal-aggregation",
+]
+work = ["broadcasts", "broadcasts", "broadcasts", "topic", "topic", "broadcasts", "broadcasts"]
+trouble = ["none", "none", "none", "none", "none", "crash", "none"]
 
 [run]
 stack = "$system"
@@ -201,6 +203,40 @@ def test_from_a_sweep_to_tables_and_figures(tmp_path, request):
         assert len(list(csv.DictReader(table))) == 2 * 2 * 6
     assert (tmp_path / "out/figure-1-30a.svg").exists()
     assert (tmp_path / "out/measure.html").read_text().count("<img") == 8
+
+
+@pytest.mark.parametrize("warmup", ["", "warmup_ns = 1"])
+def test_the_page_has_every_figure_or_says_why_not_and_judges_order(spark, tmp_path, warmup):
+    more = """order = {}
+        [[plots]]
+        figure = "all"
+        title = "Distribution"
+        kind = "cdf"
+        metric = "latency_ns"
+        [[plots]]
+        figure = "empty"
+        title = "Beyond the quick part"
+        kind = "cdf"
+        metric = "latency_ns"
+        where = { nodes = 4 }
+    """
+    file = write_tiny(tmp_path, ("latency = {}", f"latency = {{}}\n{more}"), ("[run]", f"[run]\n{warmup}"))
+    lab.run(spark, file, tmp_path, quick=True, events=True)
+    assert invoke("measure", str(tmp_path / "tiny"), "--out", str(tmp_path)).returncode == 0
+    page = (tmp_path / "measure.html").read_text()
+    assert re.findall(r"<figcaption>Figure (\w+)", page) == ["all", "30a"]
+    assert "Figure empty, since" in page
+    assert "Causal order held in 2 of 2 runs." in page
+
+
+def test_the_messages_of_a_frame_share_its_metadata_and_it_stays_one_frame(spark, tmp_path):
+    sent = [("b", 90), ("b", 0), ("b", 0), ("b", 40), ("c", 100), ("c", 0)]
+    with JsonLinesWriter(tmp_path / "all.jsonl") as writer:
+        for seq, (peer, overhead) in enumerate(sent, 1):
+            writer.write(TraceEvent("a", seq, "send", "a", seq, None, peer, 10, 5, overhead))
+    events = lab.events(spark, tmp_path)
+    assert [row["mean"] for row in sorted(frames.metadata(events, ["counter"]).collect())] == [30, 30, 30, 40, 50, 50]
+    assert sum(row.frames for row in frames.link_load(events).collect()) == 3
 
 
 def test_a_metric_whose_rows_are_missing_says_which_option_writes_them(spark, tmp_path):

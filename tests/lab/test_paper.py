@@ -6,9 +6,7 @@ import asyncio
 import re
 import shlex
 import shutil
-import sys
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import pytest
 
@@ -18,19 +16,7 @@ from harness.ports import free_ports
 from tests.cli.in_process import invoke
 from tests.simulation.own_stacks import HERE, SEQUENCER
 
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
 ROOT = Path(__file__).resolve().parents[2]
-
-
-@pytest.fixture
-def empty_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
-    monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr(sys, "path", list(sys.path))
-    yield
-    for file in tmp_path.glob("*.py"):
-        sys.modules.pop(file.stem, None)
 
 
 @pytest.mark.usefixtures("spark", "empty_folder")

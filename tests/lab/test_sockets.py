@@ -20,10 +20,12 @@ from causalcast.lab import frames
 from causalcast.lab.errors import MeasurementError
 from causalcast.lab.experiment import load
 from causalcast.lab.sockets import children, clocks, conduct
+from causalcast.lab.sockets.beside import overload
 from causalcast.lab.sockets.children import MemberEndedError, MemberProcess
 from causalcast.lab.sockets.relay import LOOPBACK
 from causalcast.lab.sockets.replay import replay
 from causalcast.lab.sweeps import grid, task
+from causalcast.lab.sweeps.summary import Summary, SummaryCell, this_machine
 from tests.cli.command import assert_one_line
 from tests.cli.in_process import invoke
 
@@ -86,6 +88,12 @@ def in_two_tasks(run):
         return [each for told in pool.map(lead, range(2)) for each in told]
 
 
+@pytest.mark.parametrize(("late_ns", "warns"), [((1e6, None), False), ((1e6, 9e6), True)])
+def test_a_busy_machine_causes_a_warning(late_ns, warns):
+    cell = SummaryCell({}, {"timer_lateness_ns": {"value": late_ns}})
+    assert ("waited 9 ms" in overload(Summary("", "", "", this_machine(), (1, 2), 0, (cell,)))) == warns
+
+
 def test_a_member_crashes_as_planned_and_a_wrong_clock_is_an_error(tmp_path, limits):
     limits(conduct, START_DELAY_S=0.3)
     crash = 'nodes = 3\nfaults = [{ fault = "crash", process = "@2", at_ns = 0 }]'
@@ -98,6 +106,7 @@ def test_a_member_crashes_as_planned_and_a_wrong_clock_is_an_error(tmp_path, lim
     measured = replay(told, run, None, None).measured
     assert (measured["deliveries"], measured["reach_percent"].counts) == (4, {100: 4})
     assert measured["clock_error_ns"] == told[-1].clock.error_ns > 0
+    assert 0 < measured["timer_lateness_ns"] < HOUR_NS
     wrong = clocks.ClockReading(0, HOUR_NS, 0)
     with pytest.raises(MeasurementError, match="before its broadcast"):
         replay(

@@ -18,6 +18,7 @@ from causalcast.demo.network import HIGH_SECONDS, LOW_SECONDS, SLOW, SLOW_FACTOR
 from causalcast.demo.stage import CONTROL, SYSTEMS, DemoError, judges_prices, perform
 from causalcast.demo.workload import MEMBERS, SCRIPT
 from causalcast.lab import events, frames, measure_page, measuring
+from causalcast.lab.sockets.beside import OVERLOADED_SECONDS
 from causalcast.spark.javas import find_java
 from causalcast.spark.session import spark_session
 
@@ -34,8 +35,6 @@ if TYPE_CHECKING:
 
 READER: Final = "joey"
 """Who only reads in the example of Younes 2023. Another member's view is shown if his made sense."""
-OVERLOADED_SECONDS: Final = 0.005
-"""If more than a tenth of the members' timers came later than this, the machine was too busy to measure latency."""
 SHOWN: Final = ("latency_ns", "rmr", "metadata_bytes")
 """The metrics of the table and the page."""
 TITLE: Final = "The same conversation, the same network"

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from causalcast.demo.member import DemoMember
 from causalcast.demo.workload import MEMBERS
 from causalcast.lab.errors import MeasurementError
+from causalcast.lab.model.looks import system_name
 from causalcast.lab.sockets.children import MemberProcess, ask_all
 from causalcast.lab.sockets.relay import LOOPBACK
 from causalcast.model import CausalcastError
@@ -41,13 +42,9 @@ class System(NamedTuple):
     stack: str
 
 
-CONTROL: Final = System("no order (control)", "unordered")
+CONTROL: Final = System(system_name("unordered"), "unordered")
 SYSTEMS: Final = (
-    System("TCB", "tcb-dynamic"),
-    System("PC-broadcast", "pc"),
-    System("CPTCast", "cptcast"),
-    System("VCube-PS", "vcube-ps"),
-    System("LoCaMu", "locamu"),
+    *(System(system_name(stack), stack) for stack in ("tcb-dynamic", "pc", "cptcast", "vcube-ps", "locamu")),
     CONTROL,
 )
 

@@ -29,25 +29,29 @@ def run(
     quick: bool = False,
     events: bool = False,
     traces: bool = False,
+    stacks: Iterable[str] = (),
 ) -> DataFrame:
     """Sweep an experiment on your own Spark session, as `causalcast lab run` does, and return its own `results`.
 
     `experiment` is a bundled name or a `.toml` file. The rows go to the folder `out/NAME`, a path or a URI, and runs
     that are there already are not repeated. The other arguments are the command's options. The audit's verdicts on
     `traces` are the metric `findings`. The session, classic or Connect, keeps its settings and goes on afterwards.
+    `stacks`, such as `["mine:STACK"]`, run beside the experiment's own, as with `--with`.
 
     Raises:
         ExperimentInvalidError: the experiment cannot be used.
         ResultsUnusableError: `out` cannot be used, or a run has failed. The others are then finished and kept.
         AuditError: Spark cannot run a job.
     """
-    from causalcast.lab.experiment import load  # noqa: PLC0415 - see `results`
+    from causalcast.lab.experiment import load, with_stacks  # noqa: PLC0415 - see `results`
     from causalcast.lab.reading import read_results  # noqa: PLC0415
     from causalcast.lab.steps import SweepPlan  # noqa: PLC0415
 
     file = os.fspath(experiment)
     given = None if seeds is None else tuple(dict.fromkeys(seeds))
-    plan = SweepPlan(load(file), file, os.fspath(out), given, quick, traces, events)
+    added = (stacks,) if isinstance(stacks, str) else tuple(stacks)
+    chosen = with_stacks(load(file), added, file)
+    plan = SweepPlan(chosen, file, os.fspath(out), given, quick, traces, events, stacks=added)
     outcome = plan.carry_out(spark)
     if outcome.warning:
         warnings.warn(outcome.warning, stacklevel=2)

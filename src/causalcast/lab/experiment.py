@@ -21,9 +21,10 @@ from causalcast.lab.model.aliases import MERGED, current_name, first_name
 from causalcast.lab.model.references import Reference, references
 from causalcast.lab.model.tolerance import InvalidToleranceError, check_tolerance, expected_number
 from causalcast.model.loading import LoadError, load_module, search_in
+from causalcast.protocols.parameters import split
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping
+    from collections.abc import Iterable, Iterator, Mapping
 
 Scalar: TypeAlias = bool | int | float | str
 Fold: TypeAlias = Literal["mean", "median", "min", "max", "sum", "spread", "rise", "fall"]
@@ -33,6 +34,8 @@ QUANTILES: Final = (
     {"min": 0.0} | {f"p{each:g}": each / 100 for each in (1, *range(2, 100, 2), 99, 99.5, 99.9)} | {"max": 1.0}
 )
 """The statistics that a distribution is drawn from, and the share of values up to each."""
+ORDER_METRICS: Final = ("out_of_order", "without_cause")
+"""The metrics of the probe `order`, from which each figure tells whether causal order held."""
 
 
 def matches(parameters: Mapping[str, Scalar], where: Mapping[str, Scalar | tuple[Scalar, ...]]) -> bool:
@@ -141,7 +144,9 @@ class Plot(_ExperimentPart, frozen=True):
     legend: dict[str, str | dict[str, str]] = {}
     """Parameter to a text for each of its values, or to one text in which `{}` stands for the value."""
     legend_title: str = ""
-    legend_at: Literal["best", "upper left", "upper right", "lower left", "lower right", "outside", "none"] = "best"
+    legend_at: Literal["best", "upper left", "upper right", "lower left", "lower right", "above", "outside", "none"] = (
+        "best"
+    )
     math: bool = False
     """Whether labels and legend have mathematics between dollar signs."""
     published: tuple[Published, ...] = ()
@@ -225,6 +230,8 @@ class Experiment(_ExperimentPart, frozen=True, dict=True):
                 asked.setdefault(metric, set()).add(statistic)
         for plot in self.plots:
             asked.setdefault(plot.metric, set()).update(plot.statistics)
+        for metric in ORDER_METRICS if asked and "order" in self.probes else ():
+            asked.setdefault(metric, set()).add("value")
         return {metric: frozenset(statistics) for metric, statistics in asked.items()}
 
     def checks(self) -> Iterator[Check]:
@@ -314,6 +321,53 @@ def _extended(table: dict[str, Any], file: str) -> dict[str, Any]:
     for answer in msgspec.convert(table.get("answers", ()), list[dict[str, Any]]):
         answers[str(answer.get("id"))] = answers.get(str(answer.get("id")), {}) | answer
     return base | table | {"run": base.get("run", {}) | run, "answers": list(answers.values())}
+
+
+def with_stacks(experiment: Experiment, stacks: Iterable[str], file: str) -> Experiment:
+    """Return the experiment with more values of the parameter `stack`, also in its quick part.
+
+    They are found from the working directory, and every plot that compares stacks shows them. Raises
+    `ExperimentInvalidError`, which names `file`.
+    """
+    try:
+        given = dict.fromkeys(rooted_stack(each, Path()) for each in stacks)
+    except LoadError as error:
+        raise ExperimentInvalidError(file, f"--with: {error}") from None
+    if not given:
+        return experiment
+    if "stack" not in experiment.grid:
+        raise ExperimentInvalidError(file, "--with needs the parameter `stack` in [grid], as `five-systems` has it")
+
+    def extended(table: dict[str, Any]) -> dict[str, Any]:
+        before = table.get("stack")
+        return table | {"stack": tuple(dict.fromkeys((*before, *given)))} if isinstance(before, tuple) else table
+
+    values = dict(experiment.values)
+    if "stack" in values:
+        values["stack"] = {each: each for each in given} | values["stack"]
+    return msgspec.structs.replace(
+        experiment,
+        grid=extended(experiment.grid),
+        values=values,
+        quick=Quick(experiment.quick.repetitions, extended(experiment.quick.grid)),
+        plots=tuple(msgspec.structs.replace(plot, where=extended(plot.where)) for plot in experiment.plots),
+        answers=tuple(_confined(answer, experiment.grid["stack"]) for answer in experiment.answers),
+    )
+
+
+def _confined(answer: ExperimentAnswer, stacks: tuple[Scalar, ...]) -> ExperimentAnswer:
+    """Return the answer with checks of `stacks` alone, since a reference value says nothing of an added stack."""
+
+    def confine(checks: tuple[Check, ...]) -> tuple[Check, ...]:
+        return tuple(msgspec.structs.replace(check, where={"stack": stacks, **check.where}) for check in checks)
+
+    return msgspec.structs.replace(answer, checks=confine(answer.checks), cause_checks=confine(answer.cause_checks))
+
+
+def rooted_stack(stack: str, folder: Path) -> str:
+    """`rooted` for a stack, which may have parameters."""
+    name = split(stack)[0]
+    return rooted(name, folder) + stack.removeprefix(name)
 
 
 def rooted(reference: str, folder: Path) -> str:

@@ -95,9 +95,7 @@ def export(
     made = f"causalcast {summary.version}, experiment {summary.digest or summary.experiment}"
     made = f"Mean and 95 % interval over {'up to ' * bool(experiment.fewer)}{len(summary.seeds)} seeds; {made}"
     files: dict[str, bytes] = {}
-    for position, plot in enumerate(experiment.plots, 1):
-        stem = "figure-" + re.sub(r"[^\w-]+", "-", plot.figure).strip("-")
-        stem += f"-{position}" * (f"{stem}.svg" in files)
+    for stem, plot in figure_stems(experiment).items():
         files |= {f"{stem}.{suffix}": each for suffix, each in _figure(plot, experiment, summary, made)}
     names = list(summary.cells[0].parameters)
     tables = _tables(experiment, summary, distributions, names)
@@ -117,6 +115,15 @@ def export(
     return sorted(files)
 
 
+def figure_stems(experiment: Experiment) -> dict[str, Plot]:
+    """Return the plots by the names of their files, without a suffix."""
+    found: dict[str, Plot] = {}
+    for position, plot in enumerate(experiment.plots, 1):
+        stem = "figure-" + re.sub(r"[^\w-]+", "-", plot.figure).strip("-")
+        found[f"{stem}-{position}" if stem in found else stem] = plot
+    return found
+
+
 def _figure(plot: Plot, experiment: Experiment, summary: Summary, made: str) -> Iterator[tuple[str, bytes]]:
     lines = plots.lines_of(plot, summary)
     marks = list(plots.marks_of(plot, experiment, summary))
@@ -125,8 +132,9 @@ def _figure(plot: Plot, experiment: Experiment, summary: Summary, made: str) -> 
             f"figure {plot.figure}: the results hold no number for {plot.metric}; run the experiment again if the "
             "figure is new, and see that the metric occurs after the warm-up"
         )
+    legend = plots.legend_of(plot, summary, lines)
     for form in ("svg", "pdf"):
-        yield form, plots.image(plot, lines, marks, form, paper=True)
+        yield form, plots.image(plot, lines, marks, form, legend, paper=True)
     across = plot.x or ("bin" if plot.bins else "share")
     points = [
         (label, x, seeds, y, *((y - half, y + half) if seeds > 1 else (None, None)))
@@ -139,12 +147,10 @@ def _figure(plot: Plot, experiment: Experiment, summary: Summary, made: str) -> 
     rows = [[latex.text(x), *(column.get(x, "--") for column in columns)] for x in xs]
     heads = [
         (plot.x and plot.x_label) or across,
-        *(label or plot.y_label or plot.label or plot.metric for label in lines),
+        *(legend.looks[label].text or plot.y_label or plot.label or plot.metric for label in lines),
     ]
-    yield (
-        "tex",
-        latex.tabular(f"{plot.title}: {plot.label or plot.metric}. {made}", heads, rows, math=plot.math).encode(),
-    )
+    comment = " ".join([f"{plot.title}: {plot.label or plot.metric}.", *legend.notes, made])
+    yield "tex", latex.tabular(comment, heads, rows, math=plot.math).encode()
 
 
 def _tables(

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from jinja2 import Environment, PackageLoader, StrictUndefined
 
 from causalcast.lab.measuring import CURVE
-from causalcast.lab.reports.plots import COLOURS
+from causalcast.lab.model import looks
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -71,7 +71,7 @@ def figure(value: float) -> str:
 
 def label_of(row: Mapping[str, Any], by: Sequence[str]) -> str:
     """The name of a group. A text speaks for itself, and a number needs the name of its column."""
-    return ", ".join(row[name] if isinstance(row[name], str) else f"{name} {row[name]}" for name in by) or "all"
+    return ", ".join(looks.setting_name(name, row[name]) for name in by) or "all"
 
 
 def _environment() -> Environment:
@@ -86,30 +86,34 @@ def _environment() -> Environment:
     return environment
 
 
-def _groups(metric: FrameMetric, rows: Sequence[Mapping[str, Any]], by: Sequence[str]) -> list[ShownGroup]:
+def _groups(
+    metric: FrameMetric, rows: Sequence[Mapping[str, Any]], by: Sequence[str], colours: Mapping[str, str]
+) -> list[ShownGroup]:
     shares = {"min": 0.0, **CURVE, "p99": 0.99, "max": 1.0}
     return [
         ShownGroup(
             label_of(row, by),
-            COLOURS[position if len(rows) <= len(COLOURS) else 0],
+            colours[label_of(row, by)],
             row["count"],
             row["seeds"],
             {name: row[name] * metric.scale for name in (*SHOWN, *_OVER_SEEDS) if row[name] is not None},
             [(row[name] * metric.scale, share) for name, share in shares.items()],
         )
-        for position, row in enumerate(rows[:MOST_SHOWN])
+        for row in rows[:MOST_SHOWN]
     ]
 
 
-def _section(metric: FrameMetric, rows: Sequence[Mapping[str, Any]], by: Sequence[str]) -> dict[str, Any]:
+def _section(
+    metric: FrameMetric, rows: Sequence[Mapping[str, Any]], by: Sequence[str], colours: Mapping[str, str]
+) -> dict[str, Any]:
     """A metric's chart and table. The chart has a box for each group, and curves while each has a colour of its own."""
-    groups = _groups(metric, rows, by)
+    groups = _groups(metric, rows, by, colours)
     shown = {"metric": metric, "groups": groups, "has_seeds": any(group.seeds > 1 for group in groups)}
     low = min(group.statistics["min"] for group in groups)
     axis = Axis.around(low, max(max(group.statistics.values()) for group in groups))
-    chart = (
-        _environment().get_template("distribution.svg").render(shown, axis=axis, has_curves=len(rows) <= len(COLOURS))
-    )
+    varies = any(group.statistics["min"] < group.statistics["max"] for group in groups)
+    has_curves = varies and len({group.colour for group in groups}) == len(rows)
+    chart = _environment().get_template("distribution.svg").render(shown, axis=axis, has_curves=has_curves)
     return shown | {"chart": _uri(chart.encode()), "more": len(rows) - len(groups)}
 
 
@@ -124,14 +128,20 @@ def to_html(
     leads: Mapping[str, Sequence[Sequence[str]]] | None = None,
 ) -> str:
     """The page. It begins with the paragraphs `notes`, and the tables `leads` by caption, each with headings first."""
+    groups = {
+        label_of(row, found.by): {name: row[name] for name in found.by}
+        for rows in found.tables.values()
+        for row in rows
+    }
+    colours = dict(zip(groups, looks.colours(list(groups.values())), strict=True))
     return (
         _environment()
         .get_template("measure.html")
         .render(
             title=title,
-            notes=[*notes, *found.notes],
+            notes=[*notes, *found.order, *found.notes],
             leads=leads or {},
-            sections=[_section(metric, rows, found.by) for metric, rows in found.tables.items()],
+            sections=[_section(metric, rows, found.by, colours) for metric, rows in found.tables.items()],
             statistics=SHOWN,
             figures=[(plot, _uri(svg)) for plot, svg in found.figures],
             missing=found.missing,

@@ -6,14 +6,18 @@ import csv
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
+import msgspec
 from pyspark.sql import functions as sql
 
 from causalcast.extras import require
 from causalcast.lab import frames
 from causalcast.lab.errors import MissingRowsError, ResultsUnusableError
+from causalcast.lab.experiment import Experiment
 from causalcast.lab.reports import plots
+from causalcast.lab.sweeps import gather
 from causalcast.lab.sweeps.folder import column_of
 from causalcast.lab.sweeps.summary import Summary, SummaryCell, this_machine
+from causalcast.lab.verdicts import order
 from causalcast.lab.verdicts.estimate import interval
 from causalcast.spark import jobs
 from causalcast.spark.errors import JobFailed
@@ -80,8 +84,10 @@ class Measurement:
     """By the title of a metric that could not be measured, why."""
     notes: list[str] = field(default_factory=list)
     """What a reader of the figures should know."""
+    order: list[str] = field(default_factory=list)
+    """Whether causal order held, in sentences; or how to find that out."""
     figures: list[tuple[Plot, bytes]] = field(default_factory=list)
-    """The experiment's plots, drawn from the events as SVG."""
+    """The experiment's plots, as SVG. Those that the events cannot give are drawn from the rows of its probes."""
 
 
 def measure(events: Events, by: Sequence[str] | None, out: Path, progress: Callable[[str], None]) -> Measurement:
@@ -122,10 +128,16 @@ def measure(events: Events, by: Sequence[str] | None, out: Path, progress: Calla
     for metric, table in found.tables.items():
         _write_csv(out / f"{metric.name}.csv", columns, ([row[name] for name in columns] for row in table))
     found.notes[:0] = events.notes
-    if events.sweep and ranks_runs:
+    found.order = ["Causal order is not judged here: `causalcast audit` does that."]
+    if events.sweep:
         progress("figures")
-        whole = found if set(by) <= set(of_run) else distributions(rows, (), DISTRIBUTIONS, of_run, ranks_runs=True)
-        found.figures = draw_figures(events.sweep, summary_of(whole, events.sweep))
+        is_divided = ranks_runs and not set(by) <= set(of_run)
+        whole = distributions(rows, (), DISTRIBUTIONS, of_run, ranks_runs=True) if is_divided else found
+        of_events = summary_of(whole, events.sweep)
+        of_probes = _of_probes(events, events.sweep, of_events)
+        unjudged = "Causal order was not judged: add `order = {}` to [probes], and repeat `lab run --events`."
+        found.order = order.sentences(order.by_stack(of_probes.cells)) or [unjudged]
+        _draw_figures(found, events.sweep, of_events, of_probes)
     return found
 
 
@@ -271,8 +283,26 @@ def summary_of(found: Measurement, sweep: SweepIndex) -> Summary:
     return Summary(sweep.title, "", "", this_machine(), seeds, 0, tuple(cells.values()))
 
 
-def draw_figures(sweep: SweepIndex, summary: Summary) -> list[tuple[Plot, bytes]]:
-    """Each plot of the sweep for which `summary` has points, as SVG. Raises `MissingExtraError`."""
-    require("measure", "lab", "matplotlib")
-    drawn = ((plot, plots.lines_of(plot, summary)) for plot in sweep.plots if _source_of(plot))
-    return [(plot, plots.image(plot, lines, (), "svg", paper=False)) for plot, lines in drawn if lines]
+def _of_probes(events: Events, sweep: SweepIndex, of_events: Summary) -> Summary:
+    """The summary of the sweep's probes, if they can add to `of_events`: a verdict on order, or further plots."""
+    further = (*(plot for plot in sweep.plots if not _source_of(plot)), *sweep.other_plots)
+    if events.sweep_folder is None or not (further or sweep.judges_order):
+        return of_events
+    asked = Experiment(sweep.title, "", "", probes={"order": {}}, plots=further)
+    results = events.sweep_folder.results(events.rows.sparkSession, sweep.runs)
+    cells = gather.cells(results, sweep.runs, asked, of_events.seeds, everything=False)
+    return msgspec.structs.replace(of_events, cells=cells)
+
+
+def _draw_figures(found: Measurement, sweep: SweepIndex, of_events: Summary, of_probes: Summary) -> None:
+    """Add each plot of the sweep to the figures of `found`, or to what is missing. Raises `MissingExtraError`."""
+    for plot in (*sweep.plots, *sweep.other_plots):
+        lines = plots.lines_of(plot, of_events if plot in sweep.plots and _source_of(plot) else of_probes)
+        if lines:
+            require("measure", "lab", "matplotlib")
+            legend = plots.legend_of(plot, of_probes, lines)
+            found.figures.append((plot, plots.image(plot, lines, (), "svg", legend, paper=False)))
+        else:
+            found.missing[f"Figure {plot.figure}"] = (
+                f"figure {plot.figure}, since these runs give no {plot.metric} for it"
+            )

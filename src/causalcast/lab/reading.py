@@ -44,6 +44,8 @@ class Events(NamedTuple):
     """What a reader of the figures should know about the input."""
     unreadable: int = 0
     """The lines of a trace that are no events."""
+    sweep_folder: folder.SweepFolder | None = None
+    """Where the rows of a sweep's probes are. A folder of release 0.4 has none beside its events."""
 
 
 def read_results(
@@ -88,10 +90,11 @@ def read_events(spark: SparkSession, sources: Sequence[str | os.PathLike[str]], 
             return _read_trace(spark, found, storage.canonical(str(sources[0])).rpartition("/")[2])
         there = folder.SweepFolder(sources[0])
         rows = there.events(spark, found.runs)
-        if all(run.batch for run in found.runs):
-            there.check(spark, found.runs)
-            frames.remember_kinds(rows, found.kinds)
-        return Events(rows, found, sum(found.kinds.values()) or None, [])
+        if not all(run.batch for run in found.runs):
+            return Events(rows, found, None, [])
+        there.check(spark, found.runs)
+        frames.remember_kinds(rows, found.kinds)
+        return Events(rows, found, sum(found.kinds.values()) or None, [], sweep_folder=there)
 
 
 def _refuse_incomplete(there: folder.SweepFolder, index: folder.SweepIndex, *, partial: bool) -> None:

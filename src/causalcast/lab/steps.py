@@ -3,15 +3,17 @@
 from __future__ import annotations
 
 import os
+import shlex
 from collections import Counter
 from dataclasses import dataclass, replace
 from functools import cached_property
+from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
 
 from causalcast.lab.errors import ExperimentInvalidError
-from causalcast.lab.experiment import name_of
+from causalcast.lab.experiment import name_of, rooted_stack
 from causalcast.lab.sockets import job
 from causalcast.lab.sockets.beside import Beside, beside
 from causalcast.lab.sweeps import code, folder, gather, grid, summary, sweep, task
@@ -63,6 +65,8 @@ class SweepPlan:
     cpu_limit: float = task.CPU_LIMIT
     sockets: bool = False
     """Whether the members are real processes."""
+    stacks: Sequence[str] = ()
+    """The stacks that `with_stacks` has added to `experiment`, as the user has given them."""
 
     @property
     def command(self) -> str:
@@ -76,7 +80,8 @@ class SweepPlan:
             "--traces": self.traces,
             "--sockets": self.sockets,
         }
-        return " ".join(["causalcast lab run", self.file, *filter(options.get, options)])
+        added = (f"--with {shlex.quote(each)}" for each in self.stacks)
+        return " ".join(["causalcast lab run", self.file, *filter(options.get, options), *added])
 
     @property
     def seeds(self) -> Sequence[int]:
@@ -166,7 +171,7 @@ class SweepPlan:
         stopped = sum(receipt.was_stopped for receipt in receipts)
         warning = (
             f"The results in {self.path} now leave out {len(left_out):,} finished runs of an earlier sweep. "
-            "Sweep all cells and seeds to have them again; no finished run is repeated."
+            "Sweep all cells, stacks and seeds to have them again; no finished run is repeated."
         )
         return SweepOutcome(swept, found, file, audits, stopped, own, warning if left_out else "")
 
@@ -181,7 +186,8 @@ class SweepPlan:
         probes = {run.key: set(run.probes) for run in earlier.runs}
         adds_nothing = not own.failures and all(set(run.probes) <= probes.get(run.key, set()) for run in own.runs)
         if self.quick and left_out and adds_nothing and current == probes.keys():
-            there.write_index(name, msgspec.structs.replace(earlier, title=own.title, plots=own.plots, is_stale=False))
+            described = {"title": own.title, "plots": own.plots, "other_plots": own.other_plots}
+            there.write_index(name, msgspec.structs.replace(earlier, **described, is_stale=False))
             return set()
         there.write_index(name, own)
         return left_out
@@ -204,18 +210,31 @@ class SweepPlan:
         for each in swept.done.values():
             kinds.update(each.receipt.kinds)
         is_whole = not self.experiment.run.get("warmup_ns") and not any(self.experiment.probes.values())
-        plots = self.experiment.plots if is_whole else ()
-        failures = tuple(map(str, swept.failures))
-        return folder.SweepIndex(folder.VERSION, self.experiment.title, tuple(kept), plots, dict(kinds), failures)
+        return folder.SweepIndex(
+            folder.VERSION,
+            self.experiment.title,
+            tuple(kept),
+            plots=self.experiment.plots if is_whole else (),
+            other_plots=() if is_whole else self.experiment.plots,
+            kinds=dict(kinds),
+            failures=tuple(map(str, swept.failures)),
+            judges_order="order" in self.experiment.probes,
+            stacks=tuple(rooted_stack(each, Path()) for each in self.stacks),
+        )
 
     def _is_current(self, earlier: folder.SweepIndex) -> bool:
         """Whether the experiment and the code of today would make the runs of an earlier sweep."""
         return self._current_keys(earlier) == {run.key for run in earlier.runs}
 
     def _current_keys(self, earlier: folder.SweepIndex) -> set[str]:
-        """The keys of those runs of an earlier sweep that the experiment and the code of today would make."""
+        """The keys of those runs of an earlier sweep that the experiment and the code of today would make.
+
+        The runs of a stack that only the earlier sweep has added count too: its code is not at hand to say otherwise.
+        """
         keys = {run.key for run in earlier.runs}
         if keys <= {run.key for run in self.runs}:
             return keys
         seeds = list(dict.fromkeys(run.seed for run in earlier.runs))
-        return keys & {run.key for run in grid.runs(self.experiment, self.file, seeds=seeds, all_probes=False)}
+        current = keys & {run.key for run in grid.runs(self.experiment, self.file, seeds=seeds, all_probes=False)}
+        absent = set(earlier.stacks).difference(self.experiment.grid.get("stack", ()))
+        return current | {run.key for run in earlier.runs if run.parameters.get("stack") in absent}

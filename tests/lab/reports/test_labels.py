@@ -24,8 +24,9 @@ CELLS = tuple(
 
 def drawn(folder: Path, fields: str) -> str:
     plot = load(write_tiny(folder, ('series = ["stack"]', f'series = ["stack", "messages"]\n{fields}'))).plots[0]
-    lines = plots.lines_of(plot, Summary("tiny", "", "", this_machine(), (1,), 0, CELLS))
-    return plots.image(plot, lines, [], "svg", paper=False).decode()
+    found = Summary("tiny", "", "", this_machine(), (1,), 0, CELLS)
+    lines = plots.lines_of(plot, found)
+    return plots.image(plot, lines, [], "svg", plots.legend_of(plot, found, lines), paper=False).decode()
 
 
 def test_texts_are_set_and_are_mathematics_only_where_the_plot_says_so(tmp_path: Path) -> None:
@@ -36,7 +37,7 @@ def test_texts_are_set_and_are_mathematics_only_where_the_plot_says_so(tmp_path:
         legend = { stack = { tcb = "Tags" }, messages = "m = {}" }
     """
     plain = drawn(tmp_path, fields)
-    assert all(f">{text}<" in plain for text in ("$\\Delta$", "Stack", "Tags, m = 3", "cbcast, m = 3"))
+    assert all(f">{text}<" in plain for text in ("$\\Delta$", "Stack", "Tags, m = 3", "CBCAST, m = 3"))
     assert "Δ" in drawn(tmp_path, f"{fields}math = true")
     assert latex.text("5 % of $n_i$ & $x$", math=True) == r"5 \% of $n_i$ \& $x$"
     with pytest.raises(ResultsUnusableError, match=r"figure 30a cannot be drawn: .*Unknown symbol"):

@@ -14,11 +14,11 @@ from tests.lab.miniatures import BUNDLED
 @pytest.mark.parametrize(
     ("name", "row", "label"),
     [
-        ("pc-broadcast-spray", "PCB-08", "expected by us"),
-        ("locamu-causal", "LCM-22", "expected by us"),
-        ("locamu-sizes", "LCM-08", "expected by us"),
+        ("pc-broadcast-spray", "PCB-08", "inferred value"),
+        ("locamu-causal", "LCM-22", "inferred value"),
+        ("locamu-sizes", "LCM-08", "inferred value"),
         ("locamu-sizes", "LCM-03", "published"),
-        ("cptcast-redundancy", "CPT-09-1KB", "our bound"),
+        ("cptcast-redundancy", "CPT-09-1KB", "inferred bound"),
     ],
 )
 def test_a_mark_says_whose_number_it_is(name, row, label):

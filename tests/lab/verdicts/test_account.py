@@ -102,7 +102,7 @@ def test_values_bounds_and_ratios_are_marked_on_their_lines(monkeypatch: pytest.
     assert [(mark.line, mark.x, mark.y, mark.label) for mark in marks] == [
         ("a", 8, 30, "published"),
         ("b", 4, 7, "published bound"),
-        ("a", 4, 6, "published, relative to ours"),
+        ("a", 4, 6, "published ratio or gap"),
     ]
 
 
@@ -114,7 +114,8 @@ def test_no_line_is_dropped_in_silence(monkeypatch: pytest.MonkeyPatch) -> None:
     low, high = drawn[0].get_ylim()
     assert low < 0
     assert high > 900
-    assert picture.missing == ("c",)
+    assert [text.get_text() for text in drawn[0].figure.texts] == ["No value: c."]
+    assert picture.text.endswith("No value: c.")
 
 
 def test_the_page_marks_an_older_model_keeps_numbers_whole_and_text_text() -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import functools
+import itertools
 import os
 import re
 import shlex
@@ -63,6 +64,10 @@ Results = Annotated[
     ),
 ]
 Json = Annotated[bool, typer.Option("--json", help="Print one JSON object and nothing else.")]
+Stacks = Annotated[
+    list[str] | None,
+    typer.Option("--with", metavar="STACK", help="Draw this stack, such as mine:STACK, beside the others. Repeatable."),
+]
 
 
 @lab.command("list")
@@ -144,6 +149,7 @@ def run(  # noqa: PLR0913, PLR0917 - the options of the command
     sockets: Annotated[
         bool, typer.Option("--sockets", help="Run real members on Spark's executors, and compare with the simulator.")
     ] = False,
+    stacks: Stacks = None,
 ) -> None:
     """Run an experiment on Spark: one run for each combination of parameters and seed.
 
@@ -156,14 +162,16 @@ def run(  # noqa: PLR0913, PLR0917 - the options of the command
 
     - `causalcast lab run tcb-formulas`
 
+    - `causalcast lab run five-systems --quick --with mine:STACK`
+
     - `causalcast lab run tcb-constant-rate --quick --traces`
 
     - `causalcast lab run mine.toml --seeds 1-30 --master spark://host:7077 --out s3a://bucket/lab`
     """
-    require("lab run", "lab", *NEEDED)
+    require("lab run", "lab", *NEEDED, *(["matplotlib"] if stacks else ()))
     from causalcast.audit.reading.storage import connectors_of  # noqa: PLC0415
     from causalcast.cli.auditing.audit import MASTER  # noqa: PLC0415
-    from causalcast.lab.experiment import load, name_of  # noqa: PLC0415
+    from causalcast.lab.experiment import load, name_of, with_stacks  # noqa: PLC0415
     from causalcast.lab.steps import SweepPlan  # noqa: PLC0415
     from causalcast.lab.sweeps import summary  # noqa: PLC0415
     from causalcast.spark.session import spark_session  # noqa: PLC0415 - see `list_`
@@ -172,12 +180,17 @@ def run(  # noqa: PLR0913, PLR0917 - the options of the command
         raise CommandError(
             f"--master: {master!r} is no Spark master; write local[N], spark://HOST:PORT, sc://HOST or yarn", 2
         )
-    if save is not None and quick:
-        raise CommandError("--save keeps the summary of a full run: leave out --quick", 2)
-    chosen = load(experiment)
+    if save is not None and (quick or stacks):
+        raise CommandError(
+            f"--save keeps the summary of a full run as it is described: leave out {'--quick' if quick else '--with'}",
+            2,
+        )
+    chosen = with_stacks(load(experiment), stacks or (), experiment)
     name = name_of(experiment)
     numbers = None if seeds is None else _seeds(seeds)
-    plan = SweepPlan(chosen, experiment, out, numbers, quick, traces, events, all_probes, cpu_limit)
+    plan = SweepPlan(
+        chosen, experiment, out, numbers, quick, traces, events, all_probes, cpu_limit, stacks=stacks or ()
+    )
     if sockets:
         for given in filter(None, (save is not None and "--save", all_probes and "--all-probes")):
             raise CommandError(f"--sockets runs the named probes, into --out: leave out {given}", 2)
@@ -191,20 +204,19 @@ def run(  # noqa: PLR0913, PLR0917 - the options of the command
                 found = outcome.summary
                 files = [outcome.file, *([summary.write(found, save)] if save is not None and not found.failed else ())]
                 before = _kept(results, name) if quick and not sockets else None
+                drawn = _draw(chosen, outcome) if stacks else {}
     except AuditError as error:
         raise CommandError(str(error), error.exit_code) from error
-    if outcome.warning:
-        stderr_console().print(Text(outcome.warning), soft_wrap=True)
-    if outcome.stopped:
-        note = f"{outcome.stopped} runs never came to rest and were stopped; set until_ns where traffic is measured"
-        stderr_console().print(Text(note), soft_wrap=True)
+    _warn_of(outcome)
     repetition = summary.repeat(chosen, before, found) if before is not None else None
     if json:
-        more = {"beside": outcome.beside} if sockets else {}
+        more = drawn | ({"beside": outcome.beside} if sockets else {})
         print(msgspec.json.encode(_run_report(name, outcome, repetition, files) | more).decode())
     else:
         _show_beside(chosen, outcome.beside)
         _show_run(name, outcome, repetition, files, quick and not sockets)
+        for line in itertools.chain(*drawn.values()):
+            stdout_console().print(Text(line), soft_wrap=True)
         if events:
             print(f"Events: causalcast measure {shlex.quote(plan.path)}")
     differs = repetition is not None and bool(repetition.different)
@@ -214,6 +226,39 @@ def run(  # noqa: PLR0913, PLR0917 - the options of the command
     violated = any(each.verdict != "pass" for each in outcome.audits)
     if outcome.swept.failures or violated or differs:
         raise typer.Exit(EXIT_FAILED)
+
+
+def _warn_of(outcome: SweepOutcome) -> None:
+    from causalcast.lab.sockets.beside import overload  # noqa: PLC0415 - see `list_`
+
+    stopped = f"{outcome.stopped} runs never came to rest and were stopped; set until_ns where traffic is measured"
+    for warning in filter(None, (outcome.warning, stopped if outcome.stopped else "", overload(outcome.summary))):
+        stderr_console().print(Text(warning), soft_wrap=True)
+
+
+def _draw(experiment: Experiment, outcome: SweepOutcome) -> dict[str, Sequence[Any]]:
+    """Write the figures beside the summary. Return their files, and the verdict on each stack's order.
+
+    If a run has failed, nothing is drawn or judged: the others alone may be biased.
+    """
+    from causalcast.audit.reading import storage  # noqa: PLC0415 - see `list_`
+    from causalcast.lab.export import figure_stems  # noqa: PLC0415
+    from causalcast.lab.reports import plots  # noqa: PLC0415
+    from causalcast.lab.verdicts import order  # noqa: PLC0415
+
+    found = outcome.summary
+    if found.failed:
+        return {}
+    files = []
+    for stem, plot in figure_stems(experiment).items():
+        if lines := plots.lines_of(plot, found):
+            marks = list(plots.marks_of(plot, experiment, found))
+            svg = plots.image(plot, lines, marks, "svg", plots.legend_of(plot, found, lines), paper=True)
+            files.append(os.path.join(outcome.file.removesuffix(".json"), f"{stem}.svg"))
+            storage.write_whole(storage.canonical(files[-1]), svg)
+        else:
+            stderr_console().print(Text(f"Figure {plot.figure} has no point in these runs."), soft_wrap=True)
+    return {"figures": files, "order": order.sentences(order.by_stack(found.cells))}
 
 
 def _tell(show: Callable[[str], None], began: float, step: SweepProgress) -> None:
@@ -333,6 +378,8 @@ def export(
     experiment: Annotated[str, typer.Argument(metavar="NAME|FILE", help="A name from `lab list`, or a .toml file.")],
     out: Annotated[Path, typer.Option(metavar="DIR", callback=local_only, help="Where to write.")],
     results: Results = None,
+    stacks: Stacks = None,
+    quick: Annotated[bool, typer.Option("--quick", help="Export what `lab run --quick` has measured.")] = False,
 ) -> None:
     """Export results for a paper: CSV, Parquet and LaTeX tables, SVG and PDF figures, and a manifest.
 
@@ -342,26 +389,32 @@ def export(
 
     - `causalcast lab export mine.toml --out paper`
 
+    - `causalcast lab export five-systems --with mine:STACK --out paper`
+
     - `causalcast lab export tcb-constant-rate --out build/figures`
     """
     require("lab export", "lab", "pyarrow", "matplotlib")
     from causalcast.lab import export as exporting  # noqa: PLC0415 - see `list_`
-    from causalcast.lab.experiment import EXPERIMENTS, load, name_of  # noqa: PLC0415
+    from causalcast.lab.experiment import EXPERIMENTS, load, name_of, with_stacks  # noqa: PLC0415
     from causalcast.lab.model.aliases import current_name  # noqa: PLC0415
     from causalcast.lab.sweeps import grid  # noqa: PLC0415
 
-    chosen = load(experiment)
+    chosen = with_stacks(load(experiment), stacks or (), experiment)
     name = name_of(experiment)
-    again = f"run `causalcast lab run {experiment}`"
-    found = _latest(results, experiment)
+    options = ["--quick"] * quick + [word for each in stacks or () for word in ("--with", each)]
+    again = f"run `causalcast lab run {shlex.join([experiment, *options])}`"
+    swept = results or OUT
+    found = _kept(os.path.join(swept, "quick") if quick else swept, name) if options else _latest(results, experiment)
     if found is None:
         raise CommandError(f"there are no results of {name}: {again}, or give its --out as --results", 2)
     if found.failed or not found.cells:
         raise CommandError(f"runs of {name} have failed, and the others alone would be biased: {again}", 2)
-    tasks = grid.runs(chosen, experiment, seeds=found.seeds) if found.digest else []
+    tasks = grid.runs(chosen, experiment, quick=quick, seeds=found.seeds) if found.digest else []
     if tasks and grid.experiment_digest(tasks) != found.digest:
+        if stacks or " --with " in found.command:
+            again += f", or give the same --with as `{found.command}`"
         raise CommandError(f"{_changed(experiment)}: {again}", 2)
-    details = _details(chosen, experiment, results or OUT, found.seeds) if tasks else None
+    details = _details(chosen, experiment, swept, found.seeds, quick=quick) if tasks else None
     if details is not None:
         found = msgspec.structs.replace(found, cells=details[0])
     file = EXPERIMENTS / f"{current_name(name)}.toml" if name == experiment else Path(experiment)
@@ -377,7 +430,7 @@ def export(
 
 
 def _details(
-    chosen: Experiment, file: str, out: str, seeds: Sequence[int]
+    chosen: Experiment, file: str, out: str, seeds: Sequence[int], *, quick: bool
 ) -> tuple[tuple[SummaryCell, ...], list[RunDistribution]] | None:
     """Return `SweepPlan.details`. Spark starts only where a sweep has left its rows."""
     from causalcast.lab.experiment import name_of  # noqa: PLC0415 - see `list_`
@@ -390,7 +443,7 @@ def _details(
 
     try:
         with spark_session(None, name="lab export") as spark:
-            return SweepPlan(chosen, file, out, seeds, all_probes=False).details(spark)
+            return SweepPlan(chosen, file, out, seeds, quick, all_probes=False).details(spark)
     except AuditError as error:
         raise CommandError(str(error), error.exit_code) from error
 
@@ -408,7 +461,9 @@ def _warn_if_unsound(experiment: str, chosen: Experiment, found: Summary) -> Non
         warn(f"the results of {experiment} were made by an older model: {found.older}")
     if found.failed:
         warn(f"{found.failed} runs of {experiment} have failed, and the others alone may be biased")
-    if found.digest and name_of(experiment) != experiment:
+    if " --with " in found.command:
+        warn(f"these results include other stacks than those of {experiment}: they are of `{found.command}`")
+    elif found.digest and name_of(experiment) != experiment:
         try:
             tasks = grid.runs(chosen, experiment, seeds=found.seeds[:1], all_probes=False)
         except ExperimentInvalidError as error:

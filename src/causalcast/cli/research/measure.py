@@ -99,9 +99,9 @@ def measure(
             metric.name: [{name: row[name] for name in names} for row in rows] for metric, rows in found.tables.items()
         }
         report = {"by": found.by, "metrics": metrics, "missing": found.missing, "unreadable": events.unreadable}
-        print(msgspec.json.encode(report | {"notes": found.notes, "page": page}).decode())
+        print(msgspec.json.encode(report | {"notes": found.notes, "order": found.order, "page": page}).decode())
     else:
-        _show(found, [*found.notes, f"Tables and charts: {page}"])
+        _show(found, [*found.notes, *found.order, f"Tables and charts: {page}"])
 
 
 def _show(found: Measurement, lines: Sequence[str]) -> None:

@@ -75,6 +75,9 @@ CALCULATIONS: Final = FORMULAS | TOPIC_CALCULATIONS | HYPERCUBE_CALCULATIONS | O
 AUDIT: Final = Metric("findings", "findings", "what the audit finds wrong in the trace of the run")
 """Measured wherever traces are written."""
 ENDED: Final = Metric("ended", "", "why the run ended: quiescent, until, idle or endless")
+LATENESS: Final = Metric(
+    "timer_lateness_ns", "ns", "on sockets, the 90th percentile of how late the workload's timers came", repeats=False
+)
 CLOCK_ERROR: Final = Metric(
     "clock_error_ns", "ns", "on sockets, the most that two members' corrected clocks differ", repeats=False
 )
@@ -97,7 +100,7 @@ class Metrics:
 
 def metrics_of(probes: Iterable[str], calculations: Iterable[str]) -> Metrics:
     """The metrics that these yield together, and what the audit adds."""
-    found = [AUDIT, ENDED, CLOCK_ERROR]
+    found = [AUDIT, ENDED, CLOCK_ERROR, LATENESS]
     for name in probes:
         found.extend(probe_class(name).metrics)
     for name in calculations:

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import base64
 import io
-import itertools
+import re
 import statistics
+import textwrap
 from math import floor, isfinite, log10
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
@@ -13,31 +14,44 @@ import msgspec
 
 from causalcast.lab.errors import ResultsUnusableError
 from causalcast.lab.experiment import QUANTILES, expected_of, matches, tolerance_of
+from causalcast.lab.model import looks
 from causalcast.lab.model.references import references
 from causalcast.lab.model.tolerance import band, needs_expected
+from causalcast.lab.verdicts import order
 from causalcast.lab.verdicts.estimate import NotMeasuredError, base_of, estimate, interval, values_of
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Iterator, Mapping, Sequence
+    from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 
     from causalcast.lab.experiment import Check, Experiment, ExperimentAnswer, Plot, Scalar
     from causalcast.lab.sweeps.summary import Summary, SummaryCell
 
 _STYLE: Final[Any] = {"svg.hashsalt": "causalcast", "pdf.fonttype": 42}
 """Files repeat to the byte, and a PDF has no Type 3 font, which publishers refuse."""
-COLOURS: Final = ("#0072B2", "#D55E00", "#009E73", "#CC79A7", "#E69F00", "#56B4E9", "#000000")
-"""Okabe and Ito's, which the colour-blind tell apart. Markers and dashes differ too, for print in grey."""
+_POINTS: Final = "os^DvX<"
+_DASHES: Final = ("-", "--", ":", "-.", (0, (5, 4)), (0, (3, 1, 1, 1, 1, 1)), (0, (1, 3)))
+"""Only the first is solid, so that a line shows through those drawn over it."""
+_HATCHES: Final = ("", "////", "....", "xxxx")
 _COLUMN_INCHES: Final = (3.4, 2.4)
+_COLUMN_LETTERS: Final = 62
+"""How many small letters fit across a figure of one column."""
+_HANDLE_LETTERS: Final = 6
+"""The width of a legend's sample of a line, with its gaps."""
+_TICK_LETTERS: Final = 14
+_FEW_DECADES: Final = 100
+"""A logarithmic axis whose ends differ by less than this factor also has numbers between the powers of ten."""
+_NOTE_POINTS: Final = 7
+_ROW_INCHES: Final = 0.13
 _BARS_WIDTH: Final = 0.8
 """The share of a bin that its bars fill."""
 _MOST_INSIDE: Final = 6
 """Entries of a legend that fit inside a figure of one column."""
 _VALUE: Final = "published"
 _BOUND: Final = "published bound"
-_RELATIVE: Final = "published, relative to ours"
+_RELATIVE: Final = "published ratio or gap"
 """Where a point would lie if it stood to our other point as the work says."""
 _MARKERS: Final = {_VALUE: "*", _BOUND: "_", _RELATIVE: "P"}
-_OURS: Final = {_VALUE: "expected by us", _BOUND: "our bound", _RELATIVE: "expected by us, relative to ours"}
+_OURS: Final = {_VALUE: "inferred value", _BOUND: "inferred bound", _RELATIVE: "inferred ratio or gap"}
 """The label of each kind of mark whose number the work does not print. We have calculated it, or read it into words."""
 _OUR_MARKERS: Final = {_VALUE: "x", _BOUND: "1", _RELATIVE: "+"}
 _OF_POINTS: Final = (None, "min", "max", "mean", "median")
@@ -73,6 +87,15 @@ class PlotMark(NamedTuple):
         return self.label in _OURS.values()
 
 
+class Legend(NamedTuple):
+    """What a figure says beside its points."""
+
+    looks: dict[str, looks.Look]
+    """By the label of each line."""
+    notes: Sequence[str]
+    """Sentences below the axes: whether causal order held, and which lines have no point."""
+
+
 class Picture(NamedTuple):
     """A figure as a page takes it."""
 
@@ -84,8 +107,9 @@ class Picture(NamedTuple):
     """What the image shows, for whoever does not see it."""
     answers: tuple[str, ...]
     """The reference values whose printed numbers are drawn in it."""
-    missing: tuple[str, ...]
-    """The lines that have no point, because their runs measured no such value."""
+    summary: Summary
+    seeds: tuple[int, ...]
+    """The different numbers of seeds that its points have, in order."""
     derived: tuple[str, ...] = ()
     """The reference values for which numbers of our own are drawn."""
 
@@ -101,16 +125,44 @@ def picture_of(plot: Plot, experiment: Experiment, summary: Summary, base: Summa
     lines = lines_of(plot, summary)
     if not lines:
         return None
-    for label, points in lines_of(plot, base).items() if base is not None else ():
-        lines[", ".join(filter(None, (label, experiment.base_label or experiment.extends)))] = points
-    return _picture(plot, lines, list(marks_of(plot, experiment, summary)), _missing(plot, summary, lines))
+    legend = legend_of(plot, summary, lines)
+    suffix = experiment.base_label or experiment.extends
+    if base is not None:
+        more = lines_of(plot, base)
+        styles = 1 + max(look.style for look in legend.looks.values())
+        for label, look in legend_of(plot, base, more).looks.items():
+            lines[_listed(label, suffix)] = more[label]
+            legend.looks[_listed(label, suffix)] = looks.Look(
+                _listed(look.text, suffix), look.colour, look.style + styles
+            )
+    return _picture(plot, lines, list(marks_of(plot, experiment, summary)), legend, summary)
 
 
-def _missing(plot: Plot, summary: Summary, lines: Collection[str]) -> tuple[str, ...]:
+def _listed(*parts: str) -> str:
+    return ", ".join(filter(None, parts))
+
+
+def legend_of(plot: Plot, summary: Summary, lines: Collection[str]) -> Legend:
+    """Return the looks of the `lines` of a plot, and its notes. A dagger marks each line that broke causal order."""
     cells = [cell for cell in summary.cells if matches(cell.parameters, plot.where)]
     series = _series(plot, cells)
-    labels = dict.fromkeys(_label(plot, series, cell.parameters) for cell in cells)
-    return tuple(label for label in labels if label not in lines)
+    groups: dict[str, list[SummaryCell]] = {}
+    for cell in cells:
+        groups.setdefault(_label(plot, series, cell.parameters), []).append(cell)
+    named = [{name: group[0].parameters[name] for name in series} for group in groups.values()]
+    colours = looks.colours(named, (cell.parameters for cell in summary.cells))
+    found = {}
+    verdicts = {}
+    for label, parameters, colour, style in zip(groups, named, colours, looks.styles(colours), strict=True):
+        text = _label(plot, series, parameters, looks.setting_name)
+        verdict = order.order_of(groups[label])
+        text += " †" if text and verdict.is_broken else ""
+        verdicts[text] = verdict
+        found[label] = looks.Look(text, colour, style)
+    notes = order.sentences(order.by_stack(cells) if plot.x == "stack" else verdicts)
+    if missing := [look.text for label, look in found.items() if label not in lines]:
+        notes.append(f"No value: {'; '.join(missing)}.")
+    return Legend({label: found[label] for label in lines}, notes)
 
 
 def lines_of(plot: Plot, summary: Summary) -> dict[str, list[Point]]:
@@ -218,33 +270,43 @@ def _published(
             yield cell, _RELATIVE, value[check.relation], expected
 
 
-def _label(plot: Plot, series: Sequence[str], parameters: dict[str, Scalar]) -> str:
+def _as_written(name: str, value: Scalar) -> str:
+    return value if isinstance(value, str) else f"{name.replace('_', ' ')} {value}"
+
+
+def _label(
+    plot: Plot, series: Sequence[str], parameters: dict[str, Scalar], naming: Callable[[str, Scalar], str] = _as_written
+) -> str:
+    """The name of a line. By default it has the values as written, by which programs find the line in a CSV file."""
+
     def part(name: str, value: Scalar) -> str:
         texts = plot.legend.get(name, {})
-        usual = value if isinstance(value, str) else f"{name.replace('_', ' ')} {value}"
+        usual = naming(name, value)
         return texts.replace("{}", str(value)) if isinstance(texts, str) else texts.get(str(value), usual)
 
     return ", ".join(part(name, parameters[name]) for name in series)
 
 
-def image(plot: Plot, lines: dict[str, list[Point]], marks: Sequence[PlotMark], form: str, *, paper: bool) -> bytes:
+def image(
+    plot: Plot, lines: dict[str, list[Point]], marks: Sequence[PlotMark], form: str, legend: Legend, *, paper: bool
+) -> bytes:
     """The figure as `svg` or `pdf`: for a `paper` as wide as one column, otherwise for a page on a screen."""
     import matplotlib as mpl  # noqa: PLC0415 - an optional dependency, and slow to import
     from matplotlib.figure import Figure  # noqa: PLC0415
 
-    labels = [*lines, *dict.fromkeys(mark.label for mark in marks)]
+    labels = [*(legend.looks[label].text for label in lines), *dict.fromkeys(mark.label for mark in marks)]
     inside = paper and len(labels) <= _MOST_INSIDE if plot.legend_at == "best" else plot.legend_at != "outside"
     style = {"svg.fonttype": "path" if paper else "none", "font.size": 8 if paper else 10, "text.parse_math": plot.math}
     with mpl.rc_context(_STYLE | style):
         figure = Figure(figsize=_COLUMN_INCHES if paper and inside else (7.2, 4.2), layout="constrained")
         axes = figure.add_subplot()
         if plot.kind == "histogram":
-            handles, placed = _draw_bars(axes, lines, marks)
+            handles, placed = _draw_bars(axes, lines, marks, legend)
         else:
-            handles = _draw_lines(axes, plot, lines)
+            handles = _draw_lines(axes, plot, lines, legend)
             named = any(isinstance(points[0].x, str) for points in lines.values())
             placed = [mark._replace(x=str(mark.x)) if named else mark for mark in marks]
-        handles += _draw_marks(axes, placed, () if plot.bins else lines)
+        handles += _draw_marks(axes, placed, {} if plot.bins else legend.looks)
         points = [point for line in lines.values() for point in line]
         _draw_axes(
             axes,
@@ -253,9 +315,8 @@ def image(plot: Plot, lines: dict[str, list[Point]], marks: Sequence[PlotMark], 
             [point.y for point in points] + [mark.y for mark in marks],
         )
         if any(labels) and plot.legend_at != "none":
-            position: Any = {"loc": plot.legend_at} if inside else {"loc": "center left", "bbox_to_anchor": (1.0, 0.5)}
-            texts = [label or "measured" for label in labels]
-            axes.legend(handles, texts, fontsize="small", title=plot.legend_title or None, **position)
+            _draw_legend(axes, plot, handles, [label or "measured" for label in labels], inside=inside)
+        _draw_notes(figure, [*_coincidences(lines, legend), *legend.notes])
         content = io.BytesIO()
         try:
             figure.savefig(content, format=form, metadata={"Date" if form == "svg" else "CreationDate": None})
@@ -266,10 +327,45 @@ def image(plot: Plot, lines: dict[str, list[Point]], marks: Sequence[PlotMark], 
     return content.getvalue()
 
 
-def _draw_lines(axes: Any, plot: Plot, lines: dict[str, list[Point]]) -> list[Any]:
+def _draw_legend(axes: Any, plot: Plot, handles: Sequence[Any], texts: Sequence[str], *, inside: bool) -> None:
+    common = {"fontsize": "small", "title": plot.legend_title or None}
+    if plot.legend_at == "above":
+        columns = max(1, _COLUMN_LETTERS // (max(map(len, texts)) + _HANDLE_LETTERS))
+        figure = axes.figure
+        figure.legend(
+            handles, texts, loc="outside upper center", ncols=columns, columnspacing=1, frameon=False, **common
+        )
+        figure.set_figheight(figure.get_figheight() + _ROW_INCHES * len(texts) / columns)
+    elif inside:
+        axes.legend(handles, texts, loc=plot.legend_at, **common)
+    else:
+        axes.legend(handles, texts, loc="center left", bbox_to_anchor=(1.0, 0.5), handlelength=3, **common)
+
+
+def _coincidences(lines: dict[str, list[Point]], legend: Legend) -> list[str]:
+    """A sentence for each set of lines that hide each other entirely."""
+    same: dict[tuple[Point, ...], list[str]] = {}
+    for label, points in lines.items():
+        same.setdefault(tuple(points), []).append(legend.looks[label].text)
+    return [f"Equal: {'; '.join(texts)}." for texts in same.values() if len(texts) > 1]
+
+
+def _draw_notes(figure: Any, notes: Sequence[str]) -> None:
+    letters = int(_COLUMN_LETTERS * figure.get_figwidth() / _COLUMN_INCHES[0])
+    # No row may end within mathematics, so its spaces are hidden from `wrap`.
+    hidden = (re.sub(r"\$.*?\$", lambda found: found[0].replace(" ", "\0"), note) for note in notes)
+    wrapper = textwrap.TextWrapper(letters, break_long_words=False, break_on_hyphens=False)
+    if rows := [row.replace("\0", " ") for note in hidden for row in wrapper.wrap(note)]:
+        figure.supxlabel("\n".join(rows), fontsize=_NOTE_POINTS)
+        figure.set_figheight(figure.get_figheight() + _ROW_INCHES * len(rows))
+
+
+def _draw_lines(axes: Any, plot: Plot, lines: dict[str, list[Point]], legend: Legend) -> list[Any]:
     handles = []
-    looks = zip(*map(itertools.cycle, (COLOURS, "os^Dv", ("-", "--", "-.", ":"))), strict=True)
-    for points, (colour, marker, dashes) in zip(lines.values(), looks, strict=False):
+    for label, points in lines.items():
+        _, colour, style = legend.looks[label]
+        marker = _POINTS[style % len(_POINTS)]
+        dashes = _DASHES[style % len(_DASHES)]
         xs, ys, halves, _ = zip(*points, strict=True)
         look = {"color": colour, "linewidth": 1.1, "linestyle": "none" if isinstance(xs[0], str) else dashes}
         if plot.kind == "cdf":
@@ -277,41 +373,53 @@ def _draw_lines(axes: Any, plot: Plot, lines: dict[str, list[Point]]) -> list[An
             lows, highs = ([point.y + sign * point.half for point in points] for sign in (-1, 1))
             axes.fill_betweenx(xs, lows, highs, color=colour, alpha=0.2, linewidth=0)
         else:
-            handles.append(axes.errorbar(xs, ys, yerr=halves, marker=marker, markersize=3, capsize=2, **look))
+            handles.append(
+                axes.errorbar(xs, ys, yerr=halves, marker=marker, markersize=4, fillstyle="none", capsize=2, **look)
+            )
     return handles
 
 
-def _draw_bars(axes: Any, lines: dict[str, list[Point]], marks: Sequence[PlotMark]) -> tuple[list[Any], list[PlotMark]]:
+def _draw_bars(
+    axes: Any, lines: dict[str, list[Point]], marks: Sequence[PlotMark], legend: Legend
+) -> tuple[list[Any], list[PlotMark]]:
     """Draw a group of bars for each bin. Returns the handles for the legend, and the marks moved to their bars."""
     bins = list(dict.fromkeys(str(point.x) for points in lines.values() for point in points))
     width = _BARS_WIDTH / len(lines)
     shifts = {label: (number - (len(lines) - 1) / 2) * width for number, label in enumerate(lines)}
     handles = []
-    for (label, points), colour in zip(lines.items(), itertools.cycle(COLOURS), strict=False):
+    for label, points in lines.items():
+        _, colour, style = legend.looks[label]
+        # Pale, so that the black marks and intervals show on a bar of any colour.
+        look = {"facecolor": f"{colour}70", "edgecolor": colour, "hatch": _HATCHES[style % len(_HATCHES)]}
         xs, ys, halves, _ = zip(*points, strict=True)
         places = [bins.index(x) + shifts[label] for x in xs]
-        handles.append(axes.bar(places, ys, width, yerr=halves, color=colour, error_kw={"linewidth": 0.8}))
+        handles.append(axes.bar(places, ys, width, yerr=halves, linewidth=0.5, error_kw={"linewidth": 0.8}, **look))
     axes.set_xticks(range(len(bins)), bins, rotation=45, horizontalalignment="right")
     shown = (mark for mark in marks if mark.x in bins and mark.line in shifts)
     return handles, [mark._replace(x=bins.index(str(mark.x)) + shifts[mark.line]) for mark in shown]
 
 
-def _draw_marks(axes: Any, marks: Sequence[PlotMark], lines: Collection[str]) -> list[Any]:
+def _draw_marks(axes: Any, marks: Sequence[PlotMark], lines: Mapping[str, looks.Look]) -> list[Any]:
     """Draw each mark in the colour of its line, or else in black. Returns one for each label, for the legend."""
-    colours = dict(zip(lines, itertools.cycle(COLOURS), strict=False))
+    colours = [each.colour for each in lines.values()]
     look = {"markersize": 11, "fillstyle": "none", "markeredgewidth": 0.9, "linestyle": "none"}
     for mark in marks:
-        axes.plot([mark.x], [mark.y], marker=mark.marker, color=colours.get(mark.line, "black"), **look)
+        _, colour, style = lines.get(mark.line, ("", "black", 0))
+        axes.plot([mark.x], [mark.y], marker=mark.marker, color=colour, **look)
+        if colours.count(colour) > 1:  # The line's marker tells which of them is meant.
+            axes.plot(
+                [mark.x], [mark.y], marker=_POINTS[style % len(_POINTS)], color=colour, **look | {"markersize": 3.5}
+            )
     markers = {mark.label: mark.marker for mark in marks}
     return [axes.plot([], [], marker=marker, color="black", **look)[0] for marker in markers.values()]
 
 
 def _draw_axes(axes: Any, plot: Plot, xs: Sequence[float | str], ys: Sequence[float]) -> None:
-    from matplotlib.ticker import LogFormatter  # noqa: PLC0415 - see `image`
+    from matplotlib.ticker import LogLocator, NullFormatter  # noqa: PLC0415 - see `image`
 
-    metric = plot.label or plot.metric
+    metric = plot.label or (looks.axis_name(plot.metric) if plot.scale == 1 else plot.metric)
     cdf = plot.kind == "cdf"
-    axes.set_xlabel(plot.x_label or (plot.x.replace("_", " ") if plot.x else metric))
+    axes.set_xlabel(plot.x_label or (looks.axis_name(plot.x) if plot.x else metric))
     counted = plot.bins[0].partition(" ")[0] if plot.bins else "cumulative share"
     axes.set_ylabel(plot.y_label or (metric if plot.x else counted))
     axes.grid(visible=True, alpha=0.3)
@@ -325,7 +433,9 @@ def _draw_axes(axes: Any, plot: Plot, xs: Sequence[float | str], ys: Sequence[fl
         numbers = [float(value) for value in values]
         if min(numbers, default=1) > 0:
             scale("log")
-            axis.set_minor_formatter(LogFormatter())
+            if max(numbers, default=1) < _FEW_DECADES * min(numbers, default=1):
+                axis.set_major_locator(LogLocator(subs=(1, 2, 5)))
+            axis.set_minor_formatter(NullFormatter())
         else:  # A logarithmic axis would drop zeros, so it is linear up to the first power of ten in use.
             linear = 10 ** floor(log10(min((abs(each) for each in numbers if each), default=1)))
             scale("symlog", linthresh=linear)
@@ -336,15 +446,22 @@ def _draw_axes(axes: Any, plot: Plot, xs: Sequence[float | str], ys: Sequence[fl
         axes.set_xticks([], minor=True)
     elif all(isinstance(x, int) for x in xs):
         axes.locator_params(axis="x", integer=True)
+    elif plot.x and isinstance(xs[0], str):
+        axes.set_xticks(xs, [textwrap.fill(looks.system_name(str(x)), _TICK_LETTERS) for x in xs])
 
 
-def _picture(plot: Plot, lines: dict[str, list[Point]], marks: list[PlotMark], missing: tuple[str, ...]) -> Picture:
-    uri = "data:image/svg+xml;base64," + base64.b64encode(image(plot, lines, marks, "svg", paper=False)).decode()
+def _picture(
+    plot: Plot, lines: dict[str, list[Point]], marks: list[PlotMark], legend: Legend, summary: Summary
+) -> Picture:
+    uri = (
+        "data:image/svg+xml;base64," + base64.b64encode(image(plot, lines, marks, "svg", legend, paper=False)).decode()
+    )
     shown = [
-        f"{label or 'measured'}: " + ", ".join(f"{point.x} → {point.y:.3g}" for point in line)
+        f"{legend.looks[label].text or 'measured'}: " + ", ".join(f"{point.x} → {point.y:.3g}" for point in line)
         for label, line in lines.items()
     ]
     shown += [f"{mark.label}, {mark.line or mark.answer}: {mark.x} → {mark.y:.3g}" for mark in marks]
     printed = tuple(dict.fromkeys(each.answer for each in marks if not each.is_ours))
     derived = tuple(dict.fromkeys(each.answer for each in marks if each.is_ours))
-    return Picture(plot.figure, plot.title, uri, "; ".join(shown), printed, missing, derived)
+    seeds = tuple(sorted({point.seeds for line in lines.values() for point in line}))
+    return Picture(plot.figure, plot.title, uri, "; ".join([*shown, *legend.notes]), printed, summary, seeds, derived)

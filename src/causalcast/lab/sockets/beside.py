@@ -3,12 +3,17 @@
 from __future__ import annotations
 
 from statistics import fmean
+from typing import Final
 
 import msgspec
 
 from causalcast.lab.experiment import QUANTILES, Scalar
 from causalcast.lab.histogram import reading_order
+from causalcast.lab.metrics import LATENESS
 from causalcast.lab.sweeps.summary import USUAL, Summary, SummaryCell, place_of
+
+OVERLOADED_SECONDS: Final = 0.005
+"""If more than a tenth of the members' timers came later than this, the machine was too busy to measure latency."""
 
 
 class Beside(msgspec.Struct, frozen=True):
@@ -19,6 +24,18 @@ class Beside(msgspec.Struct, frozen=True):
     statistic: str
     simulator: float | None
     sockets: float | None
+
+
+def overload(real: Summary) -> str:
+    """Return a warning if a machine was too busy in some runs on sockets, and otherwise nothing."""
+    found = (each for cell in real.cells for each in cell.measured.get(LATENESS.name, {}).get("value", ()))
+    late_ns = [each for each in found if isinstance(each, int | float) and each > OVERLOADED_SECONDS * 1e9]
+    if not late_ns:
+        return ""
+    return (
+        f"A machine was busy in {len(late_ns)} of the runs, and members waited {max(late_ns) / 1e6:.0f} ms or more for "
+        "a core: the latency on sockets is too high. Repeat them with another --out, on more or idle cores."
+    )
 
 
 def beside(simulated: Summary, real: Summary) -> list[Beside]:

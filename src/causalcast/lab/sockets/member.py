@@ -53,6 +53,8 @@ class MemberLog(NamedTuple):
     calls: list[Call]
     seconds: float
     """The CPU time of its process."""
+    late_ns: Sequence[int] = ()
+    """How late each timer of its workload came."""
 
 
 class SocketLog(Probe):
@@ -162,6 +164,7 @@ class SocketMember(ChildMember):
         self._zero_ns = 0
         self._active_ns = 0
         self._planned = 0
+        self._late_ns: list[int] = []
         self._failure: BaseException | None = None
         asyncio.get_running_loop().set_exception_handler(self._fail)
         logging.getLogger("causalcast").setLevel(logging.CRITICAL)
@@ -207,7 +210,7 @@ class SocketMember(ChildMember):
         self._write_log()
 
     def _write_log(self) -> None:
-        self._file.write_bytes(dumps(MemberLog(self._log.calls, time.process_time()), self._stack))
+        self._file.write_bytes(dumps(MemberLog(self._log.calls, time.process_time(), self._late_ns), self._stack))
 
     def _crash(self) -> None:
         """End at once: nothing that waits in this process or its relay is sent, and no peer is told."""
@@ -261,10 +264,12 @@ class SocketMember(ChildMember):
 
     def call_after(self, delay_ns: int, call: Callable[[], None]) -> None:
         """Run `call` after `delay_ns`."""
+        due_ns = time.monotonic_ns() + delay_ns
 
         def due() -> None:
             self._planned -= 1
             self._active_ns = time.monotonic_ns()
+            self._late_ns.append(self._active_ns - due_ns)
             call()
 
         self._planned += 1

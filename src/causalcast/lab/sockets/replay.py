@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from causalcast.lab.errors import MeasurementError
-from causalcast.lab.metrics import CALCULATIONS, CLOCK_ERROR, ENDED, arguments, probe
+from causalcast.lab.metrics import CALCULATIONS, CLOCK_ERROR, ENDED, LATENESS, arguments, probe
 from causalcast.lab.metrics.base import checked
 from causalcast.lab.sockets import member
 from causalcast.lab.sweeps import records, task
@@ -53,6 +53,8 @@ def replay(
     errors = {report.task: report.clock.error_ns for report in reports}
     own: dict[str, Measured] = {name: CALCULATIONS[name](**arguments(name, run.parameters)) for name in run.calculate}
     own |= {ENDED.name: view.ended, CLOCK_ERROR.name: float(sum(sorted(errors.values())[-2:]))}
+    late_ns = sorted(each for log in logs for each in log.late_ns)
+    own[LATENESS.name] = float(late_ns[len(late_ns) * 9 // 10]) if late_ns else None
     by_probe = {"": own} | {mark: checked(each) for mark, each in probes.items()}
     seconds = sum(log.seconds for log in logs)
     return records.RunRecord(run.key, run.parameters, run.seed, records.chosen(by_probe, probes), seconds, by_probe)

@@ -75,6 +75,12 @@ class SweepIndex(msgspec.Struct, frozen=True):
     """Each run that has failed, and why."""
     is_stale: bool = False
     """Whether a later sweep has found the experiment or its code changed."""
+    other_plots: tuple[Plot, ...] = ()
+    """The experiment's plots that are not in `plots`. Only the rows of its probes can give them."""
+    judges_order: bool = False
+    """Whether the experiment names the probe `order`."""
+    stacks: tuple[str, ...] = ()
+    """The values of the parameter `stack` that `--with` has added."""
 
 
 class Committed(NamedTuple):

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 import msgspec
 
 from causalcast.lab.errors import ExperimentInvalidError
-from causalcast.lab.experiment import current_names, rooted
+from causalcast.lab.experiment import current_names, rooted_stack
 from causalcast.lab.metrics import MetricOptionsError, arguments, probe, probe_class
 from causalcast.lab.metrics.base import is_timed
 from causalcast.lab.model.aliases import current_name
@@ -242,8 +242,7 @@ def input_files(experiment: Experiment, file: str) -> dict[Path, bytes]:
 def _with_files(run: dict[str, Any], folder: Path, names: Sequence[str]) -> dict[str, Any]:
     """The table `run` with the content of the files that it names, which lie relative to `folder`."""
     if isinstance(run.get("stack"), str):
-        name = split(run["stack"])[0]
-        run["stack"] = rooted(name, folder) + run["stack"].removeprefix(name)
+        run["stack"] = rooted_stack(run["stack"], folder)
     if isinstance(run.get("overlay"), str):
         run["overlay"] = parse_overlay(run["overlay"], folder)
     if isinstance(run.get("faults"), list):

@@ -13,7 +13,7 @@ from causalcast.extras import require
 from causalcast.lab.errors import ResultsUnusableError
 from causalcast.lab.experiment import Experiment, Scalar
 from causalcast.lab.histogram import Histogram
-from causalcast.lab.metrics import CLOCK_ERROR, metrics_of
+from causalcast.lab.metrics import CLOCK_ERROR, LATENESS, metrics_of
 from causalcast.lab.model.aliases import current_name, first_name
 
 if TYPE_CHECKING:
@@ -102,10 +102,10 @@ def statistics_of(
 ) -> Iterator[tuple[str, Number]]:
     """Yield the statistics that a summary keeps of one metric of one run. `asked` is `Experiment.statistics`.
 
-    With `everything`, or if nothing is asked, the usual statistics are there too. The clocks' error always is.
+    With `everything`, or if nothing is asked, the usual statistics are there too. The errors of sockets always are.
     """
     statistics = set(asked.get(metric, ()))
-    if measured is not None and (everything or not asked or metric == CLOCK_ERROR.name):
+    if measured is not None and (everything or not asked or metric in {CLOCK_ERROR.name, LATENESS.name}):
         statistics.update(USUAL if isinstance(measured, Histogram) else ("value",))
     for statistic in statistics:
         yield statistic, _number(measured, statistic)
