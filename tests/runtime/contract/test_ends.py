@@ -205,3 +205,31 @@ async def test_with_redeliver_all_that_is_not_done_comes_again_in_order(scene):
         assert got(events) == [2, 3, 4]
         assert [each.again for each in events if isinstance(each, Delivered)] == [True, True, not is_killed]
         assert {each.message.topic for each in events if isinstance(each, Delivered)} == {scene.topic}
+
+
+async def answer_a_member_that_dies(scene):
+    """`r.b` sends 0, which cannot reach `r` directly, and dies. `r.a` answers with 1. Returns `r` and `r.a`."""
+    root, leaver, origin = await scene.start_all()
+    scene.network.cut("r.b", "r")
+    await scene.send(origin, [0])
+    await next_message(leaver)
+    await scene.kill("r.b")
+    scene.network.reset("r.a", "r.b")
+    await scene.send(leaver, [1])
+    return root, leaver
+
+
+@promise("replicated")
+async def test_a_leaver_stays_until_a_member_that_does_not_read_has_the_causes_of_its_messages(scene):
+    root, leaver = await answer_a_member_that_dies(scene)
+    await leaver.leave()
+    (heard,) = scene.read(root)
+    await until(lambda: got(heard) == [0, 1])
+
+
+@promise("replicated")
+async def test_closing_without_a_journal_waits_for_those_causes_too(scene):
+    root, leaver = await answer_a_member_that_dies(scene)
+    (heard,) = scene.read(root)
+    await leaver.close()
+    await until(lambda: got(heard) == [0, 1])

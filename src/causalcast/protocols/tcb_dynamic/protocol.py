@@ -320,6 +320,10 @@ class DynamicProtocol:
         """The `lag` of each member that has one."""
         return self._ledger.lags()
 
+    def unacknowledged_dots(self, name: ProcessId, without: Collection[ProcessId]) -> dict[str, int]:
+        """See `DotLedger.unacknowledged_dots`."""
+        return self._ledger.unacknowledged_dots(name, without)
+
     def lacking(self, name: ProcessId) -> dict[ProcessId, tuple[int, int]]:
         """By origin whose messages `name` may lack: the count that it is known to have, and that of this process."""
         return self._ledger.lacking(name)

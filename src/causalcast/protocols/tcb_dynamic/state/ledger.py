@@ -22,7 +22,7 @@ from causalcast.protocols.tcb_dynamic.state.graph import DotGraph, index_of
 from causalcast.protocols.tcb_dynamic.state.phantoms import Phantoms
 from causalcast.protocols.tcb_dynamic.state.vectors import Vectors
 from causalcast.protocols.tcb_dynamic.wire.digests import UNKNOWN, DigestHistory
-from causalcast.protocols.tcb_dynamic.wire.messages import DotNode, DottedMessage, columns_of
+from causalcast.protocols.tcb_dynamic.wire.messages import DotNode, DottedMessage, columns_of, member_of
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Iterator, Mapping
@@ -255,6 +255,12 @@ class DotLedger:
         counts = () if past is None else zip(self.vectors.view.names, self.vectors.messages(past), strict=True)
         taken = self.taken
         return {origin: (count, taken[origin]) for origin, count in counts if count < taken[origin] and origin != name}
+
+    def unacknowledged_dots(self, name: ProcessId, without: Collection[ProcessId]) -> dict[str, int]:
+        """By column, the last dot taken here if `name` is not known to have it. The origins `without` are left out."""
+        heard = self.vectors.by_column(self.vectors.heard.get(name))
+        columns = (column for column in heard if member_of(column) not in without)
+        return {column: self.taken[column] for column in columns if heard[column] < self.taken[column]}
 
     def progress(self, name: ProcessId) -> int:
         """How many messages of other members the member `name` is known to have taken."""
