@@ -6,7 +6,7 @@ its server. CPU time counts from when all are connected until every member has d
 causalcast, has seen every message become stable; waiting for the disk is no CPU time and not in it. Members of `tcb`
 are fixed, those of `tcb-dynamic` have all joined before; both without and with a journal. Two more kinds keep the
 application's effects: one says `done` after each event, one writes a row of `state` for each message, among 1,000 keys.
-The last column compares a kind with that of `BASES`. The tables:
+The last column compares a kind with plain `tcb-dynamic`. The tables:
 
 * `delivery`: members that send in bursts.
 * `delivery_one_a_turn`: members that give way to the event loop after each message. The writes of a group coalesce for
@@ -50,8 +50,6 @@ DYNAMIC_JOURNAL = "tcb-dynamic, journal"
 DONE = "tcb-dynamic, journal, done"
 STATE = "tcb-dynamic, journal, state"
 KEYS = [f"key {number}" for number in range(1_000)]
-BASES = {DYNAMIC: "none", DYNAMIC_JOURNAL: "interval", DONE: DYNAMIC_JOURNAL, STATE: DYNAMIC_JOURNAL}
-"""The kind that each of these replaces or extends."""
 KINDS = {
     NATS: "nats-py with its server",
     "none": "tcb",
@@ -97,7 +95,7 @@ class Replica:
 def member_of(index: int, size: int, known: list[int], kind: str, folder: str, replica: Replica) -> Group:
     """The member `index`, before it is entered; those that are larger listen at the ports `known`."""
     names = [f"m{number}" for number in range(size)]
-    if kind in BASES:
+    if kind.startswith(DYNAMIC):
         return causalcast.open(
             names[index],
             listen="127.0.0.1:0",
@@ -236,7 +234,7 @@ def costs(load: Load, rounds: int, kinds: Sequence[str] = tuple(KINDS)) -> list[
     cases = []
     for kind, values in spent.items():
         figures = {"members": load.members, "messages": total, "us_per_delivery": median(values)}
-        compared = {"ratio_to_nats": NATS, "ratio_to_base": BASES.get(kind)}
+        compared = {"ratio_to_nats": NATS, "ratio_to_plain": DYNAMIC}
         for column, other in compared.items():
             if other in spent:
                 figures[column] = median(map(truediv, values, spent[other]))

@@ -56,8 +56,8 @@ BURST = 1_000
 PACED, PACE_S = 50, 0.1
 LOAD_S = 3.0
 MIXING_S = 135.0
-OVERLAY_IDLE_S, IDLE_S = 40.0, 4.0
-"""Two periods of the probes of overlays, and of the heartbeats of other stacks."""
+IDLE_S = 4.0
+"""Two periods of the heartbeats of `MESHES`. The others idle for `RESTING_S`, the period of a tree's heartbeats."""
 PATIENCE_S = 120.0
 PAYLOAD = struct.Struct("!dII84x")
 """When it was sent, by which member, and its number there."""
@@ -231,19 +231,16 @@ def rest(clusters: Sequence[Cluster], seconds: float, figure: str) -> None:
 
 
 def measure(wanted: Sequence[tuple[str, int]]) -> list[Case]:
-    """The figures of each stack and size. Overlays come to rest side by side; all load is measured in turn."""
+    """The figures of each stack and size. Overlays and trees rest side by side; all load is measured in turn."""
     with ExitStack() as ending:
-        clusters = {
-            each: ending.enter_context(closing(Cluster(*each))) for each in wanted if STACKS[each[0]].session_links
-        }
-        overlays = list(clusters.values())
-        time.sleep(MIXING_S if overlays else 0)
-        rest(overlays, OVERLAY_IDLE_S, "idle_%_of_a_core")
+        clusters = {each: ending.enter_context(closing(Cluster(*each))) for each in wanted if each[0] in SPARSE}
+        time.sleep(MIXING_S if any(STACKS[stack].session_links for stack, _ in clusters) else IDLE_S)
+        rest(list(clusters.values()), RESTING_S, "idle_%_of_a_core")
         for each in (*clusters, *(each for each in wanted if each not in clusters)):
             if each not in clusters:
                 clusters[each] = ending.enter_context(closing(Cluster(*each)))
                 time.sleep(IDLE_S / 2)
-                rest([clusters[each]], RESTING_S if each[0] == "locamu" else IDLE_S, "idle_%_of_a_core")
+                rest([clusters[each]], IDLE_S, "idle_%_of_a_core")
             clusters[each].load()
             clusters[each].close()
     return [clusters[each].case for each in wanted]

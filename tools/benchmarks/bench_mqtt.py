@@ -1,9 +1,9 @@
 """`causalcast node --mqtt` beside Mosquitto, with paho's clients and QoS 1. It needs Linux and Debian's mosquitto.
 
 *Bursts.* One publisher sends 100 bytes at a time through one broker, the hub, to two subscribers, while 1,000 idle
-clients are connected. Each client that works is a process. The figure is the CPU time of all four processes for a
-delivery, and the least of several rounds. Our node has a journal, and syncs before it acknowledges. Mosquitto has
-`persistence true`, which saves every 30 minutes, and `max_queued_messages 100000`.
+clients are connected. Each client that works is a process. The figures are the CPU time of a delivery in the broker,
+and in all four processes, as medians of several rounds. Our node syncs its journal before it acknowledges. Mosquitto
+has `persistence true`, which saves every 30 minutes, and `max_queued_messages 100000`.
 
 *A killed hub.* A client at one site publishes to a client at another, and halfway the hub between them gets SIGKILL.
 It is started again two seconds later. Mosquitto's sites are bridges with `topic # both 1` and `restart_timeout 1`, and
@@ -22,6 +22,7 @@ import resource
 import sys
 import tempfile
 from pathlib import Path
+from statistics import median
 from typing import Final
 
 from paho.mqtt.client import Client
@@ -91,7 +92,7 @@ async def bursts(brokers: dict[str, BrokerChild], folder: Path, messages: int, r
             await asyncio.sleep(1.5)  # for the save that follows
             used = [(_cpu_us(each) - then) / (2 * messages) for each, then in zip(processes, before, strict=True)]
             found[name].append([sum(used), used[0]])
-    return {name: min(each) for name, each in found.items()}
+    return {name: [*map(median, zip(*each, strict=True))] for name, each in found.items()}
 
 
 async def lost_at_a_kill(hub: BrokerChild, first: BrokerChild, second: BrokerChild) -> int:
@@ -138,7 +139,12 @@ async def measure(folder: Path, messages: int, rounds: int) -> list[Case]:
     trees = {"Mosquitto": [hub, *bridges], "causalcast": [root, *sites]}
     cases = []
     for name, (total, own) in costs.items():
-        figures = {"us_per_delivery": total, "broker_us": own, "ratio_to_mosquitto": total / costs["Mosquitto"][0]}
+        figures = {
+            "broker_us": own,
+            "broker_over_mosquitto": own / costs["Mosquitto"][1],
+            "with_clients_us": total,
+            "ratio_to_mosquitto": total / costs["Mosquitto"][0],
+        }
         cases.append(Case(name, figures | {"lost_at_a_kill": await lost_at_a_kill(*trees[name])}))
     return cases
 

@@ -1,19 +1,24 @@
-"""Overlays and topics beside what their users would take instead: the CPU, bytes and latency of a delivery.
+"""The five systems beside what their users would take instead: the CPU, bytes and latency of a delivery.
 
 | Comparison | Systems | Peers | Group |
 |---|---|---|---|
+| `mesh` | `tcb-dynamic`, also with a journal | NATS | four members, each a process, which all send |
 | `overlays` | `pc`, `cptcast` | hashicorp/memberlist | thirty members in one process, which all send |
 | `topics` | `vcube-ps`, `locamu` | NATS, Mosquitto at QoS 0 | a publisher, two subscribers and a hub, each a process |
 
-Payloads have 100 bytes, and come in bursts or at 20 a second. The systems of a comparison take turns, and the figures
-are medians of the rounds. CPU time is that of all processes of a system, servers included, until its acknowledgements
-have ended. What it spends while idle is taken off, as are its idle bytes. Bytes include the headers of TCP/IP.
+Payloads have 100 bytes, and come in bursts, at 20 a second, or at one a second. The figures are medians of the rounds.
+In bursts the systems take turns. At the low rates they run at once and send at different moments, so that all meet the
+same machine. The last release runs beside TCB, VCube-PS and LoCaMu.
+
+CPU time is that of all processes of a system, servers included: all that they spend during the load, and what they
+spend above idling until their acknowledgements have ended. Bytes are counted in the same way, with the headers of
+TCP/IP. The `net` figures leave out all idle CPU. A journal has the default durability.
 
 A message that is lost, repeated or out of its sender's order ends the run. Only memberlist promises neither order nor
 arrival, so its losses are counted. It also gossips on a timer, so read its CPU together with its latency.
 
 It needs Linux. Each system gets a network namespace, which needs root. Without one, bytes are not counted.
-A peer whose toolchain or server is missing is skipped. `bench_delivery` and `bench_quiet` set TCB beside NATS.
+A peer whose toolchain or server is missing is skipped.
 """
 
 from __future__ import annotations
@@ -24,7 +29,7 @@ import sys
 import tempfile
 import time
 from collections import defaultdict
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, nullcontext
 from pathlib import Path
 from statistics import median
 from typing import Final, NamedTuple
@@ -39,9 +44,12 @@ from benchmarks.peers.programs import (
 from benchmarks.report import Case, write
 from harness.ports import free_address
 from harness.processes import Child, RunError
+from harness.releases import LAST_RELEASE, environment_of
 
 PATIENCE_S: Final = 120.0
-IDLE_S: Final = 4.0
+IDLE_S: Final = 10.0
+OLDER: Final = f" of {LAST_RELEASE}"
+"""The end of the name of a system that runs the last release."""
 
 
 class PacedLoad(NamedTuple):
@@ -52,7 +60,8 @@ class PacedLoad(NamedTuple):
     pause_s: float
 
 
-STEADY: Final = PacedLoad(1, 60, 0.05)
+STEADY: Final = PacedLoad(1, 120, 0.05)
+SLOW: Final = PacedLoad(1, 6, 1)
 
 
 class Comparison(NamedTuple):
@@ -66,12 +75,22 @@ class Comparison(NamedTuple):
     bursts: PacedLoad
     tail_s: float
     """How long after the last delivery the systems still work on a load."""
+    has_hub: bool = False
+    """Whether the last member only relays. A peer's server then takes its place."""
     in_one_process: bool = False
     mixing_s: float = 0
     """How long the members exchange neighbours after their start."""
 
 
 COMPARISONS: Final = {
+    "mesh": Comparison(
+        ("nats", "tcb-dynamic", "tcb-dynamic, journal", "tcb-dynamic" + OLDER),
+        4,
+        4,
+        range(4),
+        PacedLoad(20_000, 1, 0),
+        1,
+    ),
     "overlays": Comparison(
         ("memberlist", "pc", "cptcast"),
         30,
@@ -83,12 +102,13 @@ COMPARISONS: Final = {
         mixing_s=135,
     ),
     "topics": Comparison(
-        ("nats", "mosquitto", "vcube-ps", "locamu", "locamu(routed=true)"),
+        ("nats", "mosquitto", "vcube-ps", "locamu", "locamu(routed=true)", "vcube-ps" + OLDER, "locamu" + OLDER),
         4,
         1,
         range(1, 3),
         PacedLoad(20_000, 1, 0),
         3,
+        has_hub=True,
     ),
 }
 
@@ -101,8 +121,15 @@ class MeasuredSystem:
         self.name = name
         self._comparison = comparison
         self._addresses = [free_address() for _ in range(comparison.members)]
-        self._server = server_command(name, self._addresses[-1])
-        self._command = member_command(name)
+        address = self._addresses[-1] if comparison.has_hub else free_address()
+        self._server = server_command(name, address)
+        if self._server and not comparison.has_hub:
+            self._addresses.append(address)
+        self._command = member_command(name.removesuffix(OLDER))
+        try:
+            self._environment = environment_of(LAST_RELEASE) if name.endswith(OLDER) else None
+        except RunError as error:
+            raise UnavailableError(str(error)) from None
         self._members: dict[Child, range] = {}
         self._pids: list[int] = []
         self._is_isolated = False
@@ -113,7 +140,7 @@ class MeasuredSystem:
     async def start(self, exits: AsyncExitStack, logs: Path) -> None:
         """Start all processes, and wait until they are ready. Raises `UnavailableError` and `RunError`."""
         self._is_isolated = enter_new_network()
-        members = self._comparison.members
+        members = len(self._addresses)
         if self._server:
             members -= 1
             server = await exits.enter_async_context(Child(f"{self.name} server", self._server, logs))
@@ -126,7 +153,9 @@ class MeasuredSystem:
         for first in reversed(range(0, members, share)):
             places = range(first, first + share)
             line = [*self._command, str(first), str(places[-1]), str(self._comparison.senders), *self._addresses]
-            child = await exits.enter_async_context(Child(f"{self.name} {first}", line, logs))
+            child = Child(f"{self.name} {first}", line, logs, cwd=logs)
+            child.environment = self._environment
+            await exits.enter_async_context(child)
             self._members[child] = places
             self._pids.append(child.pid)
             await self._answer(child)
@@ -155,31 +184,38 @@ class MeasuredSystem:
         cpu_s_after, size_after = self._used()
         self._idle = ((cpu_s_after - cpu_s) / IDLE_S, (size_after - size) / IDLE_S)
 
-    async def measure(self, load: PacedLoad) -> dict[str, float]:
-        """Run one load, and return its figures. Raises `RunError` if the deliveries are not the promised ones."""
+    async def measure(self, load: PacedLoad, turn: asyncio.Lock | None = None) -> dict[str, float]:
+        """Run one load, and return its figures. `turn` is held until the last delivery.
+
+        Raises `RunError` if the deliveries are not the promised ones.
+        """
         comparison = self._comparison
         numbers = range(self._sent, self._sent + load.burst * load.rounds)
         self._sent = numbers.stop
         due = {place: [n for n in numbers if n % comparison.senders != place] for place in comparison.receivers}
-        began = time.monotonic()
-        before = self._used()
-        pacing = f"{load.burst} {load.rounds} {round(load.pause_s * 1e9)} {time.time_ns() + 50_000_000}"
-        for child, places in self._members.items():
-            child.tell(f"{numbers.start} {pacing} {sum(len(due.get(place, ())) for place in places)}")
-        for child in self._members:
-            await self._answer(child)
+        async with turn or nullcontext():
+            began = time.monotonic()
+            before = self._used()
+            pacing = f"{load.burst} {load.rounds} {round(load.pause_s * 1e9)} {time.time_ns() + 50_000_000}"
+            for child, places in self._members.items():
+                child.tell(f"{numbers.start} {pacing} {sum(len(due.get(place, ())) for place in places)}")
+            for child in self._members:
+                await self._answer(child)
+        load_s = load.rounds * load.pause_s or time.monotonic() - began
         await asyncio.sleep(comparison.tail_s)
-        seconds = time.monotonic() - began
+        tail_s = time.monotonic() - began - load_s
         cpu_s, size = (
-            new - old - idle * seconds for new, old, idle in zip(self._used(), before, self._idle, strict=True)
+            new - old - idle * tail_s for new, old, idle in zip(self._used(), before, self._idle, strict=True)
         )
-        words = [int(word) for report in await self._ask_all() for word in report.split()]
+        async with turn or nullcontext():
+            words = [int(word) for report in await self._ask_all() for word in report.split()]
         arrived = defaultdict(list)
         for place, number in zip(words[::3], words[1::3], strict=True):
             arrived[place].append(number)
         lost = count_lost(self.name, due, arrived, comparison.senders)
         latencies = words[2::3]
         figures = {"cpu_us": cpu_s / len(latencies) * 1e6, "median_ms": median(latencies) / 1e6, "lost": lost}
+        figures["net_cpu_us"] = (cpu_s - self._idle[0] * load_s) / len(latencies) * 1e6
         return figures | {"bytes": size / len(latencies)} if self._is_isolated else figures
 
 
@@ -217,19 +253,29 @@ async def compare(
         # The first messages shape the tree of CPTCast, and warm all caches.
         await asyncio.gather(*(system.measure(PacedLoad(1, 4, 0.6)) for system in running))
         await asyncio.gather(*(system.rest() for system in running))
-        cases = [Case(system.name, {}) for system in running]
-        for label, load in (("burst", comparison.bursts), ("steady", STEADY)):
-            runs = [{system.name: await system.measure(load) for system in running} for _ in range(rounds)]
-            for case in cases:
-                figures = _summary(case.name, comparison.systems[0], runs)
-                case.figures.update((f"{label}_{column}", figure) for column, figure in figures.items())
+        cases = []
+        for label, load in (("bursts", comparison.bursts), ("20 a second", STEADY), ("1 a second", SLOW)):
+            runs = [await _round(running, load) for _ in range(rounds)]
+            cases += [Case(f"{label}: {name}", _summary(name, comparison.systems[0], runs)) for name in runs[0]]
         return cases
+
+
+async def _round(systems: list[MeasuredSystem], load: PacedLoad) -> dict[str, dict[str, float]]:
+    """Give each system the load once, and return their figures by name."""
+    turn = asyncio.Lock() if load.burst > 1 else None
+
+    async def measure(position: int, system: MeasuredSystem) -> tuple[str, dict[str, float]]:
+        await asyncio.sleep(position * load.pause_s / len(systems))
+        return system.name, await system.measure(load, turn)
+
+    return dict(await asyncio.gather(*(measure(*each) for each in enumerate(systems))))
 
 
 def _summary(system: str, peer: str, runs: list[dict[str, dict[str, float]]]) -> dict[str, float]:
     figures = {column: median(run[system][column] for run in runs) for column in runs[0][system]}
     figures["lost"] = sum(run[system]["lost"] for run in runs)
     if peer in runs[0]:
+        figures["net_times_the_peer"] = median(run[system]["net_cpu_us"] / run[peer]["net_cpu_us"] for run in runs)
         ratios = (run[system]["cpu_us"] / run[peer]["cpu_us"] for run in runs)
         return {"cpu_us": figures["cpu_us"], "times_the_peer": median(ratios)} | figures
     return figures
@@ -241,25 +287,25 @@ def _skip(system: str, reason: UnavailableError) -> None:
 
 def main() -> None:
     """Measure and report."""
-    names = [name for comparison in COMPARISONS.values() for name in comparison.systems]
+    names = sorted({name for comparison in COMPARISONS.values() for name in comparison.systems})
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--comparisons", nargs="+", choices=COMPARISONS, default=COMPARISONS)
     parser.add_argument("--systems", nargs="+", choices=names, default=names)
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--mixing", type=float, metavar="SECONDS", help="wait less long for the overlays to settle")
     options = parser.parse_args()
     # All is built first, because a namespace reaches no package registry.
     built = defaultdict(list)
-    for comparison in COMPARISONS.values():
+    for title in options.comparisons:
+        comparison = COMPARISONS[title]
         for name in (name for name in comparison.systems if name in options.systems):
             try:
                 system = MeasuredSystem(name, comparison)
-                built[comparison].append(system)
+                built[title].append(system)
             except UnavailableError as error:
                 _skip(name, error)
-    cases = []
-    for comparison, systems in built.items():
-        cases += asyncio.run(compare(comparison, systems, options.rounds, options.mixing))
-    write("peers", cases)
+    for title, systems in built.items():
+        write(f"peers_{title}", asyncio.run(compare(COMPARISONS[title], systems, options.rounds, options.mixing)))
 
 
 if __name__ == "__main__":

@@ -159,15 +159,16 @@ def main() -> None:
     if options.only:
         print(json.dumps(_measure(options.members, options.loads, with_nats=options.only == "nats")))
         return
-    ours, last, theirs = (_measured(system, options.members) for system in ("this", "last", "nats"))
+    ours = _measured("this", options.members)
+    last = _measured("last", options.members, [ONE, IDLE])
+    theirs = _measured("nats", options.members, [ALL_AT_ONCE, ALL_SPREAD, ONE])
     cases = []
     delayed = _measured("delayed", options.members, [ONE])[ONE]
     rows = [(load, load, counts) for load, counts in ours.items()]
     for name, load, counts in (*rows, (f"{ONE}, ack_delay={ACK_DELAY_S}", ONE, delayed)):
-        figures = {
-            "percent_of_a_core": 100 * counts["cpu_s"] / (SECONDS + 1),
-            "ratio_to_last_release": counts["cpu_s"] / last[load]["cpu_s"],
-        }
+        figures = {"percent_of_a_core": 100 * counts["cpu_s"] / (SECONDS + 1)}
+        if load in last:
+            figures["ratio_to_last_release"] = counts["cpu_s"] / last[load]["cpu_s"]
         if deliveries := counts.get("deliveries"):
             assert deliveries == theirs[load]["deliveries"], "the machine is too busy: not all was delivered in time"
             figures["us_per_delivery"] = 1e6 * counts["cpu_s"] / deliveries

@@ -36,12 +36,8 @@ HEADINGS = {
     "us_per_delivery": "CPU for a delivery (µs)",
     "cpu_us_a_delivery": "CPU for a delivery (µs)",
     "ratio_to_nats": "Times NATS",
-    "burst_cpu_us": "In bursts (µs)",
-    "burst_times_the_peer": "Times the peer",
-    "steady_cpu_us": "At 20 a second (µs)",
-    "steady_times_the_peer": "Times the peer",
-    "steady_median_ms": "Median latency (ms)",
-    "steady_bytes": "Bytes",
+    "ratio_to_plain": "CPU, `tcb-dynamic` without a journal = 1",
+    "cpu_us": "CPU for a delivery (µs)",
     "idle_%_of_a_core": "Idle CPU (% of a core)",
     "messages_a_second": "Messages a second",
     "median_ms": "Median latency (ms)",
@@ -55,7 +51,9 @@ HEADINGS = {
     "contact_pause_ms": "Pause at the contact (ms)",
     "other_pause_ms": "Pause at the other member (ms)",
     # MQTT
-    "broker_us": "Of that, the broker (µs)",
+    "broker_us": "Broker's CPU for a delivery (µs)",
+    "broker_over_mosquitto": "Times Mosquitto",
+    "with_clients_us": "With the clients' CPU (µs)",
     "ratio_to_mosquitto": "Times Mosquitto",
     "lost_at_a_kill": "Lost when the hub is killed",
     # Homes
@@ -154,13 +152,18 @@ class Excerpt(NamedTuple):
 
 FOUR_MEMBERS = "4 members, 8,000 messages: "
 FIVE_SYSTEMS = "(?:tcb-dynamic|pc|cptcast|vcube-ps|locamu)"
+BESIDE_PEERS = Excerpt(r"(?!.* of \d).*", ("lost", "net_cpu_us", "net_times_the_peer"), "Load and system")
 SIMULATOR_DETAILS = ("events", "peak_bytes", "cpu_seconds")
 
 EXCERPTS = {
     "demo": Excerpt(heading="System"),
-    "peers": Excerpt(without=("burst_median_ms", "burst_bytes", "burst_lost", "steady_lost"), heading="System"),
-    "delivery": Excerpt(FOUR_MEMBERS + "(nats.*|tcb|tcb-dynamic.*)", ("members", "messages", "ratio_to_base")),
-    "delivery_one_a_turn": Excerpt(FOUR_MEMBERS + "(.*)", ("members", "messages")),
+    "peers_mesh": BESIDE_PEERS,
+    "peers_overlays": BESIDE_PEERS,
+    "peers_topics": BESIDE_PEERS,
+    "delivery": Excerpt(
+        FOUR_MEMBERS + "(tcb|tcb-dynamic, .*)", ("members", "messages", "us_per_delivery", "ratio_to_nats")
+    ),
+    "delivery_one_a_turn": Excerpt(FOUR_MEMBERS + "(.*)", ("members", "messages", "ratio_to_plain")),
     "quiet": Excerpt(without=("ratio_to_last_release", "writes_per_delivery")),
     "groups": Excerpt(rf"\d+ members, {FIVE_SYSTEMS}", ("connections", "cpu_us_a_delivery")),
     "absence": Excerpt(without=("longest_wait_ms",)),
@@ -216,12 +219,12 @@ class Figure(NamedTuple):
 
 
 HEADLINES = {
-    "TCB, four members, in bursts": Figure("delivery", "ratio_to_nats", FOUR_MEMBERS + "tcb-dynamic"),
-    "TCB, four fixed members, in bursts, each message on disk": Figure(
-        "delivery", "ratio_to_nats", FOUR_MEMBERS + "tcb, journal, every-message"
-    ),
-    "TCB, fifty members, one message a second for each sender": Figure("quiet", "ratio_to_nats", ".* sends?\\b.*"),
-    "LoCaMu, four nodes, 20 messages a second, without idle time": Figure("peers", "steady_times_the_peer", "locamu"),
+    "TCB, four members, in bursts": Figure("peers_mesh", "times_the_peer", "bursts: tcb-dynamic"),
+    "The same with a journal": Figure("peers_mesh", "times_the_peer", "bursts: tcb-dynamic, journal"),
+    "TCB, four members, 20 to 1 messages a second": Figure("peers_mesh", "times_the_peer", ".*second: tcb-dynamic"),
+    "TCB, fifty members, one message a second for each sender": Figure("quiet", "ratio_to_nats", "all .*|one sends"),
+    "VCube-PS, four members, 20 to 1 messages a second": Figure("peers_topics", "times_the_peer", ".*second: vcube-ps"),
+    "LoCaMu, four nodes, 20 to 1 messages a second": Figure("peers_topics", "times_the_peer", ".*second: locamu"),
 }
 """The README's figures about speed, by the case that each is from. All are ratios to the CPU time of NATS."""
 

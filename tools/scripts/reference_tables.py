@@ -167,7 +167,7 @@ def probes() -> str:
 def readme_figures(compared: PaperComparison) -> str:
     """The README's table of speed, and its paragraph on the works' claims."""
     rows = [(case, figure.text()) for case, figure in performance.HEADLINES.items()]
-    speed = table(("Case", "CPU time of a delivery, over NATS with its Python client"), rows)
+    speed = table(("Case", "Total CPU time, over NATS with its Python client"), rows)
     verdicts = Counter(claim.verdict for claim in claims(compared))
     return (
         f"{speed}\nWe [repeat the works' experiments](docs/research/reproduction.md). "

@@ -53,8 +53,8 @@ class Members:
         async def take(message: Any) -> None:
             self._arrived(place, message.data)
 
-        client = await nats.connect(f"nats://{self._addresses[-1]}", connect_timeout=60)
-        if place >= self._senders:
+        client = await nats.connect(f"nats://{self._addresses[-1]}", connect_timeout=60, no_echo=True)
+        if place >= self._senders or self._senders > 1:
             await client.subscribe(TOPIC, cb=take)
         await client.flush()
         return lambda payload: client.publish(TOPIC, payload)
@@ -89,7 +89,10 @@ class Members:
         way: dict[str, Any] = {"join": addresses[-1:] if place < len(addresses) - 1 else []}
         if self._system == "vcube-ps":
             way = {"peers": {name: at for name, at in zip(names, addresses, strict=True) if name != names[place]}}
-        group = causalcast.open(names[place], listen=addresses[place], stack=self._system, compression="never", **way)
+        stack = self._system.removesuffix(", journal")
+        if stack != self._system:
+            way["journal"] = f"{names[place]}.journal"
+        group = causalcast.open(names[place], listen=addresses[place], stack=stack, compression="never", **way)
         self._groups[place] = await group.__aenter__()
         self._readers.append(asyncio.create_task(self._read(place, group)))
         return lambda payload: group.broadcast(payload, self._topic)
@@ -104,7 +107,8 @@ class Members:
     async def get_ready(self) -> None:
         """Wait until the members can get every message."""
         for place, group in self._groups.items():
-            while self._system == "vcube-ps" and len(group.connected()) < len(self._addresses) - 1:
+            is_mesh = self._system.startswith(("vcube-ps", "tcb-dynamic"))
+            while is_mesh and len(group.connected()) < len(self._addresses) - 1:
                 await asyncio.sleep(0.1)
             # In VCube-PS only subscribers may publish.
             is_interested = place >= self._senders or self._system == "vcube-ps"
