@@ -68,3 +68,9 @@ def test_the_authors_file_gives_the_bundled_results_and_the_printed_saving(tmp_p
     assert not summary.repeat(experiment, kept, found).different
     saved = 100 * (1 - statistics.fmean(each.measured["packets"] for each in records) / (32 * 31))
     assert saved == pytest.approx(7.36, rel=0.2)
+
+
+def test_a_file_of_0_5_that_extends_the_five_systems_has_the_cells_that_it_had():
+    cells = grid.cells(parse(b'extends = "five-systems"\nparameters = { nodes = 20 }', "mine.toml"))
+    assert len(cells) == 10
+    assert {(cell["nodes"], cell["payload_bytes"]) for cell in cells} == {(20, 100), (20, 100_000)}

@@ -308,7 +308,10 @@ def _extended(table: dict[str, Any], file: str) -> dict[str, Any]:
         raise ExperimentInvalidError(
             file, f"extends: no bundled experiment is called {name!r}; see `causalcast lab list`"
         )
-    base = tomllib.loads(EXPERIMENTS.joinpath(f"{name}.toml").read_text(encoding="utf-8"))
+    # An experiment that has got other parameters since its release keeps its released form for the files that use it.
+    released = EXPERIMENTS / "bases" / f"{name}.toml"
+    source = released if released.is_file() else EXPERIMENTS / f"{name}.toml"
+    base = tomllib.loads(source.read_text(encoding="utf-8"))
     if "extends" in base:
         raise ExperimentInvalidError(file, f"extends: {name!r} is no whole experiment; extend {base['extends']!r}")
     run = msgspec.convert(table.get("run", {}), dict[str, Any])
