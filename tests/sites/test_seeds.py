@@ -21,7 +21,11 @@ OF_THE_GATE = [
         dict.fromkeys([*RARE_PATHS, "large writes judged"], 1) | {"acknowledged writes": 200, "judged reads": 100},
     ),
     (draw(6), {"outages judged": 1, "acknowledged writes": 100, "judged reads": 100}),
-    (draw(15), {"backups restored": 1, "acknowledged writes": 100, "judged reads": 100}),
+    (
+        # Its sites refuse writes for most of the run, so the clients need more steps.
+        replace(draw(15), clients=tuple(replace(client, steps=200) for client in draw(15).clients)),
+        {"backups restored": 1, "acknowledged writes": 100, "judged reads": 100},
+    ),
 ]
 """Four plans, each with what it must have judged or reached beyond the counts below."""
 PLANS = sorted(Path(__file__).with_name("plans").glob("*.json"))

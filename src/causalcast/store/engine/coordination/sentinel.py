@@ -88,6 +88,11 @@ class Sentinel:
         """By the ID of a client, when this unfit site has first refused to answer it."""
         self._held: dict[bytes, tuple[int, float]] = {}
         """The names that this site has had: the ID of the last client from before each, and when it last had it."""
+        self._lost_unannounced: dict[bytes, int] = {}
+        """The names that this site has lost while its backlog had no room for an announcement, each with that ID.
+
+        The other sites may go on sending clients here. So the clients are closed once more when there is room.
+        """
         self._old_client = self._newer_client = 0
         """IDs of clients. The first connected at least `NOTICING_S` ago, and the second before `_looked`."""
         self._looked = -math.inf
@@ -192,6 +197,9 @@ class Sentinel:
             self._looked = now
             self._old_client = self._newer_client
             self._newer_client = next(reversed(clients), 0)
+        if self._lost_unannounced and self._sites.has_room():
+            self._held.update((name, (before, now)) for name, before in self._lost_unannounced.items())
+            self._lost_unannounced.clear()
         for name in {_ANY_NAME, ASKED_SITE, *self._site_names(), *self._held}:
             # Other sites may have named this one before it knew.
             before, had_at = self._held.get(name, (self._old_client, math.inf))
@@ -199,6 +207,8 @@ class Sentinel:
                 self._held[name] = before, now
             elif now - had_at >= MOVING_S:
                 del self._held[name]
+                if not self._sites.has_room():
+                    self._lost_unannounced.setdefault(name, before)
                 if self._used & _bit(name):
                     self._close_clients(clients, after=before)
 
