@@ -14,7 +14,8 @@ import asyncio
 import itertools
 from typing import TYPE_CHECKING
 
-from causalcast.runtime.limits import HANDOVER_POLL_S, HANDOVER_QUESTION_S
+from causalcast.runtime.limits import HANDOVER_QUESTION_S
+from causalcast.waiting import SLOW_POLL_S
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection
@@ -39,4 +40,4 @@ async def wait_for_handover(host: MemberCore, forks: ForkDetector, absent: Calla
             delivered = await forks.delivered_at(name, HANDOVER_QUESTION_S)
             if all(delivered.get(column, 0) >= counter for column, counter in lacking[name].items()):
                 return
-        await asyncio.sleep(HANDOVER_POLL_S)
+        await asyncio.sleep(SLOW_POLL_S)
