@@ -534,7 +534,20 @@ class RoutedLoCaMu(LoCaMu):
         super().timer(timer)
         self._index.prune(self.log)
         if not self._around.view.contact:
+            self._unname_the_vouched()
             for topic in [topic for topic, route in self.routes.topics.items() if route.phase and not route.subscribed]:
+                self._settle(topic)
+
+    def _unname_the_vouched(self) -> None:
+        """Treat a `Named` that came before its voucher's first report like one that came after it."""
+        if self.rules_of_0_5:
+            return
+        routes = self.routes
+        for topic, route in [(topic, route) for topic, route in routes.topics.items() if route.named]:
+            vouched = [child for child in route.named if self._voucher(child)]
+            for child in vouched:
+                routes.overdue[child] = max(route.named.pop(child), routes.overdue.get(child, 0))
+            if vouched:
                 self._settle(topic)
 
     # ------------------------------------------------------------------ a tree that changes
