@@ -50,7 +50,7 @@ def test_a_sweep_that_was_stopped_goes_on_with_what_is_missing_also_in_another_f
         if step.done:
             raise KeyboardInterrupt
 
-    limits(sweep, BATCH_SECONDS=0.0)
+    limits(sweep, BATCH_SECONDS=0.0, MOST_JOBS=2)  # a cluster would have a job for each of so few runs
     with pytest.raises(KeyboardInterrupt):
         plan.carry_out(spark, stop)
     with pytest.raises(ResultsUnusableError, match="no finished sweep"):
