@@ -221,10 +221,10 @@ class Figure(NamedTuple):
 HEADLINES = {
     "TCB, four members, in bursts": Figure("peers_mesh", "times_the_peer", "bursts: tcb-dynamic"),
     "The same with a journal": Figure("peers_mesh", "times_the_peer", "bursts: tcb-dynamic, journal"),
-    "TCB, four members, 20 to 1 messages a second": Figure("peers_mesh", "times_the_peer", ".*second: tcb-dynamic"),
-    "TCB, fifty members, one message a second for each sender": Figure("quiet", "ratio_to_nats", "all .*|one sends"),
-    "VCube-PS, four members, 20 to 1 messages a second": Figure("peers_topics", "times_the_peer", ".*second: vcube-ps"),
-    "LoCaMu, four nodes, 20 to 1 messages a second": Figure("peers_topics", "times_the_peer", ".*second: locamu"),
+    "TCB, four members, 20 down to 1 messages/s": Figure("peers_mesh", "times_the_peer", ".*second: tcb-dynamic"),
+    "TCB, fifty members, all or one sending once a second": Figure("quiet", "ratio_to_nats", "all .*|one sends"),
+    "VCube-PS, four members, 20 down to 1 messages/s": Figure("peers_topics", "times_the_peer", ".*second: vcube-ps"),
+    "LoCaMu, four nodes, 20 down to 1 messages/s": Figure("peers_topics", "times_the_peer", ".*second: locamu"),
 }
 """The README's figures about speed, by the case that each is from. All are ratios to the CPU time of NATS."""
 

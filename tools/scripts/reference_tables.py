@@ -167,11 +167,11 @@ def probes() -> str:
 def readme_figures(compared: PaperComparison) -> str:
     """The README's table of speed, and its paragraph on the works' claims."""
     rows = [(case, figure.text()) for case, figure in performance.HEADLINES.items()]
-    speed = table(("Case", "Total CPU time, over NATS with its Python client"), rows)
+    speed = table(("Case", "Total CPU time; the NATS broker with Python clients = 1"), rows)
     verdicts = Counter(claim.verdict for claim in claims(compared))
     return (
-        f"{speed}\nWe [repeat the works' experiments](docs/research/reproduction.md). "
-        f"Of {verdicts.total()} claims that a language model drew from the works, {verdicts['holds']} hold in our "
+        f"{speed}\nWe [repeat the papers' experiments](docs/research/reproduction.md). "
+        f"Of {verdicts.total()} claims that a language model drew from them, {verdicts['holds']} hold in our "
         f"simulator or by calculation, {verdicts['holds in part']} hold in part, {verdicts['does not hold']} do not, "
         f"and {verdicts['not comparable']} could not be compared. {compared.agreement}\n"
     )
