@@ -126,6 +126,8 @@ class Oracle:
         entry = stack(plan.stack)
         self._has_one_order = not plan.iterates and (entry.orders_topics if plan.scope else entry.orders_plain_topics)
         """Whether causal order is owed between topics too. An application that iterates them apart gives that up."""
+        self._held_at_end: list[tuple[float, int]] = []
+        """For each life that has ended: when, and which messages of others it held."""
         self._handed_over: list[tuple[int, list[Life]]] = []
         """For each `leave` that has succeeded, its messages and the lives that may have confirmed them."""
         self._serials = itertools.count()
@@ -170,14 +172,22 @@ class Oracle:
             if not (is_counted and self.gaps.may_have_expired(self.messages[untold.bit_length() - 1])):
                 self.fail("lost", f"{life.identity} was not told that it has lost {self.describe(untold)}")
 
-    def left(self, life: Life, witnesses: list[Life]) -> None:
-        """Record that the `leave` of `life` has succeeded, so that one of `witnesses` has its messages."""
-        self._handed_over.append((life.own, witnesses))
+    def left(self, life: Life, witnesses: list[Life], called_at: float) -> None:
+        """Record that the `leave` of `life` has succeeded, so that one of `witnesses` has its messages.
+
+        The member that has confirmed them may have died with them since the call, while the leaver was still closing.
+        """
+        own = life.own
+        for ended_at, held in self._held_at_end:
+            if ended_at >= called_at:
+                own &= ~held
+        self._handed_over.append((own, witnesses))
         self.counts["leaves"] += 1
 
     def end_life(self, life: Life, held: int) -> None:
         """Record the end of `life`, which may have been the only one to have the messages `held` from a leaver."""
         self.gaps.life_ended(life)
+        self._held_at_end.append((self._now(), held & ~life.own))
         self._handed_over = [(own & ~held if life in lives else own, lives) for own, lives in self._handed_over]
 
     def found_state(self, life: Life, contained: int) -> None:
