@@ -95,16 +95,32 @@ class Deployment:
         lines = {self.say(name) for name in NAMES}
         await self.until(lambda: all(lines <= {*self.payloads(name)} for name in NAMES))
 
-    async def upgrade(self, name):
+    async def restart(self, name, release=None):
+        """Stop a node gracefully, and start it with `release`, or else with this checkout."""
         self.running.remove(name)
         await self.nodes[name].terminate()
-        self.nodes[name].environment = None
+        self.nodes[name].environment = release
         await self.nodes[name].start()
         self.running.add(name)
         # A member of an overlay is owed only what is sent after its join.
         line = self.say(name)
         await self.until(lambda: all(line in self.payloads(each) for each in NAMES))
         await self.hear_each_other()
+
+    async def finish(self):
+        await self.hear_each_other()
+        if self.stack == "tcb-dynamic":
+            await self.until(self.is_all_stable)
+        for node in self.nodes.values():
+            await node.terminate()
+
+    def judge(self):
+        result = run_audit([self.folder / "trace"], engine="local")
+        assert result.verdict == "pass", result.counts
+        if self.stack not in OVERLAYS:
+            sent = sorted(line for name in NAMES for line in self.payloads(name, ["broadcast"]))
+            for name in NAMES:
+                assert sorted(self.payloads(name)) == sent
 
 
 def status(where, release):
@@ -125,21 +141,31 @@ def test_an_upgrade_under_load_loses_repeats_and_reorders_nothing(stack, version
             sending = asyncio.create_task(group.keep_sending())
             await group.hear_each_other()
             for name in ("r.g.a", "r", "r.g", "r.g.b"):
-                await group.upgrade(name)
+                await group.restart(name)
             sending.cancel()
             for where in (group.nodes["r"].address, tmp_path / "r.sock"):
                 assert status(where, release)["version"] == __version__
                 assert all("lag" in link for link in status(where, None)["links"])
-            await group.hear_each_other()
-            if stack == "tcb-dynamic":
-                await group.until(group.is_all_stable)
-            for node in group.nodes.values():
-                await node.terminate()
+            await group.finish()
 
     asyncio.run(main())
-    result = run_audit([tmp_path / "trace"], engine="local")
-    assert result.verdict == "pass", result.counts
-    if stack not in OVERLAYS:
-        sent = sorted(line for name in NAMES for line in group.payloads(name, ["broadcast"]))
-        for name in NAMES:
-            assert sorted(group.payloads(name)) == sent
+    group.judge()
+
+
+@pytest.mark.sampled(1)
+@pytest.mark.parametrize("stack", ["tcb-dynamic", *OVERLAYS])
+def test_upgraded_nodes_can_go_back_to_the_last_release(stack, last_release, tmp_path):
+    group = Deployment(stack, tmp_path)
+
+    async def main():
+        async with contextlib.AsyncExitStack() as exits:
+            await group.start(exits, last_release)
+            sending = asyncio.create_task(group.keep_sending())
+            await group.hear_each_other()
+            for release, name in itertools.product((None, last_release), ("r", "r.g.a")):
+                await group.restart(name, release)
+            sending.cancel()
+            await group.finish()
+
+    asyncio.run(main())
+    group.judge()

@@ -84,6 +84,38 @@ def test_a_wait_counts_a_collector_of_the_last_release_and_breaks_no_link_to_it(
     run(main(), 100, real_time=True)
 
 
+IDLE_MEMBER = """
+import asyncio, sys, causalcast
+
+async def main(contact):
+    async with causalcast.open("idle", listen="127.0.0.1:0", join=contact):
+        print("joined", flush=True)
+        await asyncio.Event().wait()
+
+asyncio.run(main(sys.argv[1]))
+"""
+
+
+@pytest.mark.timeout(120)
+def test_a_leaver_learns_that_a_member_of_the_last_release_has_an_absent_members_message(last_release, tmp_path):
+    async def main():
+        async with causalcast.open("leaver", listen="127.0.0.1:0") as leaver:
+            application = Application(leaver)
+            line = [sys.executable, "-c", IDLE_MEMBER, leaver.address]
+            with running(line, env=last_release, stdout=subprocess.PIPE, text=True) as old:
+                assert await asyncio.to_thread(old.stdout.readline) == "joined\n"
+                options = {"listen": "127.0.0.1:0", "join": leaver.address, "journal": tmp_path / "journal"}
+                async with causalcast.open("origin", **options) as origin:
+                    await origin.replicated(await origin.broadcast(b"question"), 1)
+                await until(lambda: "origin" not in leaver.reachable())
+                await leaver.broadcast(b"answer")
+                assert host_of(leaver).protocol.unacknowledged_dots("idle", without={"leaver", "idle"})
+                await leaver.leave()
+            application.pause()
+
+    run(main(), 100, real_time=True)
+
+
 @pytest.mark.timeout(120)
 def test_vcube_ps_keeps_to_single_publications(format_3_release):
     addresses = {f"m{number}": f"127.0.0.1:{free_port()}" for number in range(5)}
