@@ -146,6 +146,52 @@ def test_a_replacement_that_has_reached_nobody_gets_its_publications_back(play, 
 
 
 @SIZES
+@pytest.mark.parametrize(("lone", "successor"), ["bc", "cb"])
+def test_a_successor_that_has_not_heard_of_a_name_lets_nobody_use_it_again(play, names, lone, successor, monkeypatch):
+    async def scene(cube):
+        await cube.publish(lone, range(2))
+        await cube.kill(lone, wipe=True)
+        await cube.kill(successor, wipe=True)
+        cube.network.divide({lone: 1})
+        await cube.start(lone)
+        new_epoch = claim.Claim.new_epoch
+
+        def change_sides(answers):
+            cube.network.divide({lone: 1, successor: 2})
+            return new_epoch(answers)
+
+        with monkeypatch.context() as patch:
+            patch.setattr(claim.Claim, "new_epoch", change_sides)
+            await cube.start(successor)
+        await cube.publish(lone, range(2, 5))
+        cube.network.divide({lone: 1, successor: 1})
+        await until(cube.readers[lone].done)
+        assert [int(each.payload) for each in cube.events[lone] if isinstance(each, Lost)] == [2, 3, 4]
+        await cube[lone].close()
+        await cube.start(lone)
+        cube.network.divide({})
+        await cube.agree_on_members()
+        await cube.publish(lone, [5])
+        await until(lambda: got(cube.events["a"]) == [0, 1, 5])
+
+    play(scene, names)
+
+
+def test_members_that_have_met_two_founders_of_one_name_say_so(play, caplog):
+    async def scene(cube):
+        await cube.kill("a", wipe=False)
+        await cube.kill("b", wipe=True)
+        await cube.kill("c", wipe=True)
+        await cube.start("bc")
+        await cube.kill("c", wipe=True)
+        await cube.start("c")
+        await cube.start("a")
+        await until(lambda: "members have met two incarnations of b" in caplog.text)
+
+    play(scene, "abc")
+
+
+@SIZES
 @pytest.mark.parametrize("end", ["left", "evicted"])
 def test_an_end_reaches_a_member_that_was_away_and_frees_the_name(play, names, end):
     async def scene(cube):

@@ -100,6 +100,7 @@ class SuccessionHost(IdentityHost):
         if hello.epoch == UNDECIDED:
             raise self._answer_claim(link, hello)
         self._refuse_outdated(link, hello, hello.epoch)
+        self._refuse_unconfirmed_founding(hello)
         self._old_releases.discard(peer)
         if hello.epoch > link.epoch:
             self._follow(peer, hello.epoch, hello.incarnation)
@@ -130,6 +131,18 @@ class SuccessionHost(IdentityHost):
             raise LinkError(
                 "it was evicted" if is_evicted else f"{self.name} knows another incarnation of {peer}", OUTDATED
             )
+
+    def _refuse_unconfirmed_founding(self, hello: Hello) -> None:
+        """Raise `OutdatedError` if this founder has met nobody, and `hello` is of a successor that does not know it.
+
+        That successor would have answered a claim with "used", since it may not have heard of all founders. For
+        example, b and c lose their state. Member a frees c's name and stops, while b reaches nobody. If c accepted b,
+        it would later hand b's new publications to a, which would take them for the old ones with the same numbers.
+        """
+        if not hello.epoch or hello.knows or self.epoch or any(link.incarnation for link in self._links.values()):
+            return
+        reason = f"it started alone, and {hello.sender} cannot tell whether its name was used before"
+        raise OutdatedError(reason, hello.sender)
 
     def _answer_claim(self, link: DurableLink, hello: Hello) -> LinkError:
         """Return the answer to a process without a state, see `claim`."""
@@ -265,7 +278,11 @@ class SuccessionHost(IdentityHost):
         link = self._mesh.link(peer)
         if holder.epoch > link.epoch:
             self._follow(peer, holder.epoch, holder.incarnation)
-        if holder.epoch < link.epoch or link.fate:
+        if holder.epoch < link.epoch:
+            return True
+        if link.incarnation and holder.incarnation not in (0, link.incarnation):
+            self._report_two_incarnations(peer)
+        if link.fate:
             return True
         if holder.incarnation and not link.incarnation:
             self.perform(Met(peer, holder.incarnation))
