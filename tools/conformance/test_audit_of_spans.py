@@ -89,6 +89,9 @@ def test_rabbitmq(rabbitmq, tmp_path, case):  # noqa: F811
 @pytest.mark.parametrize(("case", "counts"), [("healthy", {}), ("loss", {"lost": 1})])
 def test_celery_with_a_retry_that_runs_and_one_that_never_does(rabbitmq, tmp_path, case, counts):  # noqa: F811
     environment = {"BROKER": f"amqp://{HOST}:{rabbitmq}", "C_FORCE_ROOT": "1"}
+    # The worker of the case before may have been killed before it acknowledged its last task.
+    with pika.BlockingConnection(pika.ConnectionParameters(HOST, rabbitmq)) as connection:
+        connection.channel().queue_delete("celery")
     spans = tmp_path / "spans"
     spans.mkdir()
     hows = ["well", "flaky", "broken", "waiting" if case == "loss" else "well", "well"]
