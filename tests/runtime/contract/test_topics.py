@@ -96,6 +96,22 @@ async def test_nor_by_broadcasts_which_it_gets_or_is_told_of_if_it_iterates_the_
     assert "iterates only topics" in scene.log.text
 
 
+@promise("unsubscribe", "join")
+async def test_a_busy_loop_over_the_group_keeps_its_broadcasts_when_a_topic_is_iterated_later(scene):
+    scene.limits(QUEUED_EVENTS=16)
+    server, other, client = await scene.start_all()
+    scene.read(server, other)
+    await scene.send(server, [0], "")
+    async for event in client:
+        if got([event]):
+            break
+    aiter(client.topic("t"))
+    await scene.send(server, range(1, 51), "")
+    await asyncio.sleep(15)
+    (events,) = scene.read(client)
+    await until(lambda: got(events) == [*range(1, 51)])
+
+
 @promise("unsubscribe")
 async def test_a_slow_iteration_gets_all_that_came_before_each_unsubscribe(scene):
     writer, _, reader = await scene.start_all()

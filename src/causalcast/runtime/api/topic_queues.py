@@ -59,7 +59,7 @@ class TopicQueues:
     numbers is also in exactly one of `_topics`, `_rest` and `_news`. Nobody else takes events from the host.
     """
 
-    def __init__(self, host: BaseHost, on_taken: Callable[[Event], None]) -> None:
+    def __init__(self, host: BaseHost, on_taken: Callable[[Event], None], *, was_group_iterated: bool) -> None:
         self._host = host
         self._on_taken = on_taken
         self._counter = count()
@@ -78,6 +78,8 @@ class TopicQueues:
         """The events of no topic. The group's iteration takes them together with `_rest`."""
         self._keeps_news = False
         """Whether the application iterates the group too. Otherwise old news is dropped before it fills the queue."""
+        self._was_group_iterated = was_group_iterated
+        """Whether the group was iterated before any topic. That loop may only be busy, so its messages are kept."""
         self._rewrites = host.queue_rewrites
         host.on_arrival = self._file_new
         host.full_queue.make_room = self._make_room
@@ -196,7 +198,7 @@ class TopicQueues:
         self._file_new()
         for topic in [*self._topics]:
             self._release(topic)
-        if not self._keeps_news:
+        if not (self._keeps_news or self._was_group_iterated):
             self._discard_unwanted()
         self._host.between_events()
 
