@@ -88,6 +88,10 @@ class EvictionReasons:
         """Return whether the manual gives a reason for the eviction of `identity`."""
         return any(removed in self._depends_on(identity, known) for removed, known in self._removals)
 
+    def is_stranded(self, identity: str) -> bool:
+        """Return whether the contact of `identity` was evicted by a member that had not heard of its join."""
+        return any(removed in self._depends_on(identity, known)[1:] for removed, known in self._removals)
+
     def _depends_on(self, identity: str, known: frozenset[str]) -> list[str]:
         """Return `identity`, and the chain of contacts that leads from it to one of the `known` members."""
         chain = [identity]
