@@ -190,7 +190,7 @@ class PubSubHost(SuccessionHost):
         if self._claim is not None:
             reason = f"{reason}, and a replacement needs release 0.6 or later at all members: upgrade {peer}"
         else:
-            losses = self._unconfirmed()
+            losses = self._unconfirmed(peer)
             if count := sum(self._pubsub.inventory.published(self.identity).values()):
                 reason += (
                     f"; the group may lack any of its {count:,} publications, and Lost events have {len(losses):,}"
@@ -202,13 +202,17 @@ class PubSubHost(SuccessionHost):
         self._detector.stop()
         self._loop.call_soon(self.hang_up, "it is out of the group")
 
-    def _unconfirmed(self) -> list[Lost]:
-        """Return the own publications that some member may lack, as far as this process still has them."""
+    def _unconfirmed(self, refuser: ProcessId) -> list[Lost]:
+        """Return the own publications that some member may lack, as far as this process still has them.
+
+        If `refuser` has never sent a frame, this process may know it only from gossip, and never have been its peer.
+        """
         links = [self._mesh.link(peer) for peer, link in self._links.items() if not link.fate]
         bodies = {body for link in links for body in link.unacknowledged_bodies()}
         waves = [each for each in map(self._decode, bodies) if isinstance(each, Publication)]
+        is_stranger = refuser not in self._links or self._links[refuser].expected == 1
         waves += self._pubsub.inventory.in_memory(
-            with_retained=any(link.departed or not link.incarnation for link in links)
+            with_retained=is_stranger or any(link.departed or not link.incarnation for link in links)
         )
         own = (each for wave in waves if wave.origin == self.identity for each in (*wave.earlier, wave))
         payloads = {(each.topic, each.counter): each.payload for each in own}
