@@ -12,6 +12,8 @@ from causalcast import EvictedError, JoinError, LastHolderError, Lost
 from causalcast.protocols.pubsub import topic
 from causalcast.protocols.pubsub.vcube_ps import VCubePS
 from causalcast.runtime.hosts.pubsub import claim
+from causalcast.runtime.hosts.pubsub.founders import Founders
+from causalcast.runtime.limits import HELLO_LIMIT
 from causalcast.testing import Cluster
 from tests.runtime.contract.scene import got, named, until
 
@@ -177,18 +179,46 @@ def test_a_successor_that_has_not_heard_of_a_name_lets_nobody_use_it_again(play,
     play(scene, names)
 
 
-def test_members_that_have_met_two_founders_of_one_name_say_so(play, caplog):
-    async def scene(cube):
-        await cube.kill("a", wipe=False)
-        await cube.kill("b", wipe=True)
-        await cube.kill("c", wipe=True)
-        await cube.start("bc")
-        await cube.kill("c", wipe=True)
-        await cube.start("c")
-        await cube.start("a")
-        await until(lambda: "members have met two incarnations of b" in caplog.text)
+@SIZES
+@pytest.mark.parametrize("replaced", [1, 2])
+@pytest.mark.parametrize("survivor", [0, -1])
+def test_the_successors_in_a_second_group_never_mix_it_with_the_first(play, names, replaced, survivor):
+    old = names[survivor]
+    others = names.replace(old, "")
 
-    play(scene, "abc")
+    async def scene(cube):
+        await cube.publish(others[0], range(2))
+        await cube.kill(old, wipe=False)
+        for name in others:
+            await cube.kill(name, wipe=True)
+        await cube.start(others)
+        await cube.publish(others[0], range(2, 6))
+        for name, wipe in itertools.product(others[-replaced:], [True, False]):
+            await cube.kill(name, wipe=wipe)
+            await cube.start(name)
+        await cube.start(old)
+        for name in others:
+            await until(cube.readers[name].done)
+            await cube.pop(name).close()
+        assert "founded twice" in str(await cube.readers[others[-1]])
+        await cube.start(others)
+        await cube.agree_on_members()
+        await cube.publish(others[0], [6])
+        await until(lambda: 6 in got(cube.events[old]))
+        assert set(got(cube.events[old])) <= {0, 1, 6}
+
+    play(scene, names)
+
+
+@pytest.mark.parametrize("size", [2, 512, 513, 1_024, 2_048, 4_096])
+def test_the_founders_of_any_group_fit_into_a_hello_and_the_smaller_group_yields(size):
+    first = Founders.of([2**62 + slot for slot in range(size)])
+    second = Founders.of([0, 2**62 + 2, *[0] * (size - 2)])
+    unknown = Founders.decode(b"", size)
+    assert len(first.encode()) <= HELLO_LIMIT / 2
+    assert Founders.decode(first.encode(), size) == unknown.completed_by(first) == first.completed_by(second) == first
+    assert (first.disputed_slot(second), first.disputed_slot(unknown)) == (1, None)
+    assert (first.yields_to(second), second.yields_to(first)) == (False, True)
 
 
 @SIZES

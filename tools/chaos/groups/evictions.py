@@ -4,6 +4,7 @@
 |---|---|
 | TCB | It has no journal, and a majority has not heard it for the grace period. |
 | TCB | Its contact was evicted by members that had not heard of its join: by vote, for a successor, or by command. |
+| VCube-PS | It has founded the group a second time, or entered that second group. The oracle judges this. |
 | LoCaMu | Its parent was replaced before the node that admits the new parent had heard of it. |
 
 Who hears whom is read from the network, not from the members. Only `Group.members` says whom a member knows.

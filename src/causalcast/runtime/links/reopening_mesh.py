@@ -30,6 +30,10 @@ class EpochHost(Protocol):
     def epoch(self) -> int:
         """The epoch of this incarnation, or `UNDECIDED`."""
 
+    @property
+    def founders(self) -> bytes:
+        """See `Hello.founders`."""
+
     def greeted(self, hello: Hello, *, is_late: bool) -> None:
         """Let the link follow `hello`, or raise `LinkError`. With `is_late`, a later connection was there already."""
 
@@ -65,8 +69,9 @@ class ReopeningLink(FixedLink):
         return [frame[HEADER.size :] for frame in self._single_frames()]
 
     def with_epochs(self, hello: Hello) -> Hello:
-        """Return `hello` with the incarnations at both ends of this link."""
-        return replace(hello, epoch=self._host.epoch, knows_epoch=self.epoch, knows=self.incarnation)
+        """Return `hello` with the incarnations at both ends of this link, and those of the founders."""
+        host = self._host
+        return replace(hello, epoch=host.epoch, knows_epoch=self.epoch, knows=self.incarnation, founders=host.founders)
 
     def answer(self, probe: Hello) -> LinkError:
         self._follow(probe)

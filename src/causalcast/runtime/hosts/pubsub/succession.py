@@ -14,9 +14,10 @@ from typing import TYPE_CHECKING, Literal, cast
 
 from causalcast.model import MembershipChanged, ProtocolViolationError
 from causalcast.runtime.hosts.pubsub.claim import vacancy
+from causalcast.runtime.hosts.pubsub.founders import Founders
 from causalcast.runtime.hosts.pubsub.identities import IdentityHost
 from causalcast.runtime.hosts.pubsub.messages import WIRE_TYPES, FramesLost, Holder, Holders
-from causalcast.runtime.journal.inputs import Lapsed, Met, Reopened, Trusted
+from causalcast.runtime.journal.inputs import FoundersKnown, Lapsed, Met, Reopened, Trusted
 from causalcast.runtime.links.reopening_mesh import UNDECIDED, ReopeningMesh
 from causalcast.runtime.transport.frames import CROSSED, EARLY, OUTDATED, REFUSED, LinkError, OutdatedError
 
@@ -101,6 +102,8 @@ class SuccessionHost(IdentityHost):
             raise self._answer_claim(link, hello)
         self._refuse_outdated(link, hello, hello.epoch)
         self._refuse_unconfirmed_founding(hello)
+        founders = Founders.decode(hello.founders, len(self._members))
+        self._refuse_second_group(peer, founders)
         self._old_releases.discard(peer)
         if hello.epoch > link.epoch:
             self._follow(peer, hello.epoch, hello.incarnation)
@@ -114,6 +117,7 @@ class SuccessionHost(IdentityHost):
             if is_late:
                 raise LinkError(f"a later connection of {peer} was there already", CROSSED)
             self.perform(Reopened(peer, link.epoch, hello.incarnation, hello.expects))
+        self._adopt_founders(peer, founders)
 
     def _refuse_outdated(self, link: DurableLink, hello: Hello, epoch: int) -> None:
         """Raise `LinkError` if one side knows that the other does not have its name any more."""
@@ -158,10 +162,50 @@ class SuccessionHost(IdentityHost):
             return LinkError(f"a replacement needs release 0.6 or later at all members: upgrade {old[0]}", EARLY)
         return vacancy(peer, link.epoch)
 
+    # ------------------------------------------------------------------ founders
+
+    @property
+    def founders(self) -> bytes:
+        """See `Hello.founders`."""
+        return self._known_founders().encode()
+
+    def _known_founders(self) -> Founders:
+        present = {peer: link.incarnation for peer, link in self._links.items() if not link.epoch}
+        if not self.epoch:
+            present[self.name] = self._mesh.me.incarnation
+        stored = Founders.decode(self._pubsub.founders, len(self._members))
+        return stored.completed_by(Founders.of([present.get(name, 0) for name in self._members.names]))
+
+    def _store_founders(self, founders: Founders) -> None:
+        if (table := founders.encode()) != self._pubsub.founders:
+            self.perform(FoundersKnown(table))
+
+    def _refuse_second_group(self, peer: ProcessId, theirs: Founders) -> None:
+        """Raise `LinkError`, which evicts one of the two, if `peer` knows another founder of some name."""
+        own = self._known_founders()
+        slot = own.disputed_slot(theirs)
+        if slot is None:
+            return
+        reason = f"the group was founded twice: {self.name} and {peer} know two founders {self._members.names[slot]}"
+        if own.yields_to(theirs):
+            raise OutdatedError(reason, peer)
+        raise LinkError(reason, OUTDATED)
+
+    def _adopt_founders(self, peer: ProcessId, theirs: Founders) -> None:
+        """Take over the founders of `peer`, before any of its frames is read."""
+        own = self._known_founders()
+        self._store_founders(own.completed_by(theirs))
+        if theirs.known and not own.known:
+            # The peers so far are new successors too, and could still enter another group. New hellos prevent that.
+            for other in self._listeners:
+                if other != peer:
+                    self._mesh.disconnect(other, LinkError(f"{self.name} has heard of the founders", CROSSED))
+
     # ------------------------------------------------------------------ links end, and open again
 
     def _follow(self, peer: ProcessId, epoch: int, incarnation: int) -> None:
         """Give the link to a successor, and trust that one until it is found silent."""
+        self._store_founders(self._known_founders())  # The link is about to forget its founder.
         self._mesh.disconnect(peer, LinkError(f"{self.name} knows another incarnation of {peer}", OUTDATED))
         self._forget_silence(peer)
         self._mesh.expect(peer)
@@ -204,6 +248,8 @@ class SuccessionHost(IdentityHost):
 
     def _act(self, entry: AnyInput) -> None:
         match entry:
+            case FoundersKnown(table):
+                self._pubsub.founders = table
             case Lapsed(peer, fate):
                 self._links[peer].depart()
                 self._process.suspect(peer)
