@@ -173,3 +173,9 @@ class SparseReopeningMesh(ReopeningMesh, SparseMesh):
 
     def check_on(self, peer: ProcessId) -> None:
         SparseMesh.check_on(self, peer)
+
+    def introduced(self, connection: Connection[FixedLink], hello: Hello) -> FixedLink:
+        if hello.epoch == UNDECIDED:
+            # A claim goes to all members. If each took it for a request to dial, a new group would be a full mesh.
+            return Mesh.introduced(self, connection, hello)
+        return super().introduced(connection, hello)
