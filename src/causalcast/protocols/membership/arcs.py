@@ -125,7 +125,7 @@ class Arcs(Overlay):
         super().__init__(port, group)
         self.of = parameters
         self.hands_on = False
-        """Whether a contact has a random neighbour introduce the joiner in its place."""
+        """Whether the rules for sockets apply, see `spray`. For one, a contact hands a joiner on to a neighbour."""
         self._theirs: dict[ProcessId, None] = {}
         """The peers that have an arc to this process."""
         self._linger: dict[ProcessId, None] = {}
@@ -244,6 +244,7 @@ class Arcs(Overlay):
         if self._linger.pop(peer, peer) is None:
             self._port.cancel_timer((LINGER_TIMER, peer))
         self._down(peer)
+        self._withdraw_offer(peer)
         stranded = set(self._arcs()) <= {peer}
         self._failed(peer)
         self._stir()
@@ -358,7 +359,21 @@ class Arcs(Overlay):
             self._stir()
             self._take_for_repair(sender)
         elif sender == self._mixed and sender not in self._neighbours:
-            self._take_instead_of_oldest(sender)
+            self._mix(sender)
+
+    def _mix(self, peer: ProcessId) -> None:
+        """Give `peer` an arc instead of another one.
+
+        In a small view, the oldest arc may be the only one between two parts of the group. With `hands_on`, such a view
+        therefore gives up only an arc that it has twice.
+        """
+        if not self.hands_on or len(self._arcs()) >= ENOUGH_ARCS:
+            self._take_instead_of_oldest(peer)
+            return
+        arcs = [name for name in self._arcs() if name not in self._on_offer]
+        if doubled := [name for name in arcs if arcs.count(name) > 1]:
+            self._take(peer, ())
+            self._give(doubled[0])
 
     def _take_for_repair(self, peer: ProcessId) -> None:
         """Add an arc to a peer that was found again. Its lost arc was replaced, so a full view gives another up."""
@@ -430,6 +445,11 @@ class Arcs(Overlay):
             self._port.send((sender,), Exchange(True, tuple(self.name if name == sender else name for name in given)))
         self._trade(sender, given, names)
 
+    def _withdraw_offer(self, peer: ProcessId) -> None:
+        """Await no reply from `peer`, whose link is gone. Without `hands_on`, the next round does that."""
+        if self.hands_on and self._offered is not None and self._offered[0] == peer:
+            self._offered = None
+
     def _trade(self, partner: ProcessId, given: Sequence[ProcessId], names: Sequence[ProcessId]) -> None:
         """Part with arcs and take others. An arc to the other side becomes, there, one from it to here."""
         for name in given:
@@ -472,6 +492,9 @@ class Arcs(Overlay):
         if strangers and self._quiet % self.of.mix_every == 0:
             self._mixed = self._one_of(strangers)
             self._port.send((self._mixed,), Meet(False))
+        if self.hands_on and self._offered is not None:
+            # The partner may have given its arcs away already. A new offer would lose them, and can split the overlay.
+            return
         partner = self._partner()
         if partner is not None:
             sample = self._sample(partner, reply=False)

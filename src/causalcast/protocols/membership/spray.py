@@ -24,6 +24,8 @@ Spray also assumes that whoever leaves has lived long enough to own a whole view
 arcs and takes one away, so each such job would make the overlay denser. With `seeds=True`, a lost arc is therefore
 replaced only in a view of fewer than `ENOUGH_ARCS`. Short jobs still fill smaller views up to that size, which gives
 a member about twice as many links as `ENOUGH_ARCS`.
+
+On a congested link, an exchange can take longer than a round. With `seeds=True`, the next exchange waits for its end.
 """
 
 from __future__ import annotations
