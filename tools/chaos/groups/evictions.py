@@ -6,6 +6,7 @@
 | TCB | Its contact was evicted by members that had not heard of its join: by vote, for a successor, or by command. |
 | VCube-PS | It has founded the group a second time, or entered that second group. The oracle judges this. |
 | LoCaMu | Its parent was replaced before the node that admits the new parent had heard of it. |
+| LoCaMu | More than f nodes directly above it were lost at the same time. |
 
 Who hears whom is read from the network, not from the members. Only `Group.members` says whom a member knows.
 """
@@ -47,6 +48,8 @@ class EvictionReasons:
         """By identity, the identities through which it may have joined."""
         self._removals: set[tuple[str, frozenset[str]]] = set()
         """Each identity that may be evicted, with the members that its evictor knew at that time."""
+        self._orphans: set[str] = set()
+        """The nodes of a tree that have lost all their near ancestors."""
         self._apart: dict[tuple[str, str], tuple[float, float]] = {}
         """For a name and another member's identity, when they were first and last seen apart without a break."""
 
@@ -87,6 +90,8 @@ class EvictionReasons:
 
     def covers(self, identity: str) -> bool:
         """Return whether the manual gives a reason for the eviction of `identity`."""
+        if identity in self._orphans:
+            return True
         return any(removed in self._depends_on(identity, known) for removed, known in self._removals)
 
     def is_stranded(self, identity: str) -> bool:
@@ -114,10 +119,21 @@ class EvictionReasons:
         has_votes = world.plan.system == "tcb-dynamic"
         if has_votes:
             self._note_silences({identity for known in views.values() for identity in known})
+        if world.plan.system == "locamu":
+            self._note_orphans()
         for judge, known in views.items():
             for identity in known:
                 if self._is_claimed_at(judge, identity) or (has_votes and self._is_outvoted(identity, judge, known)):
                     self.allow(identity, known)
+
+    def _note_orphans(self) -> None:
+        members = self._world.members
+        for name, member in members.items():
+            above = [parent(name)]
+            for _ in range(self._world.plan.tolerated_nodes):
+                above.append(parent(above[-1]))
+            if member.life is not None and all(each in members and members[each].life is None for each in above):
+                self._orphans.add(member.life.identity)
 
     def _views(self) -> Iterator[tuple[Member, tuple[str, ...]]]:
         for member in self._world.members.values():
