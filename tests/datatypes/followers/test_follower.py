@@ -438,6 +438,7 @@ def test_a_follower_that_stops_reading_gets_a_new_copy(cluster, monkeypatch):
     for number in range(60):
         paris["value"] = bytes([number]) * 50_000
         cluster.advance(0.02)
+    cluster.advance(1)  # Even a good link delays some packets. The slow one would need 24 s for all values.
     assert quick["value"] == paris["value"]
     cluster.advance(30)
     assert slow["value"] == paris["value"]
