@@ -1,4 +1,4 @@
-"""Spray, as it runs on sockets, stays in one piece although its messages take longer than its rounds."""
+"""Spray, as it runs on sockets, stays in one piece although links are slow or cannot be dialled."""
 
 import heapq
 import itertools
@@ -10,7 +10,7 @@ from unittest.mock import Mock
 import pytest
 
 from causalcast.model import Roster
-from causalcast.protocols.membership.arcs import ROUND_TIMER, Meet
+from causalcast.protocols.membership.arcs import ROUND_TIMER, Exchange, Meet
 from causalcast.protocols.membership.spray import Spray
 from tests.protocols.overlay.test_membership import reached
 
@@ -90,3 +90,19 @@ def test_a_small_view_gives_up_no_last_arc_for_a_stranger(view, mixed):
         member.timer(ROUND_TIMER)
     member.receive("e", Meet(True))
     assert "".join(member.arcs) == mixed
+
+
+@pytest.mark.parametrize("has_lasted", [False, True])
+def test_an_arc_whose_link_never_comes_about_goes_back_to_its_giver(has_lasted):
+    group = SlowGroup(3, 0, 0)
+    group.events.clear()
+    taker, giver, _ = group.members.values()
+    taker.adopt("", "b", lambda _: [])
+    giver.adopt("", "a", lambda _: [])
+    taker.receive("b", Exchange(False, ("b", "c")))
+    while has_lasted and group.events:
+        group.step()
+    taker.link_down("c")
+    while group.events:
+        group.step()
+    assert ("c" in giver.arcs) != has_lasted

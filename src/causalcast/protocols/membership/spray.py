@@ -26,25 +26,31 @@ replaced only in a view of fewer than `ENOUGH_ARCS`. Short jobs still fill small
 a member about twice as many links as `ENOUGH_ARCS`.
 
 On a congested link, an exchange can take longer than a round. With `seeds=True`, the next exchange waits for its end.
+And the end of an arc may be behind NAT, so that its new owner cannot dial it. That arc goes back to the member that
+gave it away, whose link still lingers: it may be the only arc between two parts of the group.
 """
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, ClassVar, Final
 
-from causalcast.protocols.membership.arcs import ENOUGH_ARCS, ArcParameters, Arcs
+from causalcast.protocols.membership.arcs import ENOUGH_ARCS, ArcParameters, Arcs, Introduce
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from causalcast.model import ProcessId, Roster
-    from causalcast.protocols.port import Port
+    from causalcast.protocols.port import Port, Timer
+
+GIVERS_TIMER: Final = "spray.givers"
 
 
 class Spray(Arcs):
     """One process's arcs, oldest first; the age of an arc is its position."""
 
-    __slots__ = ("_view",)
+    __slots__ = ("_givers", "_view")
+
+    timers: ClassVar[tuple[str, ...]] = (*Arcs.timers, GIVERS_TIMER)
 
     def __init__(
         self, port: Port, roster: Roster, parameters: ArcParameters | None = None, *, seeds: bool = False
@@ -53,6 +59,35 @@ class Spray(Arcs):
         super().__init__(port, parameters or ArcParameters(), roster.group)
         self.hands_on = seeds
         self._view: list[ProcessId] = []
+        self._givers: dict[ProcessId, dict[ProcessId, None]] = {}
+        """For each link that an exchange has begun within `linger_ns`, who has given its arcs to this process."""
+
+    def link_down(self, peer: ProcessId) -> None:
+        for giver in self._givers.get(peer, ()):
+            self._remove(peer)
+            self._port.send((giver,), Introduce(peer))
+        super().link_down(peer)
+
+    def timer(self, timer: Timer) -> None:
+        """The end of the time in which an arc can go back, or a timer of `Arcs`."""
+        if isinstance(timer, tuple) and timer[0] == GIVERS_TIMER:
+            self._givers.pop(timer[1], None)
+        else:
+            super().timer(timer)
+
+    def _down(self, peer: ProcessId) -> None:
+        if self._givers.pop(peer, None):
+            self._port.cancel_timer((GIVERS_TIMER, peer))
+        super()._down(peer)
+
+    def _take_from(self, partner: ProcessId, name: ProcessId) -> None:
+        # A safe link would prove nothing: a pong from behind NAT arrives although the dial has no answer.
+        if self.hands_on and name != self.name and name not in self._neighbours:
+            self._givers[name] = {}
+            self._port.set_timer(self.of.linger_ns, (GIVERS_TIMER, name))
+        if name in self._givers and name != partner:
+            self._givers[name][partner] = None
+        super()._take_from(partner, name)
 
     def _arcs(self) -> Sequence[ProcessId]:
         return self._view
