@@ -56,3 +56,8 @@ def test_each_system_keeps_its_promises_under_random_faults(outcome_of, seed):
 @pytest.mark.parametrize("file", PLANS, ids=lambda file: file.stem)
 def test_a_plan_that_once_failed(outcome_of, file):
     check(file.stem, outcome_of(read(file)))
+
+
+def test_every_seed_gives_a_plan_whose_faults_strike_its_members():
+    for plan in map(draw, range(1_033_000_000, 1_033_005_000)):
+        assert {name for fault in plan.faults for name in fault.names} <= set(plan.names), plan.seed
