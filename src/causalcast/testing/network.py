@@ -144,6 +144,11 @@ class Wire(asyncio.Transport):
         taken = self._network.socket_bytes if bottleneck is None else bottleneck.buffer_bytes
         return max(self.other._coming_bytes - taken, 0)
 
+    def get_extra_info(self, name: str, default: Any = None) -> Any:
+        if name == "kernel_queue_bytes":
+            return self.other._coming_bytes - self.get_write_buffer_size()
+        return super().get_extra_info(name, default)
+
     def pause_reading(self) -> None:
         self._reading = False
 

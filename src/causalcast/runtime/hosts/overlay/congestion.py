@@ -53,8 +53,8 @@ class _LinkBacklog:
 
     since: float
     paid_until: float
-    written_bytes: int | None = None
-    """How much the session had written at the last look."""
+    carried_bytes: int | None = None
+    """How much the session had carried at the last look."""
 
 
 class CongestionControl:
@@ -112,7 +112,7 @@ class CongestionControl:
         self._looking = None
         now = self._loop.time()
         self._backlogs = {session: each for session, each in self._backlogs.items() if self._has_backlog(session)}
-        paced = {session for session, each in self._backlogs.items() if _settle(session, each, now)}
+        paced = {session for session, each in self._backlogs.items() if self._settle(session, each, now)}
         self._sessions.watch.paced = paced
         if not self._backlogs:
             return
@@ -128,6 +128,17 @@ class CongestionControl:
             if self._withheld_bytes(session) > 2 * SESSION_BYTES:
                 self._sessions.drop_lagging(session)
         self._changed()
+
+    def _settle(self, session: Session, backlog: _LinkBacklog, now: float) -> bool:
+        """Credit a link with what it has carried since the last look, and return whether senders are to wait for it."""
+        # Written bytes would not do: a link of CPTCast writes nothing while its announcement waits in the kernel.
+        carried_bytes = self._sessions.carried_bytes(session)
+        if backlog.carried_bytes is not None:
+            backlog.paid_until += (carried_bytes - backlog.carried_bytes) / HEALTHY_BYTES_PER_S
+        backlog.carried_bytes = carried_bytes
+        # Both credit and debt are bounded, so that a change of the link's rate counts soon.
+        backlog.paid_until = min(max(backlog.paid_until, now - 2 * LAG_S), now + 2 * LAG_S)
+        return backlog.paid_until > now and not session.peer_flags & STUCK
 
     def _withheld_bytes(self, session: Session) -> int:
         return 0 if self._layer is None else self._layer.withheld_bytes(session.peer)
@@ -166,14 +177,3 @@ class CongestionControl:
             self._refilled_at = due
             self._resuming = self._loop.call_at(self._paused_until, self._resume, self._paused_until)
         self._changed()
-
-
-def _settle(session: Session, backlog: _LinkBacklog, now: float) -> bool:
-    """Credit a link with what it has written since the last look, and return whether senders are to wait for it."""
-    # What was written before the first look has only filled the kernel's buffer.
-    if backlog.written_bytes is not None:
-        backlog.paid_until += (session.written_bytes - backlog.written_bytes) / HEALTHY_BYTES_PER_S
-    backlog.written_bytes = session.written_bytes
-    # Both credit and debt are bounded, so that a change of the link's rate counts soon.
-    backlog.paid_until = min(max(backlog.paid_until, now - 2 * LAG_S), now + 2 * LAG_S)
-    return backlog.paid_until > now and not session.peer_flags & STUCK

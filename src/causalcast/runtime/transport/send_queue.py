@@ -1,0 +1,27 @@
+"""Written bytes may wait for seconds in the kernel, whose send buffer grows to 4 MiB on a congested line."""
+
+from __future__ import annotations
+
+import fcntl
+import sys
+import termios
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    import asyncio
+
+
+def kernel_queue_bytes(transport: asyncio.BaseTransport) -> int:
+    """Return the bytes that the kernel has taken from `transport`, and the other machine has not acknowledged.
+
+    The result is 0 where the kernel does not tell, as outside Linux, and once the socket is closed.
+    """
+    if (simulated := transport.get_extra_info("kernel_queue_bytes")) is not None:
+        return int(simulated)
+    connected = transport.get_extra_info("socket")
+    if connected is None:
+        return 0
+    try:
+        return int.from_bytes(fcntl.ioctl(connected.fileno(), termios.TIOCOUTQ, bytes(4)), sys.byteorder)
+    except (OSError, ValueError):
+        return 0
