@@ -12,7 +12,7 @@ import pytest
 from causalcast.model import Roster
 from causalcast.protocols.membership.arcs import ROUND_TIMER, Exchange, Meet
 from causalcast.protocols.membership.spray import Spray
-from tests.protocols.overlay.test_membership import reached
+from tests.protocols.overlay.judged import reached
 
 JOINED_S = 1
 
