@@ -10,7 +10,7 @@ from unittest.mock import Mock
 import pytest
 
 from causalcast.model import Roster
-from causalcast.protocols.membership.arcs import ROUND_TIMER, Exchange, Meet
+from causalcast.protocols.membership.arcs import REPLY_NS, ROUND_TIMER, Exchange, Meet
 from causalcast.protocols.membership.spray import Spray
 from tests.protocols.overlay.judged import reached
 
@@ -106,3 +106,15 @@ def test_an_arc_whose_link_never_comes_about_goes_back_to_its_giver(has_lasted):
     while group.events:
         group.step()
     assert ("c" in giver.arcs) != has_lasted
+
+
+def test_a_link_on_which_an_exchange_gets_no_reply_is_opened_anew():
+    group = SlowGroup(2, 0, 0)
+    group.events.clear()
+    member, partner = group.members.values()
+    member.adopt("b", "", lambda _: [])  # The partner knows nothing of this link.
+    member.timer(ROUND_TIMER)
+    while group.events and not partner.neighbours:
+        group.step()
+    assert (list(member.neighbours), list(partner.neighbours)) == (["b"], ["a"])
+    assert group.now == pytest.approx(REPLY_NS / 1e9, abs=member.of.round_ns / 1e9)

@@ -28,8 +28,11 @@ if TYPE_CHECKING:
 ROUND_TIMER: Final = "arcs.round"
 LINGER_TIMER: Final = "arcs.linger"
 JOIN_TIMER: Final = "arcs.join"
+REPLY_TIMER: Final = "arcs.reply"
 
 JOIN_AGAIN_NS: Final = 500_000_000
+REPLY_NS: Final = 300_000_000_000
+"""With `hands_on`, a link has failed if an exchange gets no reply for so long. Congestion can delay one by minutes."""
 LOST: Final = 16
 ENOUGH_ARCS: Final = 4
 """With `hands_on`, a view of so many arcs grows only by joins, and not by repairs."""
@@ -119,7 +122,7 @@ class Arcs(Overlay):
     )
 
     wire_types: ClassVar[tuple[type[WireMessage], ...]] = (Join, Answer, Arc, Introduce, Exchange, Leave, Meet)
-    timers: ClassVar[tuple[str, ...]] = (ROUND_TIMER, LINGER_TIMER, JOIN_TIMER)
+    timers: ClassVar[tuple[str, ...]] = (ROUND_TIMER, LINGER_TIMER, JOIN_TIMER, REPLY_TIMER)
 
     def __init__(self, port: Port, parameters: ArcParameters, group: str) -> None:
         super().__init__(port, group)
@@ -244,7 +247,6 @@ class Arcs(Overlay):
         if self._linger.pop(peer, peer) is None:
             self._port.cancel_timer((LINGER_TIMER, peer))
         self._down(peer)
-        self._withdraw_offer(peer)
         stranded = set(self._arcs()) <= {peer}
         self._failed(peer)
         self._stir()
@@ -439,16 +441,22 @@ class Arcs(Overlay):
             if self._offered is None or self._offered[0] != sender:
                 return
             given = self._offered[1]
-            self._offered = None
+            self._end_offer()
         else:
             given = tuple(self._sample(sender, reply=True))
             self._port.send((sender,), Exchange(True, tuple(self.name if name == sender else name for name in given)))
         self._trade(sender, given, names)
 
-    def _withdraw_offer(self, peer: ProcessId) -> None:
-        """Await no reply from `peer`, whose link is gone. Without `hands_on`, the next round does that."""
+    def _end_offer(self) -> None:
+        self._offered = None
+        if self.hands_on:
+            self._port.cancel_timer(REPLY_TIMER)
+
+    def _down(self, peer: ProcessId) -> None:
+        super()._down(peer)
+        # No reply will come. Without `hands_on`, the next round replaces the offer.
         if self.hands_on and self._offered is not None and self._offered[0] == peer:
-            self._offered = None
+            self._end_offer()
 
     def _trade(self, partner: ProcessId, given: Sequence[ProcessId], names: Sequence[ProcessId]) -> None:
         """Part with arcs and take others. An arc to the other side becomes, there, one from it to here."""
@@ -464,12 +472,16 @@ class Arcs(Overlay):
     # ------------------------------------------------------------------ time
 
     def timer(self, timer: Timer) -> None:
-        """A round, the end of a link without arcs, or a joiner's next attempt."""
+        """A round, the end of a link without arcs, a joiner's next attempt, or an overdue reply."""
         if timer == ROUND_TIMER:
             self._round()
         elif timer == JOIN_TIMER:
             if self._contact is not None:
                 self.join(self._contact)
+        elif timer == REPLY_TIMER:
+            if self._offered is not None:
+                # A new offer would go to the same partner, which may not count this process as a neighbour.
+                self.suspect(self._offered[0])
         elif isinstance(timer, tuple) and self.is_pinned(timer[1]):
             self._port.set_timer(self.of.round_ns, timer)
         elif isinstance(timer, tuple) and self._linger.pop(timer[1], timer[1]) is None:
@@ -499,6 +511,8 @@ class Arcs(Overlay):
         if partner is not None:
             sample = self._sample(partner, reply=False)
             self._offered = (partner, tuple(sample))
+            if self.hands_on:
+                self._port.set_timer(REPLY_NS, REPLY_TIMER)
             self._port.send(
                 (partner,), Exchange(False, tuple(self.name if name == partner else name for name in sample))
             )

@@ -25,8 +25,10 @@ arcs and takes one away, so each such job would make the overlay denser. With `s
 replaced only in a view of fewer than `ENOUGH_ARCS`. Short jobs still fill smaller views up to that size, which gives
 a member about twice as many links as `ENOUGH_ARCS`.
 
-On a congested link, an exchange can take longer than a round. With `seeds=True`, the next exchange waits for its end.
-And the end of an arc may be behind NAT, so that its new owner cannot dial it. That arc goes back to the member that
+On a congested link, an exchange can take longer than a round. With `seeds=True`, the next exchange waits for its end,
+or until the link counts as failed after `REPLY_NS`.
+
+The end of an arc may be behind NAT, so that its new owner cannot dial it. That arc goes back to the member that
 gave it away, whose link still lingers: it may be the only arc between two parts of the group.
 """
 
