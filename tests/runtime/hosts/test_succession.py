@@ -13,9 +13,11 @@ from causalcast.protocols.pubsub import topic
 from causalcast.protocols.pubsub.vcube_ps import VCubePS
 from causalcast.runtime.hosts.pubsub import claim
 from causalcast.runtime.hosts.pubsub.founders import Founders
+from causalcast.runtime.hosts.pubsub.messages import Holder, Holders
 from causalcast.runtime.limits import HELLO_LIMIT
 from causalcast.testing import Cluster
 from tests.runtime.contract.scene import got, named, until
+from tests.runtime.internals import host_of
 
 SIZES = pytest.mark.parametrize("names", ["abc", "abcde"])
 
@@ -208,6 +210,38 @@ def test_the_successors_in_a_second_group_never_mix_it_with_the_first(play, name
         assert set(got(cube.events[old])) <= {0, 1, 6}
 
     play(scene, names)
+
+
+def test_a_successor_passes_the_founders_on_to_one_that_it_had_met_before(play, monkeypatch):
+    async def scene(cube):
+        new_epoch = claim.Claim.new_epoch
+
+        def part_from_the_founder(answers):
+            cube.network.divide({"a": 1})
+            return new_epoch(answers)
+
+        monkeypatch.setattr(claim.Claim, "new_epoch", part_from_the_founder)
+        for name in "bc":
+            await cube.kill(name, wipe=True)
+        await cube.start("b")
+        await cube.start("c")
+        await asyncio.sleep(5)
+        assert cube["c"].identity in cube["b"].reachable()
+        assert not any(host_of(cube["c"]).founders)
+        cube.network.cut("a", "c")
+        cube.network.cut("c", "a")
+        cube.network.divide({})
+        await until(lambda: host_of(cube["c"]).founders == host_of(cube["a"]).founders)
+
+    play(scene, "abc")
+
+
+def test_gossip_about_another_incarnation_of_the_same_epoch_is_reported(play, caplog):
+    async def scene(cube):
+        host_of(cube["a"]).say(("c",), Holders({"b": Holder(epoch=0, incarnation=1, fate="")}))
+        await until(lambda: "members have met two incarnations of b" in caplog.text)
+
+    play(scene, "abc")
 
 
 @pytest.mark.parametrize("size", [2, 512, 513, 1_024, 2_048, 4_096])
