@@ -278,6 +278,35 @@ def test_a_payload_that_died_with_its_sender_is_void_and_stops_nobody(cluster, s
     assert (london.has(), london.has("")) == ([], [b"after"])
 
 
+@pytest.mark.parametrize("asks_late", [False, True])
+@pytest.mark.parametrize(("topic", "to"), [("eu", "holders"), ("", ("london", "rome"))])
+def test_a_recipient_without_a_link_to_some_member_hears_from_another_what_is_void(
+    cluster, sites, topic, to, asks_late
+):
+    paris, london, tokyo = sites
+    rome = Site(cluster, "rome")
+    rome.hold()
+    cluster.settle()
+    cluster.dial_only("rome")
+    cluster.dial_only("tokyo")
+    cluster.partition({"london", "rome"})
+    tags = [paris.multicast(payload, topic, to=to) for payload in (b"lost", b"lost too")]
+    cluster.advance(1)
+    tokyo.group.send(b"after")
+    cluster.kill("paris")
+    cluster.heal()
+    if asks_late:
+        cluster.kill("rome")
+    cluster.advance(10)
+    london.group.evict("paris")
+    if asks_late:
+        cluster.restart("rome")
+    cluster.advance(30)
+    assert "tokyo" in rome.group.status().relayed
+    assert rome.told(Voided) == london.told(Voided) == [Voided(tag, topic) for tag in tags]
+    assert rome.has("") == [b"after"]
+
+
 def test_an_evicted_sender_is_told_whom_a_lost_multicast_was_for(cluster, sites):
     paris, london, _ = sites
     cluster.partition("paris")

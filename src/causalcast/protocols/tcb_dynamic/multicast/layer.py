@@ -173,7 +173,7 @@ class Multicast:
         """Whether the group has begun to multicast. Until then no event comes here."""
         self.holders = Holders(members, ledger, emit)
         self.payloads = Payloads(ledger.backlog)
-        self.wants = Wants(port, members, self.payloads)
+        self.wants = Wants(port, members, self.payloads, self._was_voided)
         self._voids: dict[str, Voids] = {}
         """The void messages of each stream that has any."""
         self._queue: deque[AnyEvent] = deque()
@@ -296,6 +296,10 @@ class Multicast:
         """Whether a message of `topic` whose header was passed on is void; `None` unless this process holds `topic`."""
         return dot in self._voids.get(topic, ()) if topic in self.held else None
 
+    def _was_voided(self, dot: RawDot) -> bool:
+        # A message for which some member still waits is not stable.
+        return any(voids.is_recent(dot) for voids in self._voids.values())
+
     def unshared(self) -> list[ProcessId]:
         """The other recipients of own messages that none of them is known to have taken."""
         members = self._members
@@ -330,6 +334,9 @@ class Multicast:
         for key in have.denied:
             if key in waiting:
                 wants.denied(sender, key, have.members)
+        for key in have.void:
+            for name in have.members if key in waiting else ():
+                wants.denied(name, key, have.members)
 
     def _got(self, origin: ProcessId, counter: int, payload: bytes) -> None:
         if origin in self._members.others and not self._is_taken((origin, counter)):
@@ -416,6 +423,7 @@ class Multicast:
         if is_void:
             self.wants.forget(key)
             self._voids.setdefault(stream, Voids()).add(tag.origin, tag.counter)
+            self.wants.voided(key)
             return Voided(tag, topic)
         if payload is None:
             may_be_unsealed = header.sealed and not was_tried and self.wants.state.first != key

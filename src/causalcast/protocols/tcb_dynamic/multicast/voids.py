@@ -29,9 +29,11 @@ class Voids(msgspec.Struct, array_like=True):
     """By origin, the counters of the void messages that are stable, in order."""
 
     def __contains__(self, dot: RawDot) -> bool:
-        origin, counter = dot
-        lists = self.recent.get(origin, []), self.stable.get(origin, [])
-        return any(each[(index := bisect_left(each, counter)) : index + 1] == [counter] for each in lists)
+        return _is_listed(dot, self.recent) or _is_listed(dot, self.stable)
+
+    def is_recent(self, dot: RawDot) -> bool:
+        """Whether `dot` is void, and may not be stable."""
+        return _is_listed(dot, self.recent)
 
     def add(self, origin: ProcessId, counter: int) -> None:
         """Record one more void message."""
@@ -52,6 +54,13 @@ class Voids(msgspec.Struct, array_like=True):
         for origin, each in list(self.recent.items()):
             if not each or is_over(origin, each[-1]):
                 self.stable[origin] = self.stable.get(origin, []) + self.recent.pop(origin)
+
+
+def _is_listed(dot: RawDot, by_origin: dict[str, list[int]]) -> bool:
+    origin, counter = dot
+    counters = by_origin.get(origin, [])
+    index = bisect_left(counters, counter)
+    return counters[index : index + 1] == [counter]
 
 
 def _count_in(origin: ProcessId, counters: list[int], is_in: Callable[[RawDot], bool]) -> int:

@@ -7,6 +7,9 @@ the members change, so no timer is needed.
 A member *denies* a payload only once its origin has gone and no eviction is under way, and names the members that it
 knows then. A payload is void when all other members have denied it and named the asker's own members: none of these had
 the payload, and none accepts it from anybody else. Source: ours; van der Linde et al. 2020 show the loss.
+
+Two members behind NAT have no link, and never get each other's denials. But a message is void for all its recipients or
+for none. So a recipient that has found it void says so, which counts as a denial by every member.
 """
 
 from __future__ import annotations
@@ -21,7 +24,7 @@ from causalcast.protocols.tcb_dynamic.wire.messages import Have, PayloadId, Want
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from causalcast.model import ProcessId
+    from causalcast.model import ProcessId, RawDot
     from causalcast.protocols.port import Port
     from causalcast.protocols.tcb_dynamic.multicast.payloads import Payloads
     from causalcast.protocols.tcb_dynamic.state.members import MemberTable
@@ -51,12 +54,15 @@ class WantsState(msgspec.Struct, array_like=True):
 class Wants:
     """Both sides of asking for payloads, at one process."""
 
-    __slots__ = ("_members", "_payloads", "_port", "state")
+    __slots__ = ("_members", "_payloads", "_port", "_was_voided", "state")
 
-    def __init__(self, port: Port, members: MemberTable, payloads: Payloads) -> None:
+    def __init__(
+        self, port: Port, members: MemberTable, payloads: Payloads, was_voided: Callable[[RawDot], bool]
+    ) -> None:
         self._port = port
         self._members = members
         self._payloads = payloads
+        self._was_voided = was_voided
         self.state = WantsState()
 
     def _present(self) -> tuple[ProcessId, ...]:
@@ -80,7 +86,7 @@ class Wants:
             missing = lacking()
             source = state.source if members.listens_to(state.source) else wanted[0]
             for name in names:
-                self._port.send([name], Want(state.number, missing, name == source))
+                self._port.send([name], Want(state.number, missing, name == source, reads_void=True))
 
     def denied(self, name: ProcessId, wanted: PayloadId, members: tuple[ProcessId, ...]) -> None:
         """Record that `name` lacks `wanted`, and knows these `members`."""
@@ -117,6 +123,13 @@ class Wants:
             if want.payloads[0] == wanted:
                 self._answer(name, want)
 
+    def voided(self, wanted: PayloadId) -> None:
+        """Answer the members that wait for `wanted`, which this process has just found void."""
+        for name, want in list(self.state.standing.items()):
+            # The replay of an earlier release's journal must send no more frames than that release did.
+            if want.reads_void and want.payloads[0] == wanted:
+                self._answer(name, want)
+
     def members_changed(self) -> None:
         """Answer every standing `Want` again, because a denial counts only for the members that it names."""
         for name, want in list(self.state.standing.items()):
@@ -145,4 +158,5 @@ class Wants:
         if found and found[0][:2] == want.payloads[0][:2]:
             del self.state.standing[name]
         if found or denied:
-            self._port.send([name], Have(tuple(found), tuple(denied), present))
+            void = tuple(wanted for wanted in denied if self._was_voided(wanted[:2]))
+            self._port.send([name], Have(tuple(found), tuple(denied), present, void))
