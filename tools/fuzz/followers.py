@@ -34,6 +34,9 @@ if TYPE_CHECKING:
 INPUTS_FOR_EACH_CLUSTER: Final = 200
 """Accepted writes pile up, so the members start anew after so many inputs."""
 _BATCH_HEADER: Final = struct.Struct(">3sBI")
+_DRAFTED_AT: Final = 1_800_000_000
+_SENT_FROM: Final = _DRAFTED_AT + 55
+"""The times of day are fixed, so that a run repeats. The entry of `seeds` expires in the life of each cluster."""
 
 
 def _fill(data: SharedMap) -> None:
@@ -49,7 +52,7 @@ def seeds() -> list[bytes]:
     messages = Follow(None), Follow({"paris": 2}), Accept(copy=False), Ping((1.0, 2.0), is_ahead=True)
     found = [bytes([kind]) + msgspec.msgpack.encode(each) for each in messages for kind in (1, 2)]
     found.append(b"\0" + b"".join(map(message_frame, messages)))
-    with Cluster(seed=1) as cluster:
+    with Cluster(seed=1, time_of_day=_DRAFTED_AT) as cluster:
         _fill(cluster.replica("paris", followers="write"))
         follower = cluster.follower("web")
         for write in (
@@ -93,7 +96,7 @@ class Target:
         """Send one input. Raises `FaultError`, and what a task or callback of a member has left uncaught."""
         if self._runs % INPUTS_FOR_EACH_CLUSTER == 0:
             self.close()
-            self._cluster = self._exits.enter_context(Cluster(seed=1))
+            self._cluster = self._exits.enter_context(Cluster(seed=1, time_of_day=_SENT_FROM))
             _fill(self._cluster.replica("paris", followers="write", journal=False))
             self._cluster.replica("tokyo", journal=False)
             self._cluster.follower("web", of="paris")
@@ -102,8 +105,11 @@ class Target:
         if data:
             cluster.run(self._send(data[0] & 3, data[1:]))
         copies = [cluster[name] for name in ("paris", "tokyo", "web")]
-        for copy in copies[1:]:
-            cluster.run(copy.wait_for(copies[0].token(), timeout=1))
+        token = None
+        while token != copies[0].token():  # Paris may sweep an expired entry while the others catch up.
+            token = copies[0].token()
+            for copy in copies[1:]:
+                cluster.run(copy.wait_for(token, timeout=1))
         if any(copy.why_not_ready() or not _look_alike(copy.value, copies[0].value) for copy in copies):
             raise FaultError(f"after {data!r} the copies are not ready, or differ")
 
