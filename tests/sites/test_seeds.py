@@ -92,6 +92,8 @@ def test_the_drills_pass_on_what_random_faults_have_left(outcome_of, seed):
     plan = replace(draw(seed), drills=ALL_DRILLS)
     if seed == 8:  # its ballast fills `maxmemory` at once, which leaves too few writes to judge
         plan = replace(plan, features=tuple(each for each in plan.features if each != "maxmemory"))
+    if seed == 13:  # its restore ends in a conflict, whose resynchronization excuses the loss of every write
+        plan = replace(plan, faults=tuple(each for each in plan.faults if each.kind != "restore all"))
     outcome = outcome_of(plan)
     check(f"{seed} with drills", outcome)
     check_judged(plan, outcome["counts"])
