@@ -154,11 +154,13 @@ NEWEST_PYTHON = $(firstword $(foreach minor,19 18 17 16 15 14 13 12 11,$(shell p
 UNCLOSED := ignore::ResourceWarning 'ignore:Exception ignored .* <function _SelectorTransport'
 # Hypothesis warns about its own generator on Python 3.15.
 OF_HYPOTHESIS := 'ignore:It looks like `register_random` was passed'
+# The experiment causal-aggregation-measured drops fractions on purpose, as the authors' simulator does.
+OF_FRACTIONS := 'ignore:.*ping_matrix.properties.* drops all fractions'
 test-newest: ## The tests without child processes on the newest Python on the PATH and the newest libraries, with warnings as errors
 	$(NEWEST_PYTHON) -m venv --clear build/newest
 	@LUPA_WITH_LUA_DLOPEN=true build/newest/bin/python -m pip install --quiet --disable-pip-version-check -e '.[dev,speed]'
 	build/newest/bin/python -m pytest --quick -n auto --dist worksteal $(TESTS) \
-		-o "filterwarnings=$$(printf '%s\n' error $(UNCLOSED) $(OF_HYPOTHESIS))"
+		-o "filterwarnings=$$(printf '%s\n' error $(UNCLOSED) $(OF_HYPOTHESIS) $(OF_FRACTIONS))"
 
 dist: $(VENV)/.has-dev $(VENV)/.has-redis $(VENV)/.has-java ## Build the sdist and a compiled, repaired wheel in dist/; try the README's three installs and the demonstration outside the clone
 	@$(BIN)/python -m tests.compat.distribution
