@@ -177,6 +177,29 @@ def test_a_member_whose_peers_refuse_connections_sends_freely_but_leaves_only_on
 
 
 @both
+@pytest.mark.parametrize("second_end", ["crash", "leave"])
+@pytest.mark.parametrize("pause", [0, 0.5, 0.9, 1.1, 2, 2.5, 3])
+def test_a_leave_is_refused_however_soon_it_follows_the_last_neighbours_end(stack, second_end, pause):
+    """The search for the first neighbour may find all ports closed before the second loss has been reviewed."""
+
+    async def story(fleet):
+        peers = await fleet.begin("a", "b")
+        first, second, last = sorted(peers, key=lambda peer: len(peer.group.reachable()))
+        assert {first.group.identity, second.group.identity} <= set(last.group.reachable())
+        fleet.kill(first)
+        await sleep(pause)
+        if second_end == "leave":
+            await second.do(second.group.close())
+        else:
+            fleet.kill(second)
+        last.send(b"nobody has this")
+        with pytest.raises(LastHolderError, match="stays a member"):
+            await last.do(last.group.leave())
+
+    play(story, stack)
+
+
+@both
 @pytest.mark.usefixtures("few_dormant")
 @pytest.mark.parametrize("absence", ["frozen", "frozen with unread messages", "stuck", "unconfirmed"])
 def test_a_member_that_was_away_brings_no_forgotten_message_back(stack, absence, limits):

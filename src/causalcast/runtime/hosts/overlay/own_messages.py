@@ -10,7 +10,8 @@ neighbour on a stack that counts no messages. And the last member of a group owe
 
 A member cannot know that it is the last if others have gone silent and their ports refuse connections: a firewall or a
 broken tunnel looks the same as a dead process. It sends without backpressure, so that a survivor keeps working. But its
-latest message stays unconfirmed, so `leave` reports no success.
+latest message stays unconfirmed, so `leave` reports no success. That needs the loss of a neighbour. Other members do
+not announce their leave here, so a closed port of theirs must count as one, or no large group could end in order.
 """
 
 from __future__ import annotations
