@@ -307,6 +307,26 @@ def test_a_recipient_without_a_link_to_some_member_hears_from_another_what_is_vo
     assert rome.has("") == [b"after"]
 
 
+def test_a_recipient_of_a_lost_payload_names_the_member_whose_answer_it_needs(cluster, sites):
+    paris, london, tokyo = sites
+    rome = Site(cluster, "rome")
+    cluster.settle()
+    cluster.dial_only("rome")
+    cluster.dial_only("tokyo")
+    cluster.partition({"london", "rome"})
+    tag = paris.multicast(b"lost", "", to=("rome",))
+    cluster.advance(1)
+    cluster.kill("paris")
+    cluster.heal()
+    cluster.advance(10)
+    london.group.evict("paris")
+    cluster.advance(30)
+    assert rome.group.status().waiting.endswith("it needs an answer over a direct link from tokyo")
+    cluster.run(tokyo.group.leave())
+    cluster.advance(30)
+    assert rome.told(Voided) == [Voided(tag, "")]
+
+
 def test_an_evicted_sender_is_told_whom_a_lost_multicast_was_for(cluster, sites):
     paris, london, _ = sites
     cluster.partition("paris")

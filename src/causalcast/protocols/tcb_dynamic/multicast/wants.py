@@ -22,7 +22,7 @@ from causalcast.protocols.tcb_dynamic.delivery.repair import SUPPLY_WEIGHT
 from causalcast.protocols.tcb_dynamic.wire.messages import Have, PayloadId, Want
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Iterator
 
     from causalcast.model import ProcessId, RawDot
     from causalcast.protocols.port import Port
@@ -96,10 +96,14 @@ class Wants:
 
     def is_void(self, wanted: PayloadId) -> bool:
         """Whether no member has `wanted`, or can get it."""
+        return not self._members.evicting and not any(self.yet_to_deny(wanted))
+
+    def yet_to_deny(self, wanted: PayloadId) -> Iterator[ProcessId]:
+        """The other members that have not denied `wanted`; none while an eviction is under way."""
         present = self._present()
         denials = self.state.denials.get(wanted, {})
         me = self._members.name
-        return bool(present) and all(name == me or present in denials.get(name, ()) for name in present)
+        return (name for name in present if name != me and present not in denials.get(name, ()))
 
     def forget(self, wanted: PayloadId) -> None:
         """Stop waiting for `wanted`, which has come or is void."""
