@@ -334,6 +334,8 @@ class Multicast:
         for key in have.denied:
             if key in waiting:
                 wants.denied(sender, key, have.members)
+        if self._members.rules_of_0_5:
+            return
         for key in have.void:
             for name in have.members if key in waiting else ():
                 wants.denied(name, key, have.members)

@@ -86,7 +86,7 @@ class Wants:
             missing = lacking()
             source = state.source if members.listens_to(state.source) else wanted[0]
             for name in names:
-                self._port.send([name], Want(state.number, missing, name == source, reads_void=True))
+                self._port.send([name], Want(state.number, missing, name == source))
 
     def denied(self, name: ProcessId, wanted: PayloadId, members: tuple[ProcessId, ...]) -> None:
         """Record that `name` lacks `wanted`, and knows these `members`."""
@@ -122,17 +122,15 @@ class Wants:
             self._answer(name, want)
 
     def came(self, wanted: PayloadId) -> None:
-        """Answer the members that wait for `wanted`, which has just arrived."""
+        """Answer the members that wait for `wanted`, which has just arrived or been found void."""
         for name, want in list(self.state.standing.items()):
             if want.payloads[0] == wanted:
                 self._answer(name, want)
 
     def voided(self, wanted: PayloadId) -> None:
         """Answer the members that wait for `wanted`, which this process has just found void."""
-        for name, want in list(self.state.standing.items()):
-            # The replay of an earlier release's journal must send no more frames than that release did.
-            if want.reads_void and want.payloads[0] == wanted:
-                self._answer(name, want)
+        if not self._members.rules_of_0_5:
+            self.came(wanted)
 
     def members_changed(self) -> None:
         """Answer every standing `Want` again, because a denial counts only for the members that it names."""

@@ -217,8 +217,6 @@ class Want(WireMessage, frozen=True, array_like=True, gc=False, tag=170):
     payloads: tuple[PayloadId, ...]
     all: bool
     """Whether the receiver is to send more than the first."""
-    reads_void: bool = False
-    """Whether the sender reads `Have.void`, as releases from 0.6 on do."""
 
 
 Copied: TypeAlias = tuple[str, int, bytes]
@@ -233,7 +231,7 @@ class Have(WireMessage, frozen=True, array_like=True, gc=False, tag=171):
     """Payloads that the sender lacks, and accepts from nobody but `members`."""
     members: tuple[str, ...]
     void: tuple[PayloadId, ...] = ()
-    """Those of `denied` that the sender has found void."""
+    """Those of `denied` that the sender has found void. Release 0.5.0 ignores them, but its journal records them."""
 
 
 class Page(msgspec.Struct, frozen=True, array_like=True, gc=False):
