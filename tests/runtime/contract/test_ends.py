@@ -1,11 +1,14 @@
 """What `Group` and the systems' guides promise of entering, closing, leaving, evictions and restarts."""
 
 import asyncio
+import itertools
+from unittest import mock
 
 import pytest
 
 import causalcast
 from causalcast import Delivered, GroupClosedError, LastHolderError
+from causalcast.runtime.journal.journal import Journal
 from tests.runtime.contract.scene import got, named, next_message, promise, until
 
 
@@ -100,6 +103,20 @@ async def test_a_leaver_hands_over_its_messages_is_forgotten_and_may_join_again(
     assert (await scene.start("r.b", journal=True)).identity != leaver.identity
 
 
+@promise("leave", "journal")
+async def test_a_leave_is_final_although_a_member_is_absent_and_snapshots_replace_the_log(scene):
+    root, _, leaver = await scene.start_all(journal=True)
+    (heard,) = scene.read(root)
+    await scene.kill("r.a")
+    await asyncio.sleep(15)
+    with mock.patch.object(Journal, "long", new=True):
+        await leaver.leave()
+    again = await scene.start("r.b", journal=True)
+    assert again.identity != leaver.identity
+    await scene.send(again, [1], "")
+    await until(lambda: got(heard) == [1])
+
+
 @promise("leave")
 async def test_a_leaver_on_a_dead_line_stays_and_loses_nothing(scene):
     groups = await scene.start_all(journal=True)
@@ -187,6 +204,27 @@ async def test_a_member_with_its_journal_goes_on_where_it_was_killed_or_closed(s
         assert [(await next_message(member)).payload for _ in range(2)] == [b"2", b"3"]
         assert member.identity == "r.b"
     await until(lambda: got(heard) == [0, 1])
+
+
+@promise("journal")
+async def test_a_silence_that_is_read_after_a_restart_is_taken_back_once_the_peer_is_heard(scene):
+    await scene.start_all(journal=True)
+    for is_killed, returns_first in itertools.product((True, False), repeat=2):
+        await scene.kill("r.a")
+        await asyncio.sleep(30)
+        await scene.groups["r"].commit()
+        await (scene.kill("r") if is_killed else scene.groups["r"].close())
+        if returns_first:
+            await scene.start("r.a", journal=True)
+        (events,) = scene.read(await scene.start("r", journal=True))
+        if not returns_first:
+            await asyncio.sleep(1.5)
+            assert "r.a" not in named(events, "back")
+            await scene.start("r.a", journal=True)
+        await asyncio.sleep(30)
+        assert "r.a" in named(events, "silent")
+        assert named(events, "back").count("r.a") == 1
+        scene.tasks.pop().cancel()
 
 
 @promise("journal")

@@ -20,6 +20,7 @@ from causalcast.model import MembershipChanged, ProcessId
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Mapping
 
+    from causalcast.model import Event
     from causalcast.runtime.transport.endpoint import LinkState
 
 PeerState: TypeAlias = Literal["up", "relayed", "silent", "refused", "not watched"]
@@ -85,7 +86,16 @@ class PeerTable:
     def __init__(self, facts: PeerFacts) -> None:
         self.announced: set[ProcessId] = set()
         """The peers that an event has called silent, and no later event has called back."""
+        self._inherited: set[ProcessId] = set()
+        """The same for the events of an earlier run, until this run has heard or suspected the peer."""
         self._facts = facts
+
+    def inherit(self, events: Iterable[Event]) -> None:
+        """Take over the silences in the `events` of an earlier run that the application has yet to get."""
+        for event in events:
+            if isinstance(event, MembershipChanged):
+                self._inherited.update(event.silent)
+                self._inherited.difference_update(event.back, event.left, event.evicted)
 
     def reachable(self) -> list[ProcessId]:
         """Return the peers whose messages arrive now, in order of name."""
@@ -117,6 +127,8 @@ class PeerTable:
         The suspects in `unstarted` are left out, since a founder that has not started yet has not fallen silent. A peer
         that is no longer watched is forgotten without an event.
         """
+        if self._inherited:
+            self._review_inherited()
         suspects = self._facts.suspects
         if not (suspects or self.announced):
             return None
@@ -124,6 +136,11 @@ class PeerTable:
         back = (self.announced - suspects.keys()).intersection(self._facts.watched)
         self.announced = (self.announced | silent) & suspects.keys()
         return MembershipChanged(silent=tuple(sorted(silent)), back=tuple(sorted(back))) if silent or back else None
+
+    def _review_inherited(self) -> None:
+        # A new failure detector suspects nobody at first, so only a connection or a relay shows that a peer is back.
+        self.announced |= self._inherited.intersection(self.reachable())
+        self._inherited = self._inherited.intersection(self._facts.watched) - self.announced
 
     def _states(self) -> dict[ProcessId, PeerState]:
         """Return the state of each peer that is watched or suspected."""
