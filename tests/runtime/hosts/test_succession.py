@@ -8,7 +8,7 @@ from types import SimpleNamespace
 import pytest
 
 import causalcast
-from causalcast import EvictedError, JoinError, LastHolderError, Lost
+from causalcast import EvictedError, Gap, JoinError, LastHolderError, Lost
 from causalcast.protocols.pubsub import topic
 from causalcast.protocols.pubsub.vcube_ps import VCubePS
 from causalcast.runtime.hosts.pubsub import claim
@@ -313,6 +313,29 @@ def test_what_a_dead_forwarder_had_is_sent_again_once(play, monkeypatch):
         assert kinds.count("Missed") == 3
 
     play(scene, "abcd")
+
+
+@pytest.mark.parametrize("returns", [True, False])
+def test_a_cause_that_only_a_silent_member_has_is_awaited_for_a_minute_and_then_named_in_a_gap(play, returns):
+    async def scene(cube):
+        await cube.kill("b", wipe=False)
+        await asyncio.sleep(10)
+        await cube.publish("a", [0])
+        await asyncio.sleep(400)  # c no longer retains it, so the only copy waits on the link from a to b
+        await cube.kill("a", wipe=False)
+        await cube.start("b")
+        await asyncio.sleep(10)
+        await cube.publish("c", [1])
+        await asyncio.sleep(60)
+        events = cube.events["b"]
+        assert (got(events), named(events, "missed")) == ([], [])
+        if returns:
+            await cube.start("a")
+        await asyncio.sleep(30)
+        assert got(events) == ([0, 1] if returns else [1])
+        assert named(events, "missed") == ([] if returns else [Gap("a", 1, 1, "t")])
+
+    play(scene, "abc")
 
 
 @SIZES

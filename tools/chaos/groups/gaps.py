@@ -10,6 +10,7 @@
 | VCube-PS | The member has subscribed during a fault, and the message is no longer retained. |
 | VCube-PS | As before with an older message, and a member that has subscribed after this one cannot send it. |
 | VCube-PS | A backlog was lost with its member, or has overflowed, and no subscriber in reach retains the message. |
+| VCube-PS | A member with a backlog may have been silent for a minute, and the message is no longer retained. |
 | VCube-PS | Its application was stuck while more was sent than its queue holds. |
 
 Load is no fault here, and neither is a line that is fast enough to pace the senders.
@@ -37,6 +38,8 @@ CUBE_KEEPS_S: Final = 290.0
 """Five minutes, less two of the periods in which publications age."""
 GAP_DELAY_S: Final = 10.0
 """On VCube-PS a gap comes up to two periods after the last answer."""
+CUBE_WAITS_S: Final = 60.0
+"""For so long a subscriber waits for a cause that a silent member may have."""
 PASSING_S: Final = 5.0
 """Within this time a merged state reaches the next member."""
 _SILENCING: Final = (*ABSENCES, "one-way", "crash", "power")
@@ -131,7 +134,12 @@ class GapReasons:
         holders = (each for each in self.lives.values() if (each.has & ~each.doubtful) >> number & 1)
         is_held = any(each.since.get(sent.topic, math.inf) <= number for each in holders)
         is_retained = is_held and age_s < CUBE_KEEPS_S and memory <= limits.RETAINED_BYTES
-        return (has_subscribed_in_fault or may_lose_backlog) and not is_retained
+        return (has_subscribed_in_fault or may_lose_backlog or self._has_waited_in_vain(sent)) and not is_retained
+
+    def _has_waited_in_vain(self, sent: Sent) -> bool:
+        """Return whether an absence goes on that has lasted `CUBE_WAITS_S` since `sent`."""
+        starts = (fault.at for fault, end in self._ends.items() if fault.kind in _SILENCING and end == math.inf)
+        return any(self._now() - max(start, sent.at) >= CUBE_WAITS_S for start in starts)
 
     def may_have_expired(self, sent: Sent) -> bool:
         """Return whether the publisher of `sent` on VCube-PS need not retain it any more."""
