@@ -64,7 +64,7 @@ def test_all_becomes_stable_beside_a_collector(format_3_release):
 
 
 @pytest.mark.timeout(120)
-def test_a_wait_counts_a_collector_of_the_last_release_and_breaks_no_link_to_it(last_release):
+def test_a_wait_counts_a_collector_of_0_5_and_breaks_no_link_to_it(epochless_release):
     async def main():
         async with contextlib.AsyncExitStack() as exits:
             join = []
@@ -72,7 +72,7 @@ def test_a_wait_counts_a_collector_of_the_last_release_and_breaks_no_link_to_it(
                 group = causalcast.open(name, listen="127.0.0.1:0", join=join, send_only=True, ack_delay=1)
                 join = [(await exits.enter_async_context(group)).address]
             options = {"listen": "127.0.0.1:0", "join": join}
-            old = exits.enter_context(old_member(last_release, "a", options, {"Delivered": 10, "Stable": 10}))
+            old = exits.enter_context(old_member(epochless_release, "a", options, {"Delivered": 10, "Stable": 10}))
             await until(lambda: "a" in host_of(group).protocol.sparing)
             connection = host_of(group).mesh.connection("a")
             for _ in range(10):
@@ -97,12 +97,12 @@ asyncio.run(main(sys.argv[1]))
 
 
 @pytest.mark.timeout(120)
-def test_a_leaver_learns_that_a_member_of_the_last_release_has_an_absent_members_message(last_release, tmp_path):
+def test_a_leaver_learns_that_a_member_of_0_5_has_an_absent_members_message(epochless_release, tmp_path):
     async def main():
         async with causalcast.open("leaver", listen="127.0.0.1:0") as leaver:
             application = Application(leaver)
             line = [sys.executable, "-c", IDLE_MEMBER, leaver.address]
-            with running(line, env=last_release, stdout=subprocess.PIPE, text=True) as old:
+            with running(line, env=epochless_release, stdout=subprocess.PIPE, text=True) as old:
                 assert await asyncio.to_thread(old.stdout.readline) == "joined\n"
                 options = {"listen": "127.0.0.1:0", "join": leaver.address, "journal": tmp_path / "journal"}
                 async with causalcast.open("origin", **options) as origin:

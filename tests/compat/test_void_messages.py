@@ -38,8 +38,8 @@ async def lines_before(last, process):
 
 
 @pytest.mark.timeout(180)
-def test_a_lost_multicast_is_void_in_a_mixed_group_whose_killed_members_are_then_upgraded(last_release, tmp_path):
-    mixed = {"old1": last_release, "old2": last_release, "new": None}
+def test_a_lost_multicast_is_void_in_a_mixed_group_whose_killed_members_are_then_upgraded(epochless_release, tmp_path):
+    mixed = {"old1": epochless_release, "old2": epochless_release, "new": None}
     addresses = {name: f"127.0.0.1:{free_port()}" for name in mixed}
 
     @contextlib.asynccontextmanager
