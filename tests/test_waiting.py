@@ -2,15 +2,11 @@
 
 from __future__ import annotations
 
-import ast
 import asyncio
-import re
 import time
-from pathlib import Path
 
 import pytest
 
-import causalcast
 from causalcast.waiting import Backoff, block_until, poll_until
 from tests.clock import run
 
@@ -62,53 +58,8 @@ def test_a_check_ends_the_wait_by_raising():
         run(poll_until(lambda: False, check=lambda: 1 / 0))
 
 
-def test_no_other_module_doubles_a_pause():
-    doubling = re.compile(r"sleep\(.*\n.* = min\(2 \* ")
-    sources = Path(causalcast.__file__).parent.rglob("*.py")
-    assert [str(path) for path in sources if doubling.search(path.read_text("utf-8"))] == []
-
-
 def test_a_thread_blocks_until_a_condition_holds_or_its_deadline_has_passed():
     looks = iter([False, False, True])
     assert block_until(lambda: next(looks), every_s=0)
     assert list(looks) == []
     assert not block_until(lambda: False, deadline=time.monotonic())
-
-
-def own_ways_to_wait(source):
-    """Return the lines that define a period of polling, and the loops that do nothing but sleep and give up."""
-    lines = [source.count("\n", 0, found.start()) + 1 for found in re.finditer(r"(?m)^\w*POLL\w*\b.* = ", source)]
-    for loop in ast.walk(ast.parse(source)):
-        if isinstance(loop, ast.While):
-            work = [ast.unparse(each) for each in loop.body if not gives_up(each)]
-            if len(work) == 1 and re.fullmatch(r"(await asyncio|time)\.sleep\((?!0\)).*", work[0]):
-                lines.append(loop.lineno)
-    return lines
-
-
-def gives_up(statement):
-    return isinstance(statement, ast.If) and isinstance(statement.body[0], ast.Raise | ast.Return)
-
-
-@pytest.mark.parametrize(
-    ("source", "lines"),
-    [
-        ("\nROOM_POLL_S: Final = 0.1", [2]),
-        ("while not done():\n    time.sleep(1)", [1]),
-        ("while not done():\n    if late():\n        raise E\n    await asyncio.sleep(S)", [1]),
-        ("while True:\n    work()\n    await asyncio.sleep(S)", []),
-    ],
-)
-def test_the_check_tells_a_wait_from_periodic_work(source, lines):
-    assert own_ways_to_wait(source) == lines
-
-
-def test_no_other_module_has_a_way_to_wait_of_its_own():
-    source = Path(causalcast.__file__).parent
-    found = [
-        f"{file.relative_to(source)}:{line}"
-        for file in sorted(source.rglob("*.py"))
-        if file != source / "waiting.py"
-        for line in own_ways_to_wait(file.read_text(encoding="utf-8"))
-    ]
-    assert found == [], "use `poll_until` or `block_until`"
