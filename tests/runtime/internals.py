@@ -19,14 +19,14 @@ from causalcast.protocols.tcb_dynamic.protocol import DynamicProtocol
 from causalcast.runtime.hosts.dynamic.bootstrap import Bootstrap
 from causalcast.runtime.hosts.dynamic.host import DynamicHost
 from causalcast.runtime.hosts.dynamic.reachability.failure_detector import FailureDetector
+from causalcast.runtime.hosts.locamu.mesh import RestingLink
 from causalcast.runtime.hosts.overlay.host import SessionHost
+from causalcast.runtime.hosts.vcube.reopening_mesh import ReopeningLink
 from causalcast.runtime.journal import database, tail
 from causalcast.runtime.journal.journal import Journal
 from causalcast.runtime.journal.page_file import PageFile
 from causalcast.runtime.journal.replacement import Replacement
 from causalcast.runtime.links.mesh import Mesh
-from causalcast.runtime.links.reopening_mesh import ReopeningLink
-from causalcast.runtime.links.tree_mesh import RestingLink
 from causalcast.runtime.transport.frames import LinkError
 
 # Private functions that a test wraps, or calls to make its input.

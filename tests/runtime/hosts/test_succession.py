@@ -11,9 +11,9 @@ import causalcast
 from causalcast import EvictedError, Gap, JoinError, LastHolderError, Lost
 from causalcast.protocols.pubsub import topic
 from causalcast.protocols.pubsub.vcube_ps import VCubePS
-from causalcast.runtime.hosts.pubsub import claim
-from causalcast.runtime.hosts.pubsub.founders import Founders
-from causalcast.runtime.hosts.pubsub.messages import Holder, Holders
+from causalcast.runtime.hosts.vcube import claim
+from causalcast.runtime.hosts.vcube.founders import Founders
+from causalcast.runtime.hosts.vcube.messages import Holder, Holders
 from causalcast.runtime.limits import HELLO_LIMIT
 from causalcast.testing import Cluster
 from tests.runtime.contract.scene import got, named, until

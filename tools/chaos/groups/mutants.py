@@ -24,10 +24,10 @@ def _hosts(*names: str) -> Area:
 
 AREAS: Final = {
     "common": _hosts("base", "durable", "recorder", "peers"),
-    "tcb": _hosts("dynamic/host", "dynamic/admission", "dynamic/recovery", "dynamic/flow_control", "dynamic/transfer"),
+    "tcb": _hosts("dynamic/*", "dynamic/reachability/*"),
     "overlay": _hosts("overlay/*"),
-    "cube": _hosts("cube", "fixed", "stuck_reader", "suspicion"),
-    "tree": _hosts("tree", "tree_search"),
+    "cube": _hosts("vcube/*", "fixed", "suspicion"),
+    "tree": _hosts("locamu/*"),
     "journal": Area(("runtime/journal/*.py",), ("runtime/journal", "runtime/hosts")),
 }
 

@@ -26,8 +26,7 @@ from typing import TYPE_CHECKING
 from weakref import WeakValueDictionary
 
 from causalcast.model import Delivered, MembershipChanged, Subscribed, Unsubscribed
-from causalcast.runtime.hosts.full_queue import weight_of
-from causalcast.runtime.hosts.stuck_reader import as_gaps, joined
+from causalcast.runtime.hosts.full_queue import as_gaps, joined, weight_of
 from causalcast.runtime.limits import QUEUED_BYTES, QUEUED_EVENTS, STUCK_S
 
 if TYPE_CHECKING:

@@ -7,11 +7,11 @@ import logging
 from collections import Counter
 from typing import TYPE_CHECKING, Protocol
 
-from causalcast.model import Delivered
+from causalcast.model import Delivered, Gap, MembershipChanged
 from causalcast.runtime.limits import QUEUED_BYTES, QUEUED_EVENTS, STALL_WARNING_S, WATCH_S
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Collection
+    from collections.abc import Callable, Collection, Iterable
 
     from causalcast.model import Event
 
@@ -84,6 +84,26 @@ class FullQueue:
 def weight_of(event: Event) -> int:
     """Return how much of `QUEUED_BYTES` an event uses up, by whichever of the queue's two bounds it takes more."""
     return max(QUEUED_BYTES // QUEUED_EVENTS, len(event.message.payload) if type(event) is Delivered else 0, 1)
+
+
+def as_gaps(event: Event) -> tuple[Gap, ...]:
+    """Return the gaps that would stand for `event` if it were dropped. There are none for news of other kinds."""
+    if type(event) is Delivered:
+        tag = event.message.tag
+        return (Gap(tag.origin, tag.counter, tag.counter, event.message.topic),)
+    return event.missed if type(event) is MembershipChanged else ()
+
+
+def joined(gaps: Iterable[Gap]) -> list[Gap]:
+    """Return `gaps` in order, with those that touch each other made one."""
+    result: list[Gap] = []
+    for gap in sorted(gaps, key=lambda gap: (gap.topic, gap.origin, gap.first)):
+        last = result[-1] if result else None
+        if last is not None and (last.topic, last.origin, last.last + 1) == (gap.topic, gap.origin, gap.first):
+            result[-1] = Gap(gap.origin, last.first, gap.last, gap.topic)
+        else:
+            result.append(gap)
+    return result
 
 
 def _kind_of(event: Event) -> str:

@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING, Final, Protocol, cast
 
 from msgspec.structs import replace
 
+from causalcast.runtime.hosts.vcube.sparse_mesh import SparseMesh
 from causalcast.runtime.links.mesh import FixedLink, HelloProbe, Mesh
-from causalcast.runtime.links.sparse_mesh import SparseMesh
 from causalcast.runtime.transport.frames import CROSSED, EARLY, HEADER, VACANT, LinkError
 
 if TYPE_CHECKING:

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING
 
 from causalcast.model import Delivered, Gap, MembershipChanged
 from causalcast.protocols.pubsub.messages import BYTES_PER_PUBLICATION
+from causalcast.runtime.hosts.full_queue import as_gaps, joined
 from causalcast.runtime.journal.inputs import QueueShed
 from causalcast.runtime.limits import QUEUED_BYTES, STUCK_S
 
@@ -118,26 +119,6 @@ def shed(queue: deque[Event], size: int) -> list[Gap]:
     for each in kept:
         queue.append(MembershipChanged(missed=tuple(joined(gaps[each]))) if isinstance(each, str) else each)
     return joined(dropped)
-
-
-def as_gaps(event: Event) -> tuple[Gap, ...]:
-    """Return the gaps that would stand for `event` if it were dropped. There are none for news of other kinds."""
-    if type(event) is Delivered:
-        tag = event.message.tag
-        return (Gap(tag.origin, tag.counter, tag.counter, event.message.topic),)
-    return event.missed if type(event) is MembershipChanged else ()
-
-
-def joined(gaps: Iterable[Gap]) -> list[Gap]:
-    """Return `gaps` in order, with those that touch each other made one."""
-    result: list[Gap] = []
-    for gap in sorted(gaps, key=lambda gap: (gap.topic, gap.origin, gap.first)):
-        last = result[-1] if result else None
-        if last is not None and (last.topic, last.origin, last.last + 1) == (gap.topic, gap.origin, gap.first):
-            result[-1] = Gap(gap.origin, last.first, gap.last, gap.topic)
-        else:
-            result.append(gap)
-    return result
 
 
 def _memory(message: Message) -> int:

@@ -13,14 +13,14 @@ from causalcast.protocols.tree.locamu import KEPT_BYTES
 from causalcast.protocols.tree.messages import Children
 from causalcast.protocols.tree.shape import HERE, parent
 from causalcast.runtime.hosts.durable import DurableHost
-from causalcast.runtime.hosts.tree_search import TreeSearch
+from causalcast.runtime.hosts.locamu.mesh import TreeMesh
+from causalcast.runtime.hosts.locamu.search import TreeSearch
 from causalcast.runtime.journal import inputs
 from causalcast.runtime.journal.journal import JournalError
 from causalcast.runtime.journal.lifecycle import Lifecycle
 from causalcast.runtime.journal.replay import RELEASES_UP_TO_0_5, JournalReplay
 from causalcast.runtime.journal.snapshot import DynamicHostState
 from causalcast.runtime.limits import JOIN_S, LINGER_S, SUSPECT_S
-from causalcast.runtime.links.tree_mesh import TreeMesh
 from causalcast.runtime.transport.address import Address
 from causalcast.runtime.transport.frames import EARLY, EVICTED, OUTDATED, PARTED, REFUSED, LinkError
 from causalcast.runtime.transport.identity import member_name

@@ -40,8 +40,8 @@ if TYPE_CHECKING:
     from causalcast.model import ProcessId
     from causalcast.protocols.tree.neighbourhood import Neighbourhood
     from causalcast.runtime.hosts.durable import DurableHost
+    from causalcast.runtime.hosts.locamu.mesh import TreeMesh
     from causalcast.runtime.links.rpc import Rpc
-    from causalcast.runtime.links.tree_mesh import TreeMesh
 
 FIRST_PAUSE_S: Final = 1.0
 LONGEST_PAUSE_S: Final = 15.0
