@@ -7,6 +7,7 @@ import sys
 import pytest
 
 from causalcast import Delivered, JournalError
+from causalcast.protocols.releases import CURRENT
 from harness.processes import ROOT
 from tests.conftest import environment_or_skip
 from tests.runtime.topics import play
@@ -64,7 +65,7 @@ def test_the_journal_of_the_absent_member_replays_with_the_deliveries_that_it_ha
 
     if "locamu" in stack:
         with monkeypatch.context() as todays_rules:
-            todays_rules.setattr("causalcast.runtime.hosts.locamu.host.RELEASES_UP_TO_0_5", ())
+            todays_rules.setattr("causalcast.runtime.journal.replay.JournalReplay.release", CURRENT)
             with pytest.raises(JournalError):
                 play(scene, stack, tmp_path)
     play(scene, stack, tmp_path)

@@ -28,7 +28,7 @@ ENDS = ("evicted", "leaves", "closes", "with its branch", "behind a new parent",
 class AsReleased(RoutedLoCaMu):
     """The rules of release 0.5.0."""
 
-    rules_of_0_5 = True
+    rules = (0, 5, 0)
 
 
 class Outage(Run):

@@ -28,6 +28,7 @@ from causalcast.runtime.transport.frames import (
     HEADER,
     PARTED,
     REFUSED,
+    WIRE_VERSION,
     Hello,
     LinkError,
     PeerClosedError,
@@ -95,7 +96,7 @@ class ClientLink:
         self.on_drained: Callable[[], object] | None = None
         """Called soon after the link has stopped being congested."""
         self.on_end: Callable[[], object] | None = None
-        self._hello = Hello("", name, "", "", service, 0, 0, 0, 0, 1, once=True, client=True)
+        self._hello = Hello("", name, "", "", service, 0, 0, 0, 0, 1, once=True, client=True, version=WIRE_VERSION)
         self._unsent: deque[bytes] = deque()
         self._written = 0
         """How much of the first unsent frame is written."""

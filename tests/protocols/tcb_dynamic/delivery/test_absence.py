@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from causalcast.model import Delivered, Stable, TopicError
+from causalcast.protocols.releases import CURRENT
 from causalcast.protocols.tcb_dynamic.state import backlog
 from causalcast.simulation.world.properties import Judge
 from causalcast.simulation.world.steps import CrashStep, JoinStep, LeaveStep, Receive, Restart, Suspect, Take
@@ -210,7 +211,7 @@ def test_a_leaver_prevents_an_eviction_only_if_it_missed_a_voter(joins_late, mis
     member(run, "job").leave(missed.split())
     run.settle()
     for name in "ab":
-        member(run, name).members.rules_of_0_5 = replays_0_5
+        member(run, name).members.rules = (0, 5, 0) if replays_0_5 else CURRENT
     vote_apart(run, {"z"})
     assert ("z" not in others(run, "a")) == evicts
 

@@ -334,7 +334,7 @@ class Multicast:
         for key in have.denied:
             if key in waiting:
                 wants.denied(sender, key, have.members)
-        if self._members.rules_of_0_5:
+        if self._members.rules < (0, 6):
             return
         for key in have.void:
             for name in have.members if key in waiting else ():

@@ -129,7 +129,7 @@ class Wants:
 
     def voided(self, wanted: PayloadId) -> None:
         """Answer the members that wait for `wanted`, which this process has just found void."""
-        if not self._members.rules_of_0_5:
+        if self._members.rules >= (0, 6):
             self.came(wanted)
 
     def members_changed(self) -> None:

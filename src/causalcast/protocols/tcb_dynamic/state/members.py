@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Final
 import msgspec
 
 from causalcast.model import NotAMemberError
+from causalcast.protocols.releases import CURRENT
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
@@ -64,7 +65,6 @@ class MemberTable:
     __slots__ = (
         "evicting",
         "final_counts",
-        "first_rules",
         "gone",
         "is_steady",
         "joiners",
@@ -72,7 +72,7 @@ class MemberTable:
         "neighbours",
         "others",
         "parked",
-        "rules_of_0_5",
+        "rules",
         "state",
     )
 
@@ -97,10 +97,8 @@ class MemberTable:
         empty. The quick paths of a delivery rely on this. Code that ends one of the conditions clears the flag, and
         only `DotMembership.advance` sets it.
         """
-        self.first_rules = False
-        """Set while inputs of release 0.1.0 are replayed: joins wait for all members, and nothing moves to pages."""
-        self.rules_of_0_5 = False
-        """Set while inputs of release 0.5.0 or earlier are replayed, which must lead to the same dots and frames."""
+        self.rules = CURRENT
+        """The release whose rules apply. It is an earlier one only during the replay of a journal."""
         self.route()
 
     def route(self) -> None:

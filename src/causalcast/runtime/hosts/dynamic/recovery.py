@@ -20,12 +20,12 @@ from causalcast.model import (
     Message,
     StateTransferError,
 )
+from causalcast.protocols.releases import CURRENT, Release
 from causalcast.runtime.hosts.dynamic import lost
 from causalcast.runtime.hosts.state import State
 from causalcast.runtime.journal import inputs
 from causalcast.runtime.journal.journal import JournalError
 from causalcast.runtime.journal.lifecycle import WAS_EVICTED, RejoinState
-from causalcast.runtime.journal.replay import FIRST_RELEASE, RELEASES_UP_TO_0_5, UNPACED_RELEASES
 from causalcast.runtime.journal.threads import in_thread
 
 if TYPE_CHECKING:
@@ -68,13 +68,14 @@ class HostRecovery:
         for name, address in moving.last_seen_at.items():
             host.mesh.links[name].last_seen_at = address
 
-    def repeat(self, entry: inputs.AnyInput, writer: str, repeat_plainly: Callable[[inputs.AnyInput], Step]) -> Step:
+    def repeat(
+        self, entry: inputs.AnyInput, writer: Release, repeat_plainly: Callable[[inputs.AnyInput], Step]
+    ) -> Step:
         """Repeat an input by the rules of the release `writer`. `repeat_plainly` does what all hosts do with it."""
         host = self._host
         protocol = host.protocol
-        protocol.follow_first_rules(on=writer == FIRST_RELEASE)
-        protocol.follow_rules_of_0_5(on=writer.startswith(RELEASES_UP_TO_0_5))
-        protocol.pace_repair(on=not writer.startswith(UNPACED_RELEASES))
+        protocol.follow_rules_of(writer)
+        protocol.pace_repair(on=writer >= (0, 3))
         if isinstance(entry, inputs.MulticastInput):
             return self._repeat_multicast(entry)
         if isinstance(entry, inputs.Taken):
@@ -134,8 +135,7 @@ class HostRecovery:
         if past is not None:
             protocol.begin_run(past.steps[-1][0])
         host.mesh.finish_replay()
-        protocol.follow_first_rules(on=False)
-        protocol.follow_rules_of_0_5(on=False)
+        protocol.follow_rules_of(CURRENT)
         protocol.pace_repair(on=True)
         protocol.delay_joiners()
         return past if lifecycle.entered else None

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Final, cast
 from msgspec.structs import replace
 
 from causalcast.model import EvictedError, MembershipChanged, Roster
+from causalcast.protocols.releases import CURRENT
 from causalcast.protocols.tree.locamu import KEPT_BYTES
 from causalcast.protocols.tree.messages import Children
 from causalcast.protocols.tree.shape import HERE, parent
@@ -18,7 +19,7 @@ from causalcast.runtime.hosts.locamu.search import TreeSearch
 from causalcast.runtime.journal import inputs
 from causalcast.runtime.journal.journal import JournalError
 from causalcast.runtime.journal.lifecycle import Lifecycle
-from causalcast.runtime.journal.replay import RELEASES_UP_TO_0_5, JournalReplay
+from causalcast.runtime.journal.replay import JournalReplay
 from causalcast.runtime.journal.snapshot import DynamicHostState
 from causalcast.runtime.limits import JOIN_S, LINGER_S, SUSPECT_S
 from causalcast.runtime.transport.address import Address
@@ -324,11 +325,11 @@ class TreeHost(DurableHost):
 
     def recover(self) -> RecoveredSteps | None:
         past = super().recover()
-        self._dissemination.rules_of_0_5 = False
+        self._dissemination.rules = CURRENT
         return past if self._lifecycle.begun else None
 
     def _repeat(self, entry: inputs.AnyInput) -> tuple[int, SentMessage | Event | None] | None:
-        self._dissemination.rules_of_0_5 = self._replay.writer.startswith(RELEASES_UP_TO_0_5)
+        self._dissemination.rules = self._replay.release
         step = super()._repeat(entry)
         # Attempts to join that were refused have left no trace.
         return step if self._lifecycle.begun else None
