@@ -63,6 +63,23 @@ def configured(stack: Stack, values: Mapping[str, Any]) -> Stack:
     return replace(stack, **layers)
 
 
+def deployed(stack: Stack, *, is_sparse: bool = False) -> Stack:
+    """Return `stack` with the parameters that it has on sockets. One that was given explicitly keeps its value.
+
+    A layer's defaults are the printed algorithm. Its class attribute `DEPLOYED` has the values that hosts use instead,
+    and `DEPLOYED_SPARSE` further ones for a hypercube that `is_sparse`: too large for links between all members.
+    Hosts and experiments both take the values from there.
+    """
+    values: dict[str, Any] = {}
+    for layer in (getattr(stack, name) for name in LAYERS):
+        kind = layer.func if isinstance(layer, partial) else layer
+        given = layer.keywords if isinstance(layer, partial) else {}
+        declared = getattr(kind, "DEPLOYED", {}) | (getattr(kind, "DEPLOYED_SPARSE", {}) if is_sparse else {})
+        # A user's subclass inherits the declaration, but its own `__init__` may take none of these.
+        values |= {name: value for name, value in declared.items() if name not in given and name in _defaults(layer)}
+    return configured(stack, values) if values else stack
+
+
 def _defaults(layer: Any) -> dict[str, object]:
     parameters = inspect.signature(layer.func if isinstance(layer, partial) else layer).parameters
     return {name: each.default for name, each in parameters.items() if each.kind is each.KEYWORD_ONLY}

@@ -96,6 +96,9 @@ class RepairedTree(Dissemination):
         "waves",
     )
 
+    DEPLOYED_SPARSE: ClassVar = {"sparse": True}
+    """The parameters of a large group on sockets, see `parameters.deployed`."""
+
     def __init__(self, port: Port, membership: DiagnosedVCube, *, sparse: bool = False) -> None:
         self._sparse = sparse
         self._port = port

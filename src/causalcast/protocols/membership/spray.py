@@ -54,6 +54,9 @@ class Spray(Arcs):
 
     timers: ClassVar[tuple[str, ...]] = (*Arcs.timers, GIVERS_TIMER)
 
+    DEPLOYED: ClassVar = {"seeds": True}
+    """The parameters on sockets, see `parameters.deployed`."""
+
     def __init__(
         self, port: Port, roster: Roster, parameters: ArcParameters | None = None, *, seeds: bool = False
     ) -> None:
