@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any, Final
 from typer.core import TyperCommand, TyperGroup
 
 from causalcast.cli.common.help_layout import FORMS
+from causalcast.cli.common.list_flags import accumulated, separator_of
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
@@ -35,12 +36,12 @@ _SHELL_PIECE: Final = re.compile(r"""(?:--[\w-]+ (?![-|&]))?(?:'[^']*'|"[^"]*"|\
 
 
 class CommandWithHelp(TyperCommand):
-    """A command whose help has its options in groups."""
+    """A command whose help has its options in groups, and whose flags for lists can be repeated."""
 
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
         # `--help` acts before the arguments are converted, so the page could not ask the context for them.
         ctx.meta[_FIRST_ARGUMENT] = args[0] if args else ""
-        return super().parse_args(ctx, args)
+        return super().parse_args(ctx, accumulated(args, self.params))
 
     def format_help(self, ctx: Any, formatter: Any) -> None:
         formatter.write("\n\n".join(self._blocks(ctx)))
@@ -163,6 +164,8 @@ def _row(parameter: Any) -> tuple[str, str]:
     term = ", ".join([*parameter.opts, *parameter.secondary_opts])
     if not parameter.is_flag:
         term += f" {_placeholder(parameter)}"
+    if separator_of(parameter):
+        sentences.append("Repeatable.")
     if parameter.envvar:
         sentences.append(f"Variable: {parameter.envvar}.")
     if parameter.required:

@@ -6,14 +6,16 @@ import codecs
 import difflib
 import os
 import re
+import sys
 import tomllib
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
 from typing import Annotated, Any, Final, TypeAlias
 
 import typer
 
 from causalcast.cli.common.errors import CommandError
+from causalcast.printable import printable
 
 PREFIX: Final = "CAUSALCAST_"
 FILE_BYTES: Final = 2**20
@@ -24,6 +26,10 @@ Reader: TypeAlias = Callable[[typer.Context, Path], Mapping[str, object]]
 
 _OF_KUBERNETES: Final = re.compile(r"(tcp|udp|sctp)://\S+:\d+").fullmatch
 """Every pod gets such a value as `NAME_PORT` for each Service of its namespace."""
+_OF_A_SERVICE: Final = re.compile(r"_SERVICE_(HOST|PORT)|_PORT_\d+_").search
+"""The names of the other variables that Kubernetes sets for a Service."""
+_SIMILARITY: Final = 0.75
+"""From this ratio of `difflib` on, a word counts as a misspelling of another. `JION` and `JOIN` just reach it."""
 _DIRECTIVE: Final = re.compile(rb"(\s*#.*\n)*+\s*[\w-]+[ \t]+[^=\s]").match
 """The beginning of a file whose first setting has no equals sign."""
 _FILES: Final = frozenset(("FILE", "PEM", "PATH"))
@@ -55,9 +61,11 @@ def _load(context: typer.Context, path: Path | None, settings: Mapping[str, obje
             raise CommandError(f"{key} in {path} cannot be {str(value).lower()}: give a value, or leave it out", 2)
         if items := list(filter(None, _items(value))):
             given[name] = f"{key} in {path}", items
+    environment = {key: text for key, text in os.environ.items() if text.strip() and not _OF_KUBERNETES(text)}
+    _warn_of_near_misses(environment, [_variable(name) for name in (*names, "config")], context.command_path)
     for name, parameter in names.items():
-        variable = PREFIX + name.upper().replace("-", "_")
-        if (text := os.environ.get(variable, "")).strip() and not _OF_KUBERNETES(text):
+        variable = _variable(name)
+        if text := environment.get(variable):
             is_list = parameter.multiple and not os.path.isfile(text)  # the name of one file may have spaces
             given[name] = variable, text.split() if is_list else [text]
         parameter.callback = parameter.callback or _checked
@@ -70,6 +78,28 @@ def _load(context: typer.Context, path: Path | None, settings: Mapping[str, obje
             parameter.process_value(context, value)
         except typer.BadParameter as error:
             raise CommandError(f"{source} cannot be {value!r}: {error.message}", 2) from None
+
+
+def _variable(setting: str) -> str:
+    return PREFIX + setting.upper().replace("-", "_")
+
+
+def _warn_of_near_misses(variables: Iterable[str], known: list[str], command: str) -> None:
+    """Name each variable that resembles a setting's. It is no error, since other programs share the environment."""
+    names = [each.removeprefix(PREFIX) for each in known]
+    for variable in sorted(variables):
+        prefix, _, name = variable.upper().replace("-", "_").partition("_")
+        if variable in known or _OF_A_SERVICE(variable) or not _is_spelt_like(f"{prefix}_", PREFIX):
+            continue
+        words = set(name.split("_"))
+        similar = [each for each in names if words.intersection(each.split("_")) or _is_spelt_like(name, each)]
+        if closest := difflib.get_close_matches(name, similar, n=1, cutoff=0):
+            warning = f"{variable} is no setting of `{command}`, and is ignored; did you mean {PREFIX}{closest[0]}?"
+            print(f"causalcast: {printable(warning)}", file=sys.stderr)
+
+
+def _is_spelt_like(word: str, other: str) -> bool:
+    return word[:1] == other[:1] and difflib.SequenceMatcher(None, word, other).ratio() >= _SIMILARITY
 
 
 def _checked(_context: object, parameter: Any, value: Any) -> Any:

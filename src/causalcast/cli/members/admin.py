@@ -10,19 +10,17 @@ import typer
 
 from causalcast.cli.common.console import stdout_console
 from causalcast.cli.common.errors import CommandError
+from causalcast.cli.members.control_socket import SocketArgument, SocketOption, socket_path
 from causalcast.daemon.control import ask_status, ask_to_evict, ask_to_found, ask_to_leave, ask_to_resync, confirm_move
 from causalcast.printable import printable
 from causalcast.runtime import PeerStatus, Status
 from causalcast.runtime.hosts.peers import DOWN
 from causalcast.runtime.journal.database import forget_address
 
-ControlSocket = Annotated[
-    Path, typer.Argument(metavar="PATH", help="The control socket of the node: what it was given with `--control`.")
-]
 AsJson = Annotated[bool, typer.Option("--json", help="Print one JSON object and nothing else.")]
 
 
-def members(path: ControlSocket, *, json: AsJson = False) -> None:
+def members(path: SocketArgument = None, control: SocketOption = None, *, json: AsJson = False) -> None:
     """List the members that a running node knows, and how each is doing.
 
     A member is up, relayed by a third member, down (silent or refused), or not watched. A node of a large VCube group
@@ -34,7 +32,7 @@ def members(path: ControlSocket, *, json: AsJson = False) -> None:
 
     - `causalcast members /run/paris.sock`
     """
-    answer = ask_status(path)
+    answer = ask_status(socket_path(path, control))
     if json:
         print(msgspec.json.encode({key: answer.get(key, {}) for key in ("members", "links", "peers")}).decode())
         return
@@ -64,11 +62,7 @@ def read_status(answer: dict[str, Any]) -> Status:
     return msgspec.structs.replace(state, peers=peers)
 
 
-def found(
-    control: Annotated[
-        Path, typer.Option(metavar="PATH", help="The control socket of a node that is waiting to join.")
-    ],
-) -> None:
+def found(path: SocketArgument = None, control: SocketOption = None) -> None:
     """Bootstrap a group although some addresses of the `--join` list do not answer.
 
     Run it for one node only. On TCB the missing ones must be in no group, because two groups of TCB never merge.
@@ -80,15 +74,14 @@ def found(
 
     - `causalcast found --control /run/paris.sock`
     """
-    state = ask_to_found(control)
+    state = ask_to_found(socket_path(path, control))
     print(f"{state['name']} {'is a member of' if state['phase'] == 'member' else 'is founding'} {state['group']}")
 
 
 def evict(
     name: Annotated[str, typer.Argument(metavar="NAME", help="The member that has crashed.")],
-    control: Annotated[
-        Path, typer.Option(metavar="PATH", help="The control socket of a healthy node; see `causalcast node`.")
-    ],
+    path: SocketArgument = None,
+    control: SocketOption = None,
 ) -> None:
     """Remove a member that has crashed from its group, on `tcb-dynamic` and `locamu`.
 
@@ -101,14 +94,15 @@ def evict(
 
     - `causalcast evict london --control /run/paris.sock`
     """
-    if ask_to_evict(control, name):
+    if ask_to_evict(socket_path(path, control), name):
         print(f"{name} is evicted")
     else:
         print(f"{name} is being evicted: the other members have not all agreed yet")
 
 
 def moved(
-    control: Annotated[Path | None, typer.Option(metavar="PATH", help="The control socket of the node.")] = None,
+    path: SocketArgument = None,
+    control: SocketOption = None,
     journal: Annotated[
         Path | None, typer.Option(metavar="FILE", help="The journal of a stopped member, instead of --control.")
     ] = None,
@@ -125,9 +119,11 @@ def moved(
 
     - `causalcast moved --journal paris.journal`
     """
-    if control is not None and journal is None:
-        print("it goes back to its group" if confirm_move(control) else "it was not isolated: nothing has changed")
-    elif journal is not None and control is None:
+    is_running = bool(path or control)
+    if is_running and journal is None:
+        was_isolated = confirm_move(socket_path(path, control))
+        print("it goes back to its group" if was_isolated else "it was not isolated: nothing has changed")
+    elif journal is not None and not is_running:
         forget_address(journal)
         print(f"{journal} will take the address of its next start")
     else:
@@ -136,7 +132,8 @@ def moved(
 
 def resync(
     name: Annotated[str, typer.Argument(metavar="NAME", help="The member whose state is kept.")],
-    control: Annotated[Path, typer.Option(metavar="PATH", help="The control socket of the node that resynchronizes.")],
+    path: SocketArgument = None,
+    control: SocketOption = None,
 ) -> None:
     """Replace a node's state by that of another member, on `tcb-dynamic`. This resolves a split brain.
 
@@ -149,15 +146,11 @@ def resync(
 
     - `causalcast resync paris --control /run/london.sock`
     """
-    ask_to_resync(control, name)
+    ask_to_resync(socket_path(path, control), name)
     print(f"it gives way to {name}")
 
 
-def leave(
-    control: Annotated[
-        Path, typer.Option(metavar="PATH", help="The control socket of the node; see `causalcast node`.")
-    ],
-) -> None:
+def leave(path: SocketArgument = None, control: SocketOption = None) -> None:
     """Make a node leave its group for good and exit, on stacks whose members can join and leave.
 
     A node without a journal also leaves on SIGINT or SIGTERM. A node with a journal is expected back after a signal, so
@@ -169,7 +162,7 @@ def leave(
 
     - `causalcast leave --control /run/paris.sock`
     """
-    if ask_to_leave(control):
+    if ask_to_leave(socket_path(path, control)):
         print("it has left")
     else:
         print("it is leaving: not all other members have let go of it yet")

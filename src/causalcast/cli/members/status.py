@@ -17,6 +17,7 @@ from rich.text import Text
 from causalcast.cli.common.console import stdout_console
 from causalcast.cli.common.errors import EXIT_FAILED, EXIT_NO_NODE, CommandError
 from causalcast.cli.members.admin import AsJson, read_status
+from causalcast.cli.members.control_socket import SocketOption, is_address, named_node
 from causalcast.cli.members.credentials import SecretFile, TlsAuthority, TlsCertificate, TlsKey, tls_from
 from causalcast.daemon.control import ask_status
 from causalcast.daemon.errors import ControlError
@@ -43,8 +44,10 @@ _ANSWER: Final = msgspec.msgpack.Decoder(dict[str, Any])
 
 def status(  # noqa: PLR0913 - the options of the command
     where: Annotated[
-        str, typer.Argument(metavar="HOST:PORT|PATH", help="Where any member listens, or a node's control socket.")
-    ],
+        str | None,
+        typer.Argument(metavar="HOST:PORT|PATH", help="Where any member listens, or a node's control socket."),
+    ] = None,
+    control: SocketOption = None,
     *,
     json: AsJson = False,
     check: Annotated[
@@ -69,16 +72,17 @@ def status(  # noqa: PLR0913 - the options of the command
     - `causalcast status /run/paris.sock --json | jq .unstable`
     """
     logging.basicConfig(level=logging.WARNING, format="causalcast: %(message)s")
-    is_address = ":" in where and "/" not in where and not Path(where).exists()
+    where = named_node(where, control)
+    is_port = is_address(where)
     ask: Callable[[], dict[str, Any]] = partial(ask_status, Path(where))
-    if is_address:
+    if is_port:
         tls = tls_from(tls_certificate, tls_key, tls_authority)
         ask = partial(_ask_port, dialable(where), tls, secret_file, with_tables=tables)
     report = partial(_report, json=json, check=check, tables=tables)
     if watch:
         _keep_asking(ask, report, json=json)
     state = report(ask())
-    if why_not_ready(state) if check else is_address and _has_trouble(state):
+    if why_not_ready(state) if check else is_port and _has_trouble(state):
         raise typer.Exit(EXIT_FAILED)
 
 

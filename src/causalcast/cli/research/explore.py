@@ -83,7 +83,7 @@ def explore(  # noqa: PLR0913 - one parameter per option
     script: Annotated[
         str,
         typer.Option(
-            metavar="SCRIPT",
+            metavar="PROCESS:STEPS;...",
             help="Further steps, each of which may run at any time: `p2: join p0, leave; p1: suspect p0`. Steps are "
             "`broadcast [TOPIC]`, `join CONTACT`, `leave`, `crash`, `suspect PEER`, `trust PEER`, `subscribe [TOPIC]`, "
             "`unsubscribe [TOPIC]`.",

@@ -115,7 +115,7 @@ def run(  # noqa: PLR0913, PLR0917 - the options of the command
         bool, typer.Option("--quick", help="Run the reduced grid, and compare it with the saved results.")
     ] = False,
     seeds: Annotated[
-        str | None, typer.Option(metavar="LIST", help="1-5 or 1,2,7, in place of the file's repetitions.")
+        str | None, typer.Option(metavar="N,...", help="1-5 or 1,2,7, in place of the file's repetitions.")
     ] = None,
     master: Annotated[
         str | None,
@@ -499,18 +499,17 @@ def _kept(results: str | Path | None, name: str) -> Summary | None:
 
 
 def _seeds(text: str) -> tuple[int, ...]:
-    """Return the seeds that a text such as `1-5` or `1,2,7` names."""
-    if span := re.fullmatch(r"(\d{1,9})-(\d{1,9})", text):
-        found = tuple(range(int(span[1]), min(int(span[2]), int(span[1]) + MOST_SEEDS) + 1))
-    elif re.fullmatch(r"\d{1,9}(,\d{1,9})*", text):
-        found = tuple(dict.fromkeys(map(int, text.split(","))))
-    else:
-        found = ()
-    if not found:
-        raise CommandError(f"--seeds: {text!r} is no list of seeds such as 1-5 or 1,2,7", 2)
-    if len(found) > MOST_SEEDS:
-        raise CommandError(f"--seeds: {text!r} are more than {MOST_SEEDS:,} seeds", 2)
-    return found
+    """Return the seeds that a text such as `1-5`, `1,2,7` or `1-5,9` names."""
+    found: dict[int, None] = {}
+    for part in text.split(","):
+        span = re.fullmatch(r"(\d{1,9})(?:-(\d{1,9}))?", part)
+        seeds = range(int(span[1]), int(span[2] or span[1]) + 1) if span else range(0)
+        if not seeds:
+            raise CommandError(f"--seeds: {text!r} is no list of seeds such as 1-5 or 1,2,7", 2)
+        found |= dict.fromkeys(seeds[: MOST_SEEDS + 1])
+        if len(found) > MOST_SEEDS:
+            raise CommandError(f"--seeds: {text!r} are more than {MOST_SEEDS:,} seeds", 2)
+    return tuple(found)
 
 
 def _run_report(
