@@ -213,3 +213,26 @@ def test_workers_share_their_machine_and_a_killed_one_comes_back_with_its_journa
         cluster.heal()
         cluster.settle()
         assert other["n"] == 1
+
+
+@pytest.mark.parametrize("stack", ["pc", "cptcast"])
+@pytest.mark.parametrize("is_killed", [True, False])
+def test_an_overlay_comes_back_from_a_total_outage_with_its_state(stack, is_killed) -> None:
+    def apply_at(name):
+        return lambda message: cluster[name].state.update({message.id: message.payload})
+
+    with Cluster(1) as cluster:
+        for name in "abc":
+            cluster.group(name, stack=stack, apply=apply_at(name), merge=lambda _, *both: max(both))
+        cluster.run(cluster["a"].broadcast(b"before"))
+        cluster.advance(10)
+        for name in "abc":
+            if is_killed:
+                cluster.kill(name)
+            else:
+                cluster.run(cluster[name].close())
+        for name in "bca":
+            cluster.restart(name)
+        cluster.run(cluster["a"].broadcast(b"after"))
+        cluster.settle()
+        assert [sorted(cluster[name].state.values()) for name in "abc"] == [[b"after", b"before"]] * 3

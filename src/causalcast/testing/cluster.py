@@ -67,6 +67,18 @@ class _Member:
         return stack is not None and not protocols.stack(stack).dynamic
 
     @property
+    def is_contact(self) -> bool:
+        """Whether others list the member in `join`.
+
+        A member of an overlay joins anew at each start, even with a journal. So it is listed only while it runs, and
+        the first to start after a total outage founds the overlay again.
+        """
+        stack = self.options.get("stack")
+        if stack is not None and "journal" not in protocols.stack(stack).capabilities:
+            return self.group is not None
+        return self.current is not None or self.has_journal
+
+    @property
     def group(self) -> Group | None:
         """The member beneath, while it is one."""
         group = self.current.group if isinstance(self.current, Replica) else self.current
@@ -195,7 +207,7 @@ class Cluster:
         """Start a member of `causalcast.open` as `replica` does. Without `apply`, take its events inside `run`.
 
         Fixed members must know each other. So on such a stack, name all members first: they start together when the
-        cluster is next used. On a stack without journals, pass `journal=False`.
+        cluster is next used. On a stack without journals, pass `journal=False`, or on an overlay `merge`.
         """
         group: Group = self._add(name, runtime.open, journal, options)
         return group
@@ -589,8 +601,7 @@ class Cluster:
         if member.is_fixed:
             way = {"peers": {peer: f"{each.host}:{PORT}" for peer, each in others.items()}}
         else:
-            there = (each for each in others.values() if each.current is not None or each.has_journal)
-            way = {"join": [f"{each.host}:{PORT}" for each in there]}
+            way = {"join": [f"{each.host}:{PORT}" for each in others.values() if each.is_contact]}
         journal = self._folder_of(member) / "journal" if member.has_journal else None
         return member.opener(name, listen=f"{member.host}:{PORT}", journal=journal, **way, **member.options)
 
