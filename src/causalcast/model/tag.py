@@ -27,6 +27,7 @@ class Tag(msgspec.Struct, frozen=True, gc=False, eq=False):
 
     `a < b`: a happens before b. `a > b`: after. `a.concurrent_with(b)`: neither, and not the same message.
     The order is partial, so `not a < b` does not mean `a >= b`. Equality and hash go by group and dot.
+    Except on `tcb-dynamic`, each topic is counted separately, so compare tags only within one topic.
     """
 
     origin: ProcessId
@@ -39,7 +40,7 @@ class Tag(msgspec.Struct, frozen=True, gc=False, eq=False):
 
     @property
     def dot(self) -> Dot:
-        """The identity of the message."""
+        """The message's origin and counter. Messages of two topics can have the same dot, but not the same `id`."""
         return Dot(self.origin, self.counter)
 
     @property
@@ -69,7 +70,7 @@ class Tag(msgspec.Struct, frozen=True, gc=False, eq=False):
     def to_json(self) -> str:
         """The tag as a JSON object, whose size grows with the number of members. Every later release reads it.
 
-        Two members may encode the same tag differently: use `dot` as a key.
+        Two members may encode the same tag differently: use `Message.id` as a key.
         """
         return msgspec.json.encode(_stored(self)).decode()
 

@@ -57,7 +57,7 @@ class TraceEvent(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
     event: str
     """What happened, such as `broadcast` or `deliver`."""
     origin: str | None = None
-    """The sender of the message. `origin` and `counter` identify a message in all logs."""
+    """The sender of the message. `origin`, `counter` and `topic` identify a message in all logs."""
     counter: int | None = None
     """The message's number at its sender, from 1 without gaps."""
     topic: str | None = None

@@ -22,6 +22,7 @@ from causalcast.model import (
     Unsubscribed,
     Voided,
 )
+from causalcast.model.dot import message_id
 from causalcast.runtime.api.internals import GroupInternals
 
 if TYPE_CHECKING:
@@ -92,29 +93,28 @@ def event_line(event: Event) -> bytes:
         case Delivered(message):
             return _message_line("delivered", message.tag, message.payload, message.topic)
         case Stable(tag, topic):
-            return msgspec.json.encode(_fields("stable", tag, topic))
+            return _line_about("stable", tag, topic)
         case MembershipChanged(joined, left, evicted):
             changes = {"event": "membership", "joined": joined, "left": left, "evicted": evicted}
             more = {key: getattr(event, key) for key in ("silent", "back", "lagging", "alone", "missed")}
             return msgspec.json.encode(changes | {key: value for key, value in more.items() if value})
         case Lost(dot, payload, topic, certain):
-            proof = {"certain": certain, "stamp": event.stamp}
-            return msgspec.json.encode(_fields("lost", dot, topic) | _payload(payload) | proof)
+            return _line_about("lost", dot, topic, **_payload(payload), certain=certain, stamp=event.stamp)
         case Skipped(tag, topic) | Voided(tag, topic):
-            return msgspec.json.encode(_fields(type(event).__name__.lower(), tag, topic))
+            return _line_about(type(event).__name__.lower(), tag, topic)
         case Subscribed(topic) | Unsubscribed(topic) | Held(topic) | Dropped(topic):
             return msgspec.json.encode({"event": type(event).__name__.lower(), "topic": topic})
 
 
-def _fields(event: str, tag: Tag | Dot, topic: str) -> dict[str, object]:
+def _line_about(event: str, tag: Tag | Dot, topic: str, **more: object) -> bytes:
     fields: dict[str, object] = {"event": event, "origin": tag.origin, "counter": tag.counter}
     if topic:
         fields["topic"] = topic
-    return fields
+    return msgspec.json.encode({**fields, **more, "id": message_id(tag.origin, tag.counter, topic)})
 
 
 def _message_line(event: str, tag: Tag, payload: bytes, topic: str = "") -> bytes:
-    return msgspec.json.encode(_fields(event, tag, topic) | _payload(payload) | {"context": tag.context})
+    return _line_about(event, tag, topic, **_payload(payload), context=tag.context)
 
 
 def _payload(payload: bytes) -> dict[str, object]:

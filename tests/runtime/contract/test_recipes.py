@@ -1,0 +1,241 @@
+"""The code of "Groups and messages", taken from the page, on every system that accepts it.
+
+Only the member's name, addresses, stack and folder are replaced. Each recipe meets several topics, and a restart.
+"""
+
+import ast
+import asyncio
+import contextlib
+import inspect
+import itertools
+import json
+import re
+import sqlite3
+import time
+from types import SimpleNamespace
+
+import pytest
+
+import causalcast
+from causalcast import Delivered, Message
+from harness.ports import free_address
+from harness.processes import ROOT
+from tests.runtime.contract.scene import SYSTEMS, promise, systems_with, until, way_in
+
+RECIPES = re.findall(r"(?s)```python\n(.*?)```", (ROOT / "docs/systems/groups.md").read_text(encoding="utf-8"))
+# A new block on the page fails here, until it has a name and a test.
+HELLO, ROOM, CACHE, CONSUMER, THREADS, PUBLISHER, TOPIC_READER = RECIPES
+
+
+def topics_of(stack):
+    return ("", "news", "orders") if stack in systems_with("topics") else ("",)
+
+
+def library(open_member):
+    """Return a stand-in for the module `causalcast`, whose `open` leaves name and addresses to `open_member`."""
+
+    def open_(_name, *, listen, peers=None, join=None, **options):
+        return open_member(**options)
+
+    return SimpleNamespace(**{name: getattr(causalcast, name) for name in causalcast.__all__} | {"open": open_})
+
+
+async def run(recipe, **given):
+    """Run a recipe, and return the names that it has defined."""
+    names = {"asyncio": asyncio, "causalcast": causalcast, "json": json, "time": time} | given
+    result = eval(compile(recipe, "groups.md", "exec", ast.PyCF_ALLOW_TOP_LEVEL_AWAIT), names)
+    if inspect.iscoroutine(result):
+        await result
+    return names
+
+
+async def start(scene, name, **options):
+    group = await scene.start(name, **options)
+    for topic in filter(None, topics_of(scene.stack)):
+        await group.topic(topic).subscribe()
+    return group
+
+
+async def start_recipe(scene, recipe, **given):
+    """Run a recipe that opens a member and reads for ever, as `r.b`. Return its task once it has subscribed."""
+    entered = asyncio.Event()
+
+    @contextlib.asynccontextmanager
+    async def open_member(**options):
+        group = await start(scene, "r.b", **{"journal": True} | options)
+        entered.set()
+        yield group
+
+    task = scene.spawn(run(recipe, causalcast=library(open_member), **given))
+    await entered.wait()
+    return task
+
+
+async def publish(scene, send, word):
+    """Send two messages in each topic, let them arrive, and return their payloads."""
+    payloads = []
+    for number, topic in itertools.product(range(2), topics_of(scene.stack)):
+        payloads.append(f"{word} {topic} {number}".encode())
+        await send(payloads[-1], topic)
+    await asyncio.sleep(3)
+    return payloads
+
+
+@promise("stability")
+async def test_the_first_program_prints_each_message_and_its_stability(scene):
+    sender = await start(scene, "r", send_only=True)
+    for word in ("before", "after"):
+        printed = {}
+        await start_recipe(scene, HELLO, print=printed.__setitem__)
+        await asyncio.sleep(3)
+        sent = await publish(scene, sender.broadcast, word)
+        assert [payload for payload, is_concurrent in printed.items() if is_concurrent is False] == sent
+        assert list(printed.values()).count("is stable") == len(sent) + 1
+        await scene.kill("r.b")
+
+
+@promise("journal")
+async def test_the_consumer_stores_each_message_once_over_crashes_and_a_replaced_sender(scene):
+    class Database(sqlite3.Connection):
+        crashes = ""
+
+        def __exit__(self, *_):
+            if self.crashes == "before the commit":
+                self.rollback()
+            self.commit()
+            if self.crashes:
+                raise sqlite3.OperationalError(self.crashes)
+
+    await start(scene, "r", send_only=True)
+    sender = await start(scene, "r.a", send_only=True)
+    sent = []
+    with contextlib.closing(Database(":memory:")) as db:
+        for db.crashes in ("before the commit", "after the commit", ""):
+            consumer = await start_recipe(scene, CONSUMER, sqlite3=SimpleNamespace(connect=lambda _: db))
+            sent += await publish(scene, sender.broadcast, db.crashes)
+            if db.crashes:
+                assert str(consumer.exception()) == db.crashes
+                await scene.kill("r.b")
+        await sender.close()
+        sender = await start(scene, "r.a", send_only=True)
+        sent += await publish(scene, sender.broadcast, "replaced")
+        assert sorted(payload for (payload,) in db.execute("select payload from log")) == sorted(sent)
+
+
+@promise()
+async def test_every_visitor_of_a_room_gets_every_message_under_an_id_of_its_own(scene):
+    async def open_room(name):
+        room = (await run(ROOM))["Room"](await start(scene, name, journal=True))
+        scene.spawn(room.run())
+        for visitor in visitors[name]:
+            scene.spawn(room.visit(visitor.put))
+        await asyncio.sleep(3)
+        return room
+
+    visitors = {name: [asyncio.Queue(), asyncio.Queue()] for name in ("r", "r.b")}
+    here = await open_room("r")
+    sent = []
+    for word in ("before", "after"):
+        there = await open_room("r.b")
+        sent += await publish(scene, here.say, f"here {word}")
+        sent += await publish(scene, there.say, f"there {word}")
+        await scene.kill("r.b")
+    seen = [[each.get_nowait() for _ in range(each.qsize())] for each in itertools.chain(*visitors.values())]
+    first, *others = (sorted((message.id, message.payload) for message in each) for each in seen)
+    assert others == [first] * 3
+    assert len(first) == len(sent)
+    assert sorted(dict(first).values()) == sorted(sent)
+    assert "several readers" not in scene.log.text
+
+
+def test_a_visitor_that_falls_behind_is_told():
+    async def main():
+        room = (await run(ROOM))["Room"](None)
+        visit = asyncio.create_task(room.visit(asyncio.Queue().put))
+        await asyncio.sleep(0)
+        for number in range(10_001):
+            room.show(number)
+        await visit
+
+    with pytest.raises(ConnectionError, match="behind"):
+        asyncio.run(main())
+
+
+@promise("state")
+async def test_the_cache_keeps_its_writes_over_a_crash_and_gets_those_that_it_missed(scene):
+    async def open_cache(name):
+        names = await run(CACHE, causalcast=library(lambda **options: scene.open(name, **options)))
+        cache = names["Cache"](name, ..., ...)
+        await cache.group.__aenter__()
+        return cache
+
+    first = await open_cache("r")
+    second = await open_cache("r.b")
+    await second.put("tea", "green")
+    await second.put("milk", "old")
+    await scene.kill("r.b")
+    await first.put("milk", "fresh")
+    for topic in topics_of(scene.stack):
+        await first.group.broadcast(json.dumps({"key": f"in {topic}", "value": 1, "stamp": [1, "r"]}).encode(), topic)
+    second = await open_cache("r.b")
+    await until(lambda: dict(first.group.state) == dict(second.group.state))
+    assert [second.get(key) for key in ("tea", "milk", "in news", "in orders")] == ["green", "fresh", "1", "1"]
+
+
+@pytest.mark.parametrize("stack", SYSTEMS)
+def test_a_threaded_program_sends_before_and_after_its_restart(stack):
+    addresses = {name: free_address() for name in ("r", "r.a")}
+
+    def open_member(name="r.a", **options):
+        return causalcast.open(name, listen=addresses[name], stack=stack, **way_in(stack, name, addresses), **options)
+
+    topics = topics_of(stack)[1:]
+    with contextlib.ExitStack() as exits:
+        reader = exits.enter_context(causalcast.SyncGroup(open_member("r")))
+        events = iter(lambda: reader.receive(timeout=60), None)
+        received = (event.message.id for event in events if isinstance(event, Delivered))
+        ids = set()
+        for _ in range(2):
+            names = {"causalcast": library(open_member)}
+            exec(THREADS, names)
+            member = exits.enter_context(names["member"])
+            sent = [Message(b"", names["tag"]).id]
+            for topic in topics:
+                reader.subscribe(topic)
+                member.subscribe(topic)
+                sent.append(Message(b"", member.broadcast(b"", topic), topic).id)
+            assert sorted(itertools.islice(received, len(sent))) == sorted(sent)
+            assert ids.isdisjoint(sent)
+            ids.update(sent)
+            member.close()
+
+
+@promise("topics")
+async def test_the_publisher_reaches_a_subscriber_before_and_after_its_restart(scene):
+    (events,) = scene.read(await start(scene, "r"))
+    sent = []
+    for _ in range(2):
+        group = await scene.start("r.b", journal=True)
+        for topic in ("news", "orders"):
+            names = await run(PUBLISHER.replace('"news"', repr(topic)), group=group)
+            sent.append(Message(b"hello", names["tag"], topic).id)
+            await asyncio.sleep(3)
+            if scene.has("unsubscribe"):
+                group.unsubscribe(topic)
+        await scene.kill("r.b")
+    assert [event.message.id for event in events if isinstance(event, Delivered)] == sent
+    assert len(set(sent)) == 4
+
+
+@promise("unsubscribe")
+async def test_the_reader_of_a_topic_prints_only_that_topic_and_catches_up(scene):
+    sender = await start(scene, "r", send_only=True)
+    printed = []
+    sent = []
+    for word in ("before", "after"):
+        group = await start(scene, "r.b", journal=True)
+        scene.spawn(run(TOPIC_READER, news=group.topic("news"), print=printed.append))
+        sent += await publish(scene, sender.broadcast, word)
+        assert printed == [payload for payload in sent if b"news" in payload]
+        await scene.kill("r.b")
+        sent += await publish(scene, sender.broadcast, "meanwhile")
