@@ -31,7 +31,6 @@ from tests.cli.reader import INSTALL, ROOT, carry_out
 
 SOURCES = ("wheel", "sdist", "git")
 SOURCES_OF_DEMO = ("wheel", "git")
-PLAIN = {compiled.PURE_VARIABLE: "1"}
 EXTRAS = {
     "Replicated data in Python": "",
     "A Redis at several sites": "[store]",
@@ -117,7 +116,7 @@ class Distribution:
         print(f"{self.sdist.name}: {self.sdist.stat().st_size / 10**6:.1f} MB", flush=True)
 
         build_wheel = (sys.executable, "-m", "pip", "wheel", "--no-deps", "--wheel-dir", built, self.sdist)
-        took = timed(*build_wheel, folder=scratch, variables={MUST_COMPILE_VARIABLE: "1"} if compiles else PLAIN)
+        took = timed(*build_wheel, folder=scratch, variables={MUST_COMPILE_VARIABLE: "1"} if compiles else {})
         (self.wheel,) = built.glob("*.whl")
         if compiles:
             self._make_fit_for_an_index()
@@ -149,12 +148,11 @@ class Distribution:
 
     def try_way_in(self, source, extras, section):
         """Install only `extras` from `source`, and run a section of the README. Return what that took."""
-        variables = PLAIN | NO_COMPILER
         with self._environment() as (folder, programs):
             environment = programs.parent
             empty = megabytes(environment / "lib")
             requirement = f"causalcast{extras} @ {self._url(source)}"
-            took = timed(programs / "pip", "install", requirement, folder=folder, variables=variables)
+            took = timed(programs / "pip", "install", requirement, folder=folder, variables=NO_COMPILER)
             size = megabytes(environment / "lib") - empty
 
             core = "compiled" if self.compiles and source == "wheel" else "python"
@@ -169,7 +167,7 @@ class Distribution:
         """Install without extras, do what `causalcast demo` then asks for, and run it. Return what that run took."""
         with self._environment() as (folder, programs):
             requirement = f"causalcast @ {self._url(source)}"
-            call(programs / "pip", "install", requirement, folder=folder, variables=PLAIN | NO_COMPILER)
+            call(programs / "pip", "install", requirement, folder=folder, variables=NO_COMPILER)
             demo = (programs / "causalcast", "demo")
             refused = subprocess.run(demo, cwd=folder, env=ENVIRONMENT, capture_output=True, text=True, check=False)
             _, is_advised, advice = refused.stderr.partition(": run ")

@@ -22,11 +22,12 @@ from packaging.version import Version
 import causalcast
 from causalcast.store import compiled
 from harness.releases import COMMITS, unpack
+from scripts.compile_store import obstacle
 from scripts.package_metadata import REPOSITORY_VARIABLE, VERSION, repository, version
-from tests.compat.distribution import PLAIN, install_command, ways_in
+from tests.compat.distribution import install_command, ways_in
 
 ROOT = Path(__file__).resolve().parents[2]
-NO_COMPILER = {"CC": "no-such-compiler", "CAUSALCAST_PURE": ""}
+BY_DEFAULT = {"CAUSALCAST_MUST_COMPILE": "", "CAUSALCAST_PURE": ""}
 
 
 def call(folder, *command, **variables):
@@ -97,10 +98,9 @@ def test_a_wheel_built_from_the_source_distribution_is_complete(clone, tmp_path)
     with tarfile.open(next(tmp_path.glob("*.tar.gz"))) as archive:
         unpack(archive, tmp_path / "source")
     source = next((tmp_path / "source").iterdir())
-    built = subprocess.run([*build, "wheel"], cwd=source, env=os.environ | NO_COMPILER, capture_output=True, check=True)
-    assert b"will run as plain Python" in built.stdout + built.stderr
+    call(source, *build, "wheel", **BY_DEFAULT)
     site = tmp_path / "site"
-    with zipfile.ZipFile(next(tmp_path.glob("*.whl"))) as wheel:
+    with zipfile.ZipFile(next(tmp_path.glob("*-py3-none-any.whl"))) as wheel:
         wheel.extractall(site)
 
     metadata = email.message_from_string(next(site.glob("*/METADATA")).read_text(encoding="utf-8"))
@@ -117,18 +117,20 @@ def test_a_wheel_built_from_the_source_distribution_is_complete(clone, tmp_path)
     assert json.loads(installed("lab", "compare", "--all", "--json"))["summary"]["met"] > 0
 
 
-@pytest.mark.skipif(not compiled.in_use(), reason="the core is not compiled: make compile")
-def test_a_wheel_has_the_compiled_core_where_there_is_a_compiler(clone, tmp_path):
+def test_a_wheel_has_the_compiled_core_on_request(clone, tmp_path):
+    if problem := obstacle():
+        pytest.skip(problem)
     for name in ("src", "tools/scripts"):
         shutil.copytree(ROOT / name, clone / name, ignore=shutil.ignore_patterns("__pycache__", "_compiled", "results"))
     for types in (clone / "src").rglob("*.pxd"):
         if types.stem != "primitives":  # all would take minutes
             types.unlink()
-    call(clone, sys.executable, "-m", "hatchling", "build", "-d", tmp_path, "-t", "wheel", CFLAGS="-O0")
+    variables = {"CAUSALCAST_MUST_COMPILE": "1", "CFLAGS": "-O0"}
+    call(clone, sys.executable, "-m", "hatchling", "build", "-d", tmp_path, "-t", "wheel", **variables)
     (wheel,) = tmp_path.glob("*.whl")
     shutil.unpack_archive(wheel, tmp_path / "site", "zip")
     program = "from causalcast.store import primitives; print(primitives.COMPILED, primitives.__file__)"
-    said = call(tmp_path, sys.executable, "-c", program, PYTHONPATH=str(tmp_path / "site"))
+    said = call(tmp_path, sys.executable, "-c", program, PYTHONPATH=str(tmp_path / "site"), **BY_DEFAULT)
     assert said.startswith(f"True {tmp_path / 'site'}")
     assert not wheel.name.endswith("none-any.whl")
 
@@ -140,7 +142,7 @@ def test_the_command_and_the_package_name_one_version(tmp_path):
 
 def test_the_readme_has_one_install_for_all_its_examples_which_does_not_wait_for_the_compiler():
     readme = (ROOT / "README.md").read_text(encoding="utf-8")
-    assert install_command(readme) == (PLAIN, "[lab,store]")
+    assert install_command(readme) == ({}, "[lab,store]")
     assert all("```" in section for section in ways_in(readme).values())
 
 
@@ -185,6 +187,18 @@ def test_a_build_that_must_compile_fails_without_a_compiler(tmp_path):
     assert done.returncode
     assert "cannot be compiled: false or Python's headers are missing" in done.stderr
     assert not list(tmp_path.iterdir())
+
+
+def test_a_plain_site_is_told_each_step_to_the_compiled_core(tmp_path, monkeypatch):
+    advice = compiled.how_to_get.__wrapped__
+    monkeypatch.setattr(compiled, "SOURCES", tmp_path)
+    monkeypatch.setenv("CAUSALCAST_PURE", "")
+    assert advice().startswith("run `CAUSALCAST_MUST_COMPILE=1 pip install .`")
+    monkeypatch.setenv("CAUSALCAST_PURE", "1")
+    assert advice().startswith("unset CAUSALCAST_PURE, and run")
+    (tmp_path / compiled.FOLDER).mkdir()
+    (tmp_path / compiled.FOLDER / compiled.marker()).touch()
+    assert advice() == "unset CAUSALCAST_PURE"
 
 
 def test_pytest_finds_the_plug_in():

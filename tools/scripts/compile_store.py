@@ -1,8 +1,8 @@
 """Compile the store's core with Cython: in place as `make compile`, and into a wheel as a build hook of Hatch.
 
-A wheel is pure Python if there is no C compiler, or with `CAUSALCAST_PURE=1`. With `CAUSALCAST_MUST_COMPILE=1` the
-build fails instead. In place, what has not changed is taken from a cache that all clones of a user share, and only an
-error in the sources is a failure.
+A wheel is pure Python, since compiling takes minutes and serves only the store. With `CAUSALCAST_MUST_COMPILE=1` it
+has the compiled core, or the build fails. In place, what has not changed is taken from a cache that all clones of a
+user share, and only an error in the sources is a failure.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ GC_THRESHOLD = 200_000
 CACHE_KEEPS_S = 14 * 24 * 3600
 """A file of the cache that no build has used for this long is removed."""
 PURE = "causalcast store will run as plain Python, several times slower"
-MUST_COMPILE_VARIABLE = "CAUSALCAST_MUST_COMPILE"
+MUST_COMPILE_VARIABLE: str = CORE["MUST_COMPILE_VARIABLE"]
 
 
 def compiler() -> list[str]:
@@ -135,29 +135,21 @@ def build(target: Path, cache: Path) -> None:
     (target / marker).touch()
 
 
-def _is_set(variable: str) -> bool:
-    return os.environ.get(variable, "") not in {"", "0"}
+def _is_requested() -> bool:
+    return os.environ.get(MUST_COMPILE_VARIABLE, "") not in {"", "0"}
 
 
 class CompileStore(BuildHookInterface):  # type: ignore[type-arg]
-    """This hook adds the compiled core to a wheel, or says why not."""
+    """This hook adds the compiled core to a wheel, on request."""
 
     def initialize(self, version: str, build_data: dict[str, Any]) -> None:
-        must_compile = _is_set(MUST_COMPILE_VARIABLE)
-        if version == "editable" or (_is_set(CORE["PURE_VARIABLE"]) and not must_compile):
+        if version == "editable" or not _is_requested():
             return
+        if problem := obstacle():
+            raise RuntimeError(f"{MUST_COMPILE_VARIABLE} is set, and the store's core cannot be compiled: {problem}")
         self._folder = tempfile.TemporaryDirectory()
         built = Path(self._folder.name, "built")
-        try:
-            if not (problem := obstacle()):
-                build(built, built.with_name("cache"))
-        except RuntimeError as error:
-            problem = str(error)
-        if problem and must_compile:
-            raise RuntimeError(f"{MUST_COMPILE_VARIABLE} is set, and the store's core cannot be compiled: {problem}")
-        if problem:
-            self.app.display_warning(f"{PURE}: {problem}")
-            return
+        build(built, built.with_name("cache"))
         build_data["force_include"][str(built)] = f"causalcast/store/{CORE['FOLDER']}"
         build_data.update(pure_python=False, infer_tag=True)
 

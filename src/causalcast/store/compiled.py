@@ -27,6 +27,8 @@ PACKAGE: Final = "causalcast.store"
 SOURCES: Final = Path(__file__).parent
 FOLDER: Final = "_compiled"
 PURE_VARIABLE: Final = "CAUSALCAST_PURE"
+MUST_COMPILE_VARIABLE: Final = "CAUSALCAST_MUST_COMPILE"
+"""Makes `pip install` compile the core."""
 
 
 def modules() -> dict[str, Path]:
@@ -46,16 +48,33 @@ def marker() -> str:
     return f"built-{checksum:08x}"
 
 
+def _is_built() -> bool:
+    built = SOURCES / FOLDER
+    return built.is_dir() and (built / marker()).exists()
+
+
+def _is_turned_off() -> bool:
+    return os.environ.get(PURE_VARIABLE, "") not in {"", "0"}
+
+
 @functools.cache
 def in_use() -> bool:
     """Return whether this process runs the compiled core."""
-    built = SOURCES / FOLDER
-    return os.environ.get(PURE_VARIABLE, "") in {"", "0"} and built.is_dir() and (built / marker()).exists()
+    return not _is_turned_off() and _is_built()
 
 
 def core() -> str:
     """Return a word for the core that this process runs."""
     return "compiled" if in_use() else "python"
+
+
+@functools.cache
+def how_to_get() -> str:
+    """Return what the user of a plain core must do to run the compiled one."""
+    steps = [f"unset {PURE_VARIABLE}"] if _is_turned_off() else []
+    if not _is_built():
+        steps.append(f"run `{MUST_COMPILE_VARIABLE}=1 pip install .` in a clone, or `make compile` if it runs from one")
+    return ", and ".join(steps) or "restart the site"
 
 
 class _Finder:

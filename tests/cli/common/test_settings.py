@@ -78,7 +78,7 @@ def test_a_variable_that_nearly_names_a_setting_is_reported_without_its_value(co
 
 @pytest.mark.parametrize("command", ["node", "store"])
 def test_variables_with_another_purpose_cause_no_warning(command, monkeypatch, capsys):
-    ours = ("GROUP", "PURE", "COMPILE", "SEED", "TRACEBACK", "JAVA", "VERSION")
+    ours = ("GROUP", "PURE", "MUST_COMPILE", "SEED", "TRACEBACK", "JAVA", "VERSION")
     of_kubernetes = ("SERVICE_HOST", "MQTT_SERVICE_PORT", "SERVICE_PORT_METRICS", "MQTT_PORT_1883_TCP_ADDR")
     for name in (*ours, *of_kubernetes):
         monkeypatch.setenv(f"CAUSALCAST_{name}", "1")
