@@ -239,10 +239,10 @@ def test_nodes_that_cannot_reach_each_other_keep_nothing_and_may_meet_at_any_tim
 
 
 class NeverStale(LoCaMu):
-    def _nobody_keeps(self, row, vouchers):
+    def _kept_rows(self, vouchers):
         for link in self.log.links.values():
             link.is_stale = False
-        return super()._nobody_keeps(row, vouchers)
+        return super()._kept_rows(vouchers)
 
 
 @pytest.mark.parametrize(("dissemination", "faults"), [(LoCaMu, set()), (NeverStale, {"twice"})])

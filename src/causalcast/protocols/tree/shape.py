@@ -11,6 +11,8 @@ from typing import TYPE_CHECKING, Final, TypeAlias
 from causalcast.model import InvalidNameError
 
 if TYPE_CHECKING:
+    from collections.abc import Iterator
+
     from causalcast.model import ProcessId
 
 Path: TypeAlias = str
@@ -26,6 +28,13 @@ UP: Final = "@.."
 def parent(path: Path) -> Path:
     """The path one hop nearer to the root; empty for the root."""
     return path.rpartition(".")[0]
+
+
+def lineage(path: Path) -> Iterator[Path]:
+    """Yield `path`, and then each path above it up to the root."""
+    while path:
+        yield path
+        path = parent(path)
 
 
 def is_within(path: Path, top: Path) -> bool:

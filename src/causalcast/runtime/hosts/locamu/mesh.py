@@ -23,8 +23,11 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from causalcast.model import ProcessId
+    from causalcast.runtime.transport.address import Address
     from causalcast.runtime.transport.connection import Connection
     from causalcast.runtime.transport.frames import Hello
+    from causalcast.runtime.transport.identity import Identity
+    from causalcast.runtime.transport.tls import Tls
 
 TICK_S: Final = 0.25
 MISSED_BEATS: Final = 2.5
@@ -84,6 +87,15 @@ class TreeMesh(DynamicMesh):
     _last_beat = 0.0
     _last_resting_beat = 0.0
 
+    def __init__(
+        self, host: TreeMeshHost, me: Identity, listen: Address, tls: Tls | None, advertise: Address | None
+    ) -> None:
+        super().__init__(host, me, listen, tls, advertise)
+        self._unflushed: dict[MemberLink, None] = {}
+        """The links that may have output. A hub has hundreds of links, and most messages concern two of them."""
+        self._was_blocked = False
+        """Whether writing was forbidden since the last flush, so that any link may have output."""
+
     @property
     def patience_s(self) -> float:
         """How long a connected peer may owe an answer: `SUSPECT_S` for its line, and the delay that it is allowed."""
@@ -106,7 +118,28 @@ class TreeMesh(DynamicMesh):
             self.wake()
         super().flush_soon()
 
+    def may_write(self) -> bool:
+        is_allowed = self._host.may_write()
+        self._was_blocked |= not is_allowed
+        return is_allowed
+
+    def flush(self) -> None:
+        self._acknowledge_at = 0.0
+        if not (self._connections and self.may_write()):
+            return
+        links = [*(self._connections if self._was_blocked else self._unflushed)]
+        self._unflushed.clear()
+        self._was_blocked = False
+        for link in links:
+            if (connection := self._connections.get(link)) is not None:
+                connection.write_output()
+
+    def _signal(self, connection: Connection[MemberLink], link: MemberLink, frame: bytes) -> None:
+        self._unflushed[link] = None
+        super()._signal(connection, link, frame)
+
     def received(self, link: MemberLink, bodies: Sequence[bytes]) -> None:
+        self._unflushed[link] = None
         if self._asleep and (bodies or link.receiving):
             self.wake()
         super().received(link, bodies)
@@ -117,16 +150,21 @@ class TreeMesh(DynamicMesh):
 
     def ended(self, connection: Connection[MemberLink], error: LinkError) -> None:
         self.wake()
+        if connection.link is not None and self._connections.get(connection.link) is connection:
+            self._unflushed.pop(connection.link, None)
         super().ended(connection, error)
 
     def sending_to(self, peer: ProcessId) -> bool:
         """Return whether `peer` has a link. If nothing was expected of it so far, its silence counts from now."""
         link = self.link_to(peer)
-        if link is not None and not link.resend_bytes and (connection := self._connections.get(link)) is not None:
+        if link is None:
+            return False
+        self._unflushed[link] = None
+        if not link.resend_bytes and (connection := self._connections.get(link)) is not None:
             now = self._loop.time()
             if _is_idle(link, connection, now):
                 connection.heard = now
-        return link is not None
+        return True
 
     def wake(self) -> None:
         """Look at the links within `TICK_S`, because something has happened."""
