@@ -282,6 +282,14 @@ class SafeLinks(Dissemination):
         """Whether the link to `peer` waits for the answer to an `Ask`."""
         return peer in self._opening and self._opening[peer].is_asked
 
+    def send_behind(self, peer: ProcessId, message: WireMessage) -> None:
+        """Send a message of the host over the safe link to `peer`, behind all that was delivered here."""
+        self._behind(peer, message)
+
+    def receives_from(self, peer: ProcessId) -> bool:
+        """Whether this process is a member, and takes the messages that come over the link from `peer`."""
+        return self._membership.member and self._carries(peer)
+
     def was_away(self, nanoseconds: int) -> None:
         """End the periods whose timers this process has missed, so that it serves no message that others forgot."""
         period_ns = self._retention.period_ns
@@ -670,6 +678,10 @@ class SafeLinks(Dissemination):
     def counts(self) -> dict[ProcessId, int]:
         """By origin, how many messages are delivered here or count as delivered."""
         return dict(self._ledger.dormant() + self._ledger.counts())
+
+    def active_counts(self) -> tuple[tuple[str, int], ...]:
+        """The counts of the origins that are not dormant."""
+        return self._ledger.counts()
 
     def count(self, origin: ProcessId) -> int:
         """How many messages of `origin` are delivered here or count as delivered."""

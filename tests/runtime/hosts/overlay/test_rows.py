@@ -102,11 +102,11 @@ def test_a_joiner_whose_contact_dies_amid_the_state_takes_it_from_the_next():
         for number in range(100):
             a.send(b"k%d %s" % (number, bytes(50_000)))
         await sleep(2)
-        fleet.network.latency_s["seed", "joiner"] = 0.02
+        fleet.network.latency_s |= {("seed", "joiner"): 0.02, ("a", "joiner"): 0.02}
         joining = asyncio.create_task(fleet.start("joiner", ("seed", "a"), with_options=counting, compression="never"))
-        while fleet.network.carried["seed", "joiner"] < 1_000_000:
+        while not (givers := [each for each in (seed, a) if fleet.network.carried[each.host, "joiner"] > 1_000_000]):
             await sleep(0.001)
-        fleet.kill(seed)
+        fleet.kill(givers[0])
         assert dict((await joining).group.state) == dict(a.group.state)
 
     play(story, "cptcast")
@@ -145,3 +145,17 @@ def test_other_kinds_of_state_are_refused_and_the_refusal_names_merge(stack, opt
 def test_merge_is_refused_where_it_would_not_be_called(stack):
     with pytest.raises(UnsupportedByStackError, match="merge cannot be used"):
         causalcast.open("a", listen="127.0.0.1:0", stack=stack, apply=print, merge=max)
+
+
+def test_joiners_take_the_state_from_all_seeds():
+    async def story(fleet):
+        options = {"with_options": counting, "compression": "never"}
+        seeds = await fleet.begin("a", "b", **options)
+        seeds[0].send(b"k " + bytes(50_000))
+        await sleep(1)
+        for number in range(12):
+            await fleet.start(f"m{number}", ("seed", "a", "b"), **options)
+        copies = [sum(fleet.network.carried[seed.host, f"m{at}"] > 50_000 for at in range(12)) for seed in seeds]
+        assert min(copies) >= 2
+
+    play(story, "cptcast")

@@ -10,21 +10,21 @@ neighbour on a stack that counts no messages. And the last member of a group owe
 
 A member cannot know that it is the last if others have gone silent and their ports refuse connections: a firewall or a
 broken tunnel looks the same as a dead process. It sends without backpressure, so that a survivor keeps working. But its
-latest message stays unconfirmed, so `leave` reports no success. That needs the loss of a neighbour. Other members do
-not announce their leave here, so a closed port of theirs must count as one, or no large group could end in order.
+latest message stays unconfirmed, so that `close` warns. `handover` decides whether it may leave.
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections import deque
+from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
 from causalcast.protocols import WireMessage
 from causalcast.runtime.limits import CONFIRM_S, CONFIRM_SOON_S, UNCONFIRMED_BYTES, UNSTABLE_MESSAGES
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
+    from collections.abc import Callable, Iterator, Sequence
 
     from causalcast.model import ProcessId
     from causalcast.protocols.dissemination.safelinks import SafeLinks
@@ -58,10 +58,8 @@ class OwnMessages:
         self.has_room = True
         self.written = 0
         """The counter of the latest own message that was handed to a session."""
-        self.leavers = 0
+        self._leavers = 0
         """How many callers wait for all messages to be confirmed."""
-        self.wants_answer = False
-        """Set by a leaver, so that the neighbours are asked even if all is confirmed. The next answer clears it."""
         self._sessions = sessions
         self._layer = layer
         self._say = say
@@ -90,6 +88,16 @@ class OwnMessages:
         elif self._timer is None:
             self._timer = asyncio.get_running_loop().call_later(CONFIRM_S, self.ask)
 
+    @contextmanager
+    def hurrying(self) -> Iterator[None]:
+        """Ask at once and then often, for as long as the block waits for the confirmations."""
+        self._leavers += 1
+        try:
+            self.ask()
+            yield
+        finally:
+            self._leavers -= 1
+
     def ask(self) -> None:
         """Ask the neighbours now, and again until all is confirmed."""
         self.stop()
@@ -100,9 +108,8 @@ class OwnMessages:
             self._confirm(self.written)
         elif not neighbours and not any(sessions.book.living()):
             self._release()
-        self.wants_answer &= bool(neighbours) and neighbours == answering
-        self._is_hurried = self.wants_answer or bool(self._sizes and self.leavers) or self._reaches(1 / 2)
-        if self._sizes or self.wants_answer:
+        self._is_hurried = bool(self._sizes and self._leavers) or self._reaches(1 / 2)
+        if self._sizes:
             self._timer = asyncio.get_running_loop().call_later(
                 CONFIRM_SOON_S if self._is_hurried else CONFIRM_S, self.ask
             )
@@ -116,8 +123,7 @@ class OwnMessages:
             self._say((peer,), CountAnswer(0 if self._layer is None else self._layer.count(message.origin)))
             return
         self._asked.discard(peer)
-        has_progressed = message.count > self._confirmed or self.wants_answer
-        self.wants_answer = False
+        has_progressed = message.count > self._confirmed
         self._confirm(message.count)
         if has_progressed and (self._is_hurried or not self._sizes):
             self.ask()

@@ -1,0 +1,186 @@
+"""A member of an overlay may leave once a neighbour has taken its messages over, or if it is the last of its group.
+
+`AskTakeOver` travels over a safe link, behind all that the leaver has delivered. So the neighbour that answers has
+those messages, including the ones of earlier leavers. It also learns which members the leaver misses, see `missing`.
+
+Two leavers must not rely on each other. A member that waits to leave therefore answers only larger names, and then
+asks anew itself. One that is already closing answers nobody.
+
+A leaver without neighbours calls the members that it knows of. It is the last if none answers and none is missing.
+
+For example, oslo and paris are cut off together, and only paris had a link to the other side, to tokyo. Both call
+`leave`. Tokyo does not answer, so paris reports it as missing, hands over to oslo, and goes. Oslo now has no neighbour
+and misses tokyo. It stays, and delivers the messages of both when the line is back.
+
+A handover costs two round trips, and a close one. A neighbour before release 0.7 only shows that it reads its link.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from contextlib import asynccontextmanager
+from typing import TYPE_CHECKING, Final
+
+from causalcast.protocols import WireMessage
+from causalcast.runtime.hosts.overlay.missing import MissingReport
+from causalcast.runtime.hosts.overlay.round_trip import begin_round_trip
+from causalcast.runtime.limits import CONFIRM_SOON_S
+
+if TYPE_CHECKING:
+    from collections.abc import AsyncIterator, Callable, Sequence, Sized
+
+    from causalcast.model import ProcessId
+    from causalcast.protocols.dissemination.identity import MessageId
+    from causalcast.protocols.dissemination.safelinks import SafeLinks
+    from causalcast.runtime.hosts.base import BaseHost
+    from causalcast.runtime.hosts.overlay.failure_detector import OverlayFailureDetector
+    from causalcast.runtime.hosts.overlay.sessions import Sessions
+
+LATE_S: Final = 1.0
+"""How long a leaver waits for an answer, before it asks again or reports the neighbour as missing."""
+
+
+class AskTakeOver(WireMessage, frozen=True, array_like=True, gc=False, tag=211):
+    """The sender wants to leave, and the receiver has all its messages. A receiver that declines says nothing."""
+
+    number: int
+
+
+class TakenOver(WireMessage, frozen=True, array_like=True, gc=False, tag=212):
+    """The answer to `AskTakeOver`: its sender will not leave without handing the messages on."""
+
+    number: int
+
+
+HANDOVER_MESSAGES: Final = (MissingReport, AskTakeOver, TakenOver)
+
+
+class LeaveHandover:
+    """Both sides of the handover at one member."""
+
+    def __init__(
+        self,
+        host: BaseHost,
+        sessions: Sessions,
+        layer: SafeLinks,
+        detector: OverlayFailureDetector,
+        say: Callable[[Sequence[ProcessId], WireMessage], None],
+    ) -> None:
+        """`say` sends a message of the host's own, behind all that `layer` has sent."""
+        self._is_closing = False
+        self._host = host
+        self._sessions = sessions
+        self._layer = layer
+        self._detector = detector
+        self._say = say
+        self._leaving = asyncio.Lock()
+        self._number = 0
+        """The number of the present question. Answers to earlier ones do not count."""
+        self._counts: tuple[MessageId, ...] = ()
+        """What this member had delivered when that question was new."""
+        self._asked_at: dict[ProcessId, float] = {}
+        self._old_answers: dict[ProcessId, Callable[[], bool]] = {}
+        """For each neighbour before release 0.7, the round trip that stands for the question."""
+        self._is_taken_over = False
+
+    async def wait(self, unconfirmed: Sized, seconds: float) -> None:
+        """Return once this member may leave. The caller cancels that after `seconds`.
+
+        `unconfirmed` are the own messages that no other member is known to have.
+        """
+        async with self._leaving:
+            self._renew_question()
+            await self._probe_neighbours(min(LATE_S, seconds / 4))
+            while unconfirmed and not await self._host.until(lambda: not unconfirmed, CONFIRM_SOON_S):
+                await self._is_last(seconds)  # its calls find a neighbour, or show that nobody is left to confirm
+            self._renew_question()
+            while not (self._is_answered() or await self._is_last(seconds)):
+                self._ask()
+                await self._host.until(self._is_answered, CONFIRM_SOON_S)
+
+    async def _probe_neighbours(self, seconds: float) -> None:
+        """Count the neighbours that do not answer within `seconds` as missing. A line can die without a reset."""
+        sessions = self._sessions
+        peers = sorted(sessions.neighbours().difference(sessions.missing))
+        trips = {peer: begin_round_trip(sessions, self._say, peer) for peer in peers}
+        await self._host.until(lambda: all(has_ended() for has_ended in trips.values()), seconds)
+        for peer, has_ended in trips.items():
+            if not has_ended():
+                sessions.missing.add(peer, has_failed=False)
+                self._detector.begin_seeking()
+
+    @asynccontextmanager
+    async def closing(self) -> AsyncIterator[None]:
+        """Take nothing over any more. After the block, tell the neighbours which members this one misses."""
+        sessions = self._sessions
+        self._is_closing = True
+        try:
+            await self._probe_neighbours(LATE_S)
+            yield
+        finally:
+            if sessions.missing:
+                self._say(sorted(filter(self._takes_over, sessions.neighbours())), sessions.missing.report())
+
+    def receive(self, peer: ProcessId, message: WireMessage) -> None:
+        """Handle one of `HANDOVER_MESSAGES`."""
+        match message:
+            case MissingReport():
+                self._sessions.missing.inherit(message, self._host.name)
+                self._detector.begin_seeking()
+            case TakenOver(number) if number == self._number:
+                self._is_taken_over = True
+            case AskTakeOver(number) if self._may_take_over(peer):
+                self._sessions.has_met_leaver = True
+                # Without news the pending question covers this leaver too, so that a whole group leaves in few rounds.
+                if self._sessions.missing or self._layer.active_counts() != self._counts:
+                    self._renew_question()
+                self._say((peer,), TakenOver(number))
+
+    def _may_take_over(self, peer: ProcessId) -> bool:
+        if self._is_closing or not self._layer.receives_from(peer):
+            return False
+        return not self._leaving.locked() or (self._host.name < peer and not self._is_taken_over)
+
+    def _takes_over(self, peer: ProcessId) -> bool:
+        session = self._sessions.session_with(peer)
+        return session is not None and session.version >= 7
+
+    def _renew_question(self) -> None:
+        self._number += 1
+        self._counts = self._layer.active_counts()
+        self._is_taken_over = False
+        self._asked_at.clear()
+        self._old_answers.clear()
+
+    def _ask(self) -> None:
+        """Ask each neighbour with a safe link, unless it was asked within `LATE_S`."""
+        now = time.monotonic()
+        for peer in sorted(filter(self._layer.is_safe, self._sessions.neighbours())):
+            if not self._takes_over(peer):
+                if peer not in self._old_answers:
+                    self._old_answers[peer] = begin_round_trip(self._sessions, self._say, peer)
+            elif peer not in self._asked_at or now - self._asked_at[peer] >= LATE_S:
+                self._asked_at[peer] = now
+                if self._sessions.missing:
+                    self._say((peer,), self._sessions.missing.report())
+                self._say((peer,), AskTakeOver(self._number))
+
+    def _is_answered(self) -> bool:
+        # A round trip also ends when its link does.
+        neighbours = self._sessions.neighbours()
+        self._old_answers = {peer: trip for peer, trip in self._old_answers.items() if peer in neighbours}
+        return self._is_taken_over or any(has_ended() for has_ended in self._old_answers.values())
+
+    async def _is_last(self, seconds: float) -> bool:
+        """Return whether this member has no neighbour, and need not wait for one. If it finds one, it links to it."""
+        sessions = self._sessions
+        if sessions.neighbours() or self._is_closing:
+            return False
+        if not (sessions.has_met_leaver or self._layer.count(self._host.name)):
+            return True  # it has sent nothing, and nobody has relied on it
+        has_found = await self._detector.find_member(min(2 * LATE_S, seconds / 3))
+        if not (has_found or sessions.missing or sessions.neighbours()):
+            return True
+        await self._host.until(lambda: bool(sessions.neighbours()), min(LATE_S / 2, seconds / 10))
+        return False

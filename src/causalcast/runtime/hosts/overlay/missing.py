@@ -1,0 +1,83 @@
+"""The members that have disappeared without a goodbye. They are the evidence that a lone member is not the last.
+
+No member of an overlay lists the group. But when a part of the group is cut off, or the rest is killed, some member of
+that part loses a neighbour. It passes that name on when it goes, so the last member of the part knows it too.
+"""
+
+from __future__ import annotations
+
+import time
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from causalcast.protocols import WireMessage
+from causalcast.runtime.limits import MISSED_S
+from causalcast.runtime.transport.identity import member_name
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from causalcast.model import ProcessId
+
+MISSING_NAMES: Final = 16
+"""A member remembers so many missing members, the latest ones. One is enough to refuse a leave."""
+
+
+class MissingReport(WireMessage, frozen=True, array_like=True, gc=False, tag=210):
+    """The members that the sender misses, as it leaves or closes. Releases before 0.7 cannot read it."""
+
+    names: tuple[str, ...]
+    details: tuple[tuple[int, bool], ...]
+    """For each name, the seconds for which it has been missing, and whether its link has failed."""
+
+
+class _Disappearance(NamedTuple):
+    since: float
+    has_failed: bool
+
+
+class MissingMembers:
+    """The missing members that one member knows of, first-hand or from leavers."""
+
+    def __init__(self) -> None:
+        self._entries: dict[ProcessId, _Disappearance] = {}
+
+    def __iter__(self) -> Iterator[ProcessId]:
+        return iter(self._entries)
+
+    def __len__(self) -> int:
+        return len(self._entries)
+
+    def add(self, name: ProcessId, *, has_failed: bool, age_s: float = 0) -> None:
+        """Miss `name`, whose link has failed, or which is only late with an answer."""
+        entries = self._entries
+        if name not in entries or (has_failed and not entries[name].has_failed):
+            entries[name] = _Disappearance(time.monotonic() - age_s, has_failed)
+        if len(entries) > MISSING_NAMES:
+            del entries[min(entries, key=entries.__getitem__)]
+
+    def heard_from(self, identity: ProcessId) -> None:
+        """Stop missing `identity` and its earlier runs, because it has said hello or goodbye."""
+        name = member_name(identity)
+        self._entries = {each: entry for each, entry in self._entries.items() if member_name(each) != name}
+
+    def port_closed(self, name: ProcessId) -> None:
+        """Stop missing `name` if it was only late. It may have left since, and said goodbye to other members."""
+        if name in self._entries and not self._entries[name].has_failed:
+            del self._entries[name]
+
+    def expire(self) -> None:
+        """Take the members that have been missing for `MISSED_S` for dead."""
+        now = time.monotonic()
+        self._entries = {name: entry for name, entry in self._entries.items() if now - entry.since < MISSED_S}
+
+    def report(self) -> MissingReport:
+        """Return the message that passes the entries on."""
+        now = time.monotonic()
+        details = tuple((round(now - entry.since), entry.has_failed) for entry in self._entries.values())
+        return MissingReport(tuple(self._entries), details)
+
+    def inherit(self, report: MissingReport, me: ProcessId) -> None:
+        """Add the entries of a leaver, apart from those about the member `me` itself."""
+        for name, (age_s, has_failed) in zip(report.names, report.details, strict=False):
+            self.add(name, has_failed=has_failed, age_s=age_s)
+        self.heard_from(me)
