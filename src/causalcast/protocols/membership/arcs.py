@@ -242,6 +242,16 @@ class Arcs(Overlay):
             # Should it be there, and have taken this process for a neighbour meanwhile: it is none.
             self._port.send((peer,), Arc(False))
 
+    def dial_failed(self, peer: ProcessId) -> None:
+        """Do what `link_down` does, for a link that never came about. Only a host on sockets can tell the two apart.
+
+        No member has come or gone, so the exchanges are not prolonged. Otherwise they would never end in a group with
+        members behind NAT: each would hand out another arc that cannot be dialled.
+        """
+        quiet = self._quiet
+        self.link_down(peer)
+        self._quiet = quiet
+
     def _gone(self, peer: ProcessId) -> None:
         self._theirs.pop(peer, None)
         if self._linger.pop(peer, peer) is None:

@@ -311,3 +311,19 @@ def test_a_killed_member_is_silent_until_its_name_runs_again(stack, name, host):
         assert ("silent" in states) == (name == "stranger")
 
     play(story, stack)
+
+
+def test_the_links_of_a_group_with_members_behind_nat_come_to_rest():
+    async def story(fleet):
+        fleet.network.dial_only.update("cde")
+        peers = await fleet.begin(*"abcde")
+        await sleep(400)
+        views = set()
+        for _ in range(20):
+            await sleep(10)
+            views.add(tuple(peer.group.status().tables["neighbours"] for peer in peers))
+        peers[-1].send(b"x")
+        await sleep(1)
+        assert (len(views), [peer.payloads for peer in peers[:-1]]) == (1, [[b"x"]] * 5)
+
+    play(story, "pc")
