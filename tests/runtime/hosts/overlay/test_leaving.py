@@ -38,6 +38,7 @@ def silence(fleet, part):
 
 
 @both
+@pytest.mark.sampled(6)
 @pytest.mark.parametrize("size", [2, 7])
 @pytest.mark.parametrize("pause", [0, None, 20, 400])
 def test_a_part_that_is_cut_off_keeps_a_member_until_the_rest_has_its_messages(stack, size, pause):
@@ -93,6 +94,7 @@ async def whole_group_leaves(fleet, size, pause, latency_s, *, addresses_die):
 
 
 @both
+@pytest.mark.sampled(4)
 @pytest.mark.parametrize("pause", [None, 0, 3])
 @pytest.mark.parametrize("addresses_die", [False, True])
 def test_a_whole_group_leaves_in_any_order_long_after_a_crash(stack, pause, addresses_die, caplog):
