@@ -119,15 +119,15 @@ class LeaveHandover:
             await self._probe_neighbours(LATE_S)
             yield
         finally:
-            if sessions.missing:
-                self._say(sorted(filter(self._takes_over, sessions.neighbours())), sessions.missing.report())
+            self._say(sorted(filter(self._takes_over, sessions.neighbours())), sessions.missing.report())
 
     def receive(self, peer: ProcessId, message: WireMessage) -> None:
         """Handle one of `HANDOVER_MESSAGES`."""
         match message:
             case MissingReport():
                 self._sessions.missing.inherit(message, self._host.name)
-                self._detector.begin_seeking()
+                if self._sessions.missing:
+                    self._detector.begin_seeking()
             case TakenOver(number) if number == self._number:
                 self._is_taken_over = True
             case AskTakeOver(number) if self._may_take_over(peer):

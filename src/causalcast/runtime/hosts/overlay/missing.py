@@ -28,6 +28,8 @@ class MissingReport(WireMessage, frozen=True, array_like=True, gc=False, tag=210
     names: tuple[str, ...]
     details: tuple[tuple[int, bool], ...]
     """For each name, the seconds for which it has been missing, and whether its link has failed."""
+    left: list[str]
+    """The members that have lately said goodbye to the sender. The receiver may have been cut off from them then."""
 
 
 class _Disappearance(NamedTuple):
@@ -40,6 +42,8 @@ class MissingMembers:
 
     def __init__(self) -> None:
         self._entries: dict[ProcessId, _Disappearance] = {}
+        self._left_at: dict[ProcessId, float] = {}
+        """The latest `MISSING_NAMES` members that have said goodbye here, and when."""
 
     def __iter__(self) -> Iterator[ProcessId]:
         return iter(self._entries)
@@ -57,8 +61,19 @@ class MissingMembers:
 
     def heard_from(self, identity: ProcessId) -> None:
         """Stop missing `identity` and its earlier runs, because it has said hello or goodbye."""
+        self._left_at.pop(identity, None)
         name = member_name(identity)
         self._entries = {each: entry for each, entry in self._entries.items() if member_name(each) != name}
+
+    def left(self, identity: ProcessId) -> None:
+        """Note the goodbye of `identity`, which outweighs the reports of other members for `MISSED_S`."""
+        self.heard_from(identity)
+        self._left_at[identity] = time.monotonic()
+        if len(self._left_at) > MISSING_NAMES:
+            del self._left_at[next(iter(self._left_at))]
+
+    def _recent_leavers(self) -> list[ProcessId]:
+        return [name for name, at in self._left_at.items() if time.monotonic() - at < MISSED_S]
 
     def port_closed(self, name: ProcessId) -> None:
         """Stop missing `name` if it was only late. It may have left since, and said goodbye to other members."""
@@ -74,10 +89,12 @@ class MissingMembers:
         """Return the message that passes the entries on."""
         now = time.monotonic()
         details = tuple((round(now - entry.since), entry.has_failed) for entry in self._entries.values())
-        return MissingReport(tuple(self._entries), details)
+        return MissingReport(tuple(self._entries), details, self._recent_leavers())
 
     def inherit(self, report: MissingReport, me: ProcessId) -> None:
-        """Add the entries of a leaver, apart from those about the member `me` itself."""
+        """Add the entries of a leaver, apart from those about the member `me` and about other leavers."""
         for name, (age_s, has_failed) in zip(report.names, report.details, strict=False):
             self.add(name, has_failed=has_failed, age_s=age_s)
+        for name in (*report.left, *self._recent_leavers()):
+            self._entries.pop(name, None)
         self.heard_from(me)
