@@ -166,6 +166,7 @@ def _show(state: Status, *, tables: bool) -> None:
         *(("given up", f"{gap.origin}:{gap.first} to {gap.last}") for gap in state.given_up),
         ("alone", "it has no neighbour, and looks for others" if state.alone else ""),
         ("lagging", ", ".join(state.lagging)),
+        *(("pacing", f"the link to {name}, at {rate:,} bytes a second") for name, rate in state.pacing.items()),
         *(("silent", f"{name} for {seconds:,.0f} s") for name, seconds in state.silent.items()),
         *(("table", f"{table} {size:,}") for table, size in state.tables.items() if tables),
     ]

@@ -327,7 +327,7 @@ class CPTCast(PRC):
 
     def _announced(self, sender: ProcessId, name: MessageId) -> None:
         """Acknowledge an announced message that is here. Ask for a missing one, at once or when its timer is due."""
-        if name in self._expected or name[1] <= self._ledger.skipped.get(name[0], 0):
+        if name in self._expected or self._ledger.is_late(*name):
             self._came(sender, name)
             queue = self._waiting.get(sender)
             crossing = queue and next(iter(queue)) == name

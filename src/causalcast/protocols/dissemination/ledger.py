@@ -27,7 +27,7 @@ class Ledger:
 
     __slots__ = (
         "_aged", "_bytes", "_confirmed", "_dormant", "_held", "_kept", "_old", "_owner", "_periods", "_retention",
-        "exposed", "recent", "skipped",
+        "_skipped", "exposed", "recent",
     )  # fmt: skip
 
     def __init__(self, retention: Retention) -> None:
@@ -40,8 +40,8 @@ class Ledger:
         """Counts of the origins heard of most recently, for reading only."""
         self._old: dict[ProcessId, int] = {}
         self._dormant: dict[ProcessId, int] = {}
-        self.skipped: dict[ProcessId, int] = {}
-        """By origin, the end of its last gap, for reading only. A late copy from inside a gap is not new."""
+        self._skipped: dict[ProcessId, int] = {}
+        """By origin, the end of its last gap."""
         self._periods = 0
         self._owner: ProcessId | None = None
         self._confirmed = 0
@@ -53,6 +53,10 @@ class Ledger:
     def count(self, origin: ProcessId) -> int:
         """The number of the latest message of `origin`; 0 if none is known."""
         return self.recent.get(origin) or self._old.get(origin) or self._dormant.get(origin, 0)
+
+    def is_late(self, origin: ProcessId, counter: int) -> bool:
+        """Whether a message that no link is expected to bring is counted already, as one from inside a gap is."""
+        return counter <= self._skipped.get(origin, 0)
 
     def add(self, message: PathMessage) -> None:
         """Count a delivered message, and keep it to be sent again."""
@@ -127,11 +131,14 @@ class Ledger:
 
     def skip(self, ends: dict[ProcessId, int]) -> None:
         """Count the messages up to `ends` as delivered, although they never come. O(messages kept)."""
-        self.take_over(ends.items())
-        self.skipped.update(ends)
+        self._count_skipped(ends)
         self._aged = sum(message.origin not in ends for message in islice(self._kept, self._aged))
         self._kept = deque(message for message in self._kept if message.origin not in ends)
         self._bytes = sum(len(message.payload) for message in self._kept)
+
+    def _count_skipped(self, ends: dict[ProcessId, int]) -> None:
+        self.take_over(ends.items())
+        self._skipped.update(ends)
 
     def lacking(self, counts: Iterable[MessageId]) -> tuple[list[PathMessage], list[MessageId]]:
         """What a process with those counts, dormant ones included, has not got, in order of delivery; and the counts up
@@ -145,10 +152,19 @@ class Ledger:
         kept = chain((message for message in self._held if message.counter > doubtful), self._kept)
         messages = [message for message in kept if message.counter > theirs.get(message.origin, 0)]
         before = {message.origin: message.counter - 1 for message in reversed(messages)}
-        held = {message.origin for message in islice(self._held, 1)}
-        dormant = (each for each in self._dormant.items() if complete or each[0] in theirs or each[0] in held)
+        dormant = self._dormant_to_compare(theirs)
         ends = ((origin, before.get(origin, counter)) for origin, counter in (*self.counts(), *dormant))
         return messages, [(origin, end) for origin, end in ends if end > theirs.get(origin, 0)]
+
+    def _dormant_to_compare(self, theirs: dict[ProcessId, int]) -> Iterable[MessageId]:
+        """The dormant counts, without those that a process with the counts `theirs` may have forgotten."""
+        complete = len(theirs) < self._retention.dormant
+        held = {message.origin for message in islice(self._held, 1)}
+        return (each for each in self._dormant.items() if complete or each[0] in theirs or each[0] in held)
+
+    def _make_dormant(self, counts: dict[ProcessId, int]) -> None:
+        silent = [*self._dormant.items(), *counts.items()]
+        self._dormant = dict(silent[max(len(silent) - self._retention.dormant, 0) :])
 
     def age(self) -> bool:
         """End a period, and return whether anything is left that ages."""
@@ -157,11 +173,10 @@ class Ledger:
             self._drop()
         self._aged = len(self._kept)
         if self._periods % self._retention.forget_after == 0:
-            silent = [*self._dormant.items(), *self._old.items()]
-            self._dormant = dict(silent[max(len(silent) - self._retention.dormant, 0) :])
+            self._make_dormant(self._old)
             self._old = self.recent
             self.recent = {}
-            self.skipped = {origin: end for origin, end in self.skipped.items() if origin in self._old}
+            self._skipped = {origin: end for origin, end in self._skipped.items() if origin in self._old}
         return bool(self._kept or self._old or self.recent)
 
     def latest(self) -> list[PathMessage]:

@@ -152,7 +152,7 @@ class PRC(SafeLinks):
                 if not links:
                     del self._expected[name]
             self._again(sender, name)
-        elif message.counter > self._ledger.skipped.get(message.origin, 0):
+        elif not self._ledger.is_late(message.origin, message.counter):
             self._expect(name, sender)
             self._deliver(message, sender)
 

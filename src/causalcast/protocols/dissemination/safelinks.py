@@ -27,17 +27,20 @@ skips only when its other side has stopped closing the gaps: another neighbour m
 A host may keep a replicated state, see `Rows`. It travels wherever counts travel without their messages: ahead of
 `State` and of the `Skip` that opens a link. A `Skip` that is passed on over a safe link has only the rows that it has
 changed, since the other side has all the rest.
+
+With a state, the counts of dormant origins travel with the rows, and a new link compares only their summary, see
+`archiving_ledger`. Nobody keeps messages of those origins, so different summaries mean a gap. The side that counts more
+of their messages gives its state, and then the other side if they still differ. Only then does the link open.
 """
 
 from __future__ import annotations
 
-import sys
-from dataclasses import replace
 from typing import TYPE_CHECKING, ClassVar, Final, Protocol
 
 import msgspec
 
 from causalcast.model import Gap, MembershipChanged, ProcessId, ProtocolViolationError
+from causalcast.protocols.dissemination.archiving_ledger import MANY_ORIGINS, ArchivingLedger
 from causalcast.protocols.dissemination.ledger import Ledger
 from causalcast.protocols.dissemination.retention import DEFAULT_RETENTION, Retention
 from causalcast.protocols.dissemination.search import SEARCH_TIMER, Found, Help, Search, Seek
@@ -46,6 +49,7 @@ from causalcast.protocols.ordering.path import PathMessage
 from causalcast.protocols.port import WireMessage
 
 if TYPE_CHECKING:
+    from causalcast.protocols.dissemination.archive import CountArchive
     from causalcast.protocols.membership.overlay import Overlay
     from causalcast.protocols.port import BroadcastMessage, Port, Timer
 
@@ -78,6 +82,15 @@ BUFFER: Final = 1024
 
 class Rows(Protocol):
     """The application's state, which the host keeps. It has the effects of exactly the messages that are counted."""
+
+    archive: CountArchive
+    """The counts of the dormant origins. The host sends and saves them with the rows."""
+
+    def has_archive(self, peer: ProcessId) -> bool:
+        """Return whether `peer` keeps an archive too. One before release 0.7 needs all counts in each list."""
+
+    def counts_from(self, peer: ProcessId) -> dict[ProcessId, int]:
+        """Return the counts that `peer` has sent ahead with its rows, as far as they exceed the archive's."""
 
     def prepare(self, peer: ProcessId) -> bool:
         """Begin to send the rows to `peer`, once it is its turn. Return whether `finish` may be called."""
@@ -149,6 +162,23 @@ class Have(WireMessage, frozen=True, array_like=True, gc=False, tag=124):
     counts: tuple[tuple[str, int], ...]
 
 
+class AskAbout(WireMessage, frozen=True, array_like=True, gc=False, tag=214):
+    """An `Ask` whose answer must list these origins, because they are active at the sender."""
+
+    number: int
+    origins: list[str]
+
+
+class HaveSummary(WireMessage, frozen=True, array_like=True, gc=False, tag=215):
+    """A `Have` that lists only some counts, and summarizes the rest. Only members with an archive exchange it."""
+
+    number: int
+    counts: tuple[tuple[str, int], ...]
+    digest: int
+    messages: int
+    """With `digest`, the `ArchiveSummary` of the rest."""
+
+
 class Skip(WireMessage, frozen=True, array_like=True, gc=False, omit_defaults=True, tag=125):
     """The messages up to these counts are lost, and the receiver is to count them as delivered."""
 
@@ -175,6 +205,8 @@ class Opening(msgspec.Struct, eq=False, gc=False):
     """Answers in a row in which none of these had grown."""
     is_asked: bool = False
     """Whether this attempt is an `Ask` that has no answer yet."""
+    is_asked_about: bool = False
+    """Whether this attempt has gone on with an `AskAbout`."""
 
 
 class SafeLinks(Dissemination):
@@ -186,6 +218,7 @@ class SafeLinks(Dissemination):
 
     __slots__ = (
         "_aging",
+        "_is_restored",
         "_ledger",
         "_max_attempts",
         "_max_size",
@@ -199,12 +232,11 @@ class SafeLinks(Dissemination):
         "_room",
         "_rows",
         "_safe",
-        "_saved",
         "_searches",
     )
 
     wire_types: ClassVar[tuple[type[WireMessage], ...]] = (
-        *(State, Past, Along, Broken, Ask, Have, Skip),
+        *(State, Past, Along, Broken, Ask, AskAbout, Have, HaveSummary, Skip),
         *(Seek, Help, Found),
     )
     timers: ClassVar[tuple[str, ...]] = (LINK_TIMER, AGE_TIMER, SEARCH_TIMER)
@@ -219,8 +251,7 @@ class SafeLinks(Dissemination):
         self._rows: Rows | None = None
         self._pace: Pace | None = None
         self._room = 0
-        self._saved: dict[ProcessId, int] = {}
-        """The counts that `restore` has given, until this process is in a group."""
+        self._is_restored = False
         self._searches = Search(port)
         self._max_size = BUFFER
         self._max_attempts = MAX_ATTEMPTS
@@ -238,24 +269,11 @@ class SafeLinks(Dissemination):
     def carry(self, rows: Rows) -> None:
         """Keep a state. Call this before `start`. The counts say what the rows contain, so no origin is forgotten."""
         self._rows = rows
-        self._ledger = Ledger(replace(self._retention, dormant=sys.maxsize))
+        self._ledger = ArchivingLedger(self._retention, rows.archive)
 
-    def restore(self, counts: dict[ProcessId, int]) -> None:
-        """Note that the rows come from a disk, and contain the messages of `counts`. Call this before `start`."""
-        self._saved = counts
-
-    def count_restored(self) -> None:
-        """Count the restored messages as delivered. A join does this itself, and a founder's host must.
-
-        If the contact lacks some, the link to it is not safe after all. It is opened anew, which gives it the rows.
-        """
-        ahead = {origin: end for origin, end in self._saved.items() if end > self._ledger.count(origin)}
-        self._saved = {}
-        if ahead:
-            self._ledger.skip(ahead)
-            self._age_later()
-            for peer in list(self._safe):
-                self._reopen(peer)
+    def mark_restored(self) -> None:
+        """Note that the rows and the archive come from a disk, so that a contact may lack some of their messages."""
+        self._is_restored = True
 
     def hold_beyond(self, confirmed: int) -> None:
         """Keep the own messages beyond the count `confirmed` until a later call says that another member has them."""
@@ -392,12 +410,10 @@ class SafeLinks(Dissemination):
                     self._along(message)
                 else:
                     self._tell_broken(message)
-            case Ask(number):
-                if sender in self._membership.neighbours and self._membership.member:
-                    self._will_receive(sender, number)
-                    self._port.send((sender,), Have(number, self._ledger.counts() + self._ledger.dormant()))
-            case Have(number, counts):
-                self._answered(sender, number, counts)
+            case Ask() | AskAbout():
+                self._tell_counts(sender, message)
+            case Have() | HaveSummary():
+                self._answered(sender, message)
             case Broken(number):
                 self._interrupted(number)
             case Seek() | Help() | Found():
@@ -481,7 +497,8 @@ class SafeLinks(Dissemination):
                 self._ledger.exposed = self._ledger.count(self._port.name)
                 if self._rows is not None:
                     self._rows.finish(peer)
-                self._port.send((peer,), State(self._ledger.counts(), self._ledger.dormant(), len(past)))
+                dormant = () if self._shares_archive(peer) else self._ledger.dormant()
+                self._port.send((peer,), State(self._ledger.counts(), dormant, len(past)))
                 for message in past:
                     self._port.send((peer,), Past(message))
             self._at_once(peer)
@@ -516,6 +533,7 @@ class SafeLinks(Dissemination):
         opening = self._opening[peer]
         opening.buffer = None
         opening.under_way = False
+        opening.is_asked_about = False
         opening.is_asked = False
         if not self._membership.member:
             # A joiner opens no link before it has its contact's counts; `_enter` then tries again.
@@ -573,12 +591,65 @@ class SafeLinks(Dissemination):
         self._safe[peer] = None
         return self._opening.pop(peer)
 
-    def _answered(self, sender: ProcessId, number: int, counts: tuple[tuple[str, int], ...]) -> None:
-        """Send `sender` what its `counts` lack, which makes the link safe. At a gap, ask again or skip."""
+    def _shares_archive(self, peer: ProcessId) -> bool:
+        return self._rows is not None and self._rows.has_archive(peer)
+
+    def _tell_counts(self, sender: ProcessId, question: Ask | AskAbout) -> None:
+        """Tell a neighbour what this process has."""
+        if sender not in self._membership.neighbours or not self._membership.member:
+            return
+        ledger = self._ledger
+        self._will_receive(sender, question.number)
+        if isinstance(ledger, ArchivingLedger) and self._shares_archive(sender):
+            counts = tuple(ledger.listed(question.origins if isinstance(question, AskAbout) else ()).items())
+            self._port.send((sender,), HaveSummary(question.number, counts, *ledger.archive.summary(without=counts)))
+        else:
+            self._port.send((sender,), Have(question.number, ledger.counts() + ledger.dormant()))
+
+    def _answered(self, sender: ProcessId, answer: Have | HaveSummary) -> None:
+        """Work out the counts of `sender` from its answer, and go on opening the link to it."""
         opening = self._opening.get(sender)
-        if opening is None or opening.number != number:
+        if opening is None or opening.number != answer.number:
             return
         opening.is_asked = False
+        ledger = self._ledger
+        if not isinstance(ledger, ArchivingLedger):
+            self._send_lacking(sender, opening, answer.counts)
+        elif isinstance(answer, Have):
+            self._send_lacking(sender, opening, ledger.reduced(answer.counts))
+        elif (rest := ledger.archive.summary(without=answer.counts)).digest == answer.digest:
+            self._send_lacking(sender, opening, ledger.completed(answer.counts))
+        elif not opening.is_asked_about and (unlisted := ledger.listed().keys() - dict(answer.counts).keys()):
+            # Origins become dormant at different times, so the other side may only have archived these first.
+            opening.is_asked_about = True
+            opening.is_asked = True
+            self._port.set_timer(ASK_NS, (LINK_TIMER, sender))
+            self._port.send((sender,), AskAbout(opening.number, sorted(unlisted)))
+        else:
+            self._reconcile_archives(sender, opening, is_giver=rest.messages >= answer.messages)
+
+    def _reconcile_archives(self, peer: ProcessId, opening: Opening, *, is_giver: bool) -> None:
+        """Give the state to `peer`, whose archive differs, or else wait for its state. Then ask again."""
+        assert self._rows is not None
+        opening.gaps = ()
+        opening.stalls += 1
+        if not is_giver:
+            self._rows.cancel(peer)
+        elif opening.stalls > GAP_ASKS and self._rows.prepare(peer):
+            opening.stalls = 0
+            self._rows.finish(peer)
+            self._port.send((peer,), Skip(self._ledger.counts()))
+            # At once, while the messages that follow the state are still kept.
+            self._ask_again(peer, opening, after_ns=0)
+            return
+        self._ask_again(peer, opening, after_ns=GAP_NS)
+
+    def _ask_again(self, peer: ProcessId, opening: Opening, *, after_ns: int) -> None:
+        opening.attempts -= 1  # an attempt that was answered has not failed
+        self._port.set_timer(after_ns, (LINK_TIMER, peer))
+
+    def _send_lacking(self, sender: ProcessId, opening: Opening, counts: tuple[tuple[str, int], ...]) -> None:
+        """Send `sender` what its `counts` lack, which makes the link safe. At a gap, ask again or skip."""
         messages, gaps = self._ledger.lacking(counts)
         if gaps:
             theirs = dict(counts)
@@ -590,9 +661,7 @@ class SafeLinks(Dissemination):
                 self._pace.advanced(sender, gained * self._ledger.mean_bytes)
             opening.gaps = tuple((origin, theirs.get(origin, 0)) for origin, _ in gaps)
             if opening.stalls < GAP_ASKS or (self._rows is not None and not self._rows.prepare(sender)):
-                # An attempt that was answered has not failed.
-                opening.attempts -= 1
-                self._port.set_timer(GAP_NS, (LINK_TIMER, sender))
+                self._ask_again(sender, opening, after_ns=GAP_NS)
                 return
             if self._rows is not None:
                 # The rows have the effects of the kept messages too, so these must not be applied again.
@@ -604,14 +673,15 @@ class SafeLinks(Dissemination):
             self._rows.cancel(sender)
         self._ledger.exposed = self._ledger.count(self._port.name)
         self._opened(sender)
-        self._catch_up(sender, number, messages, counts)
+        self._catch_up(sender, opening.number, messages, counts)
 
     def _enter(self, sender: ProcessId, counts: tuple[tuple[str, int], ...]) -> None:
         """Complete this process's join with the `counts` of its contact `sender`."""
         if self._membership.member or sender not in self._safe:
             return
         self._ledger.take_over(counts)
-        self.count_restored()
+        if self._is_restored:
+            self._reopen(sender)
         self._age_later()
         self._membership.settle()
         for peer in list(self._opening):
@@ -627,9 +697,14 @@ class SafeLinks(Dissemination):
 
     def _skip(self, sender: ProcessId, counts: tuple[tuple[str, int], ...], rows: bytes) -> None:
         """Count lost messages as delivered, and tell the application and the neighbours of the gap."""
-        lost = {origin: end for origin, end in sorted(counts) if end > self._ledger.count(origin)}
+        ends = dict(counts)
+        if self._rows is not None and not rows:
+            ends = self._rows.counts_from(sender) | ends
+        lost = {origin: end for origin, end in sorted(ends.items()) if end > self._ledger.count(origin)}
         # Without `lost` a merge changes nothing, and only frees what was sent ahead.
         changed = b"" if self._rows is None else self._rows.merge(sender, rows)
+        if self._rows is not None and len(lost) > MANY_ORIGINS:
+            changed = None
         if lost:
             self._lapse(lost)
             self._ledger.skip(lost)
@@ -640,7 +715,7 @@ class SafeLinks(Dissemination):
                 else:
                     # Later messages must not overtake so many rows, so the link is opened anew with the whole state.
                     self._reopen(peer)
-        self._skipped(sender, dict(counts))
+        self._skipped(sender, ends)
         # A buffer cannot tell of the gap inside it.
         for peer in [peer for peer, opening in self._opening.items() if lost and opening.buffer is not None]:
             self._attempt(peer)

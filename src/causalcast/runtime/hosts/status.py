@@ -95,6 +95,8 @@ class Status(msgspec.Struct, frozen=True):
     """Messages that the member will never get. Each is named by a `Gap` in `MembershipChanged.missed`."""
     full_queue: str = ""
     """What fills the queue of events, if it has been full for so long that the member is held up. Otherwise empty."""
+    pacing: dict[ProcessId, int] = {}
+    """In an overlay: the neighbours whose links slow the group's bulk senders down, with each link's bytes a second."""
 
     def keys(self) -> tuple[str, ...]:
         """Return the names of the fields. So `dict(status)` is plain data for JSON, and FastAPI can return a status."""

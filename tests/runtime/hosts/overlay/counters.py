@@ -23,3 +23,20 @@ def counting(peer, merge=larger):
 
 def total(peer):
     return sum(int(row.split()[0]) for row in peer.group.state.values())
+
+
+async def start(fleet, disks, name, join=("seed",), merge=larger, **options):
+    def with_journal(peer):
+        def load():
+            peer.loaded = total(peer)
+
+        peer.process.machine.disk = disks[name]
+        return counting(peer, merge) | {"journal": disks[name].folder / "journal", "load": load}
+
+    return await fleet.start(name, join, with_options=with_journal, **options)
+
+
+def lose_power(fleet, *peers):
+    for peer in peers:
+        fleet.kill(peer)
+        peer.process.machine.disk.lose_power()

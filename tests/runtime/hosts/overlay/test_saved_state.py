@@ -2,7 +2,6 @@
 
 import asyncio
 import itertools
-import random
 from asyncio import sleep
 
 import pytest
@@ -10,34 +9,8 @@ import pytest
 import causalcast
 from causalcast import ApplyError, JournalError
 from causalcast.runtime.journal.database import JournalFile
-from causalcast.testing.disk import Disk
-from tests.runtime.hosts.overlay.counters import counting, each_stack, larger, total
+from tests.runtime.hosts.overlay.counters import counting, each_stack, lose_power, start, total
 from tests.runtime.hosts.overlay.fleet import play
-
-
-@pytest.fixture
-def disks(tmp_path):
-    disks = {name: Disk(tmp_path / name, random.Random(1)) for name in ("seed", "a", "b")}
-    yield disks
-    for disk in disks.values():
-        disk.close()
-
-
-async def start(fleet, disks, name, join=("seed",), merge=larger, **options):
-    def with_journal(peer):
-        def load():
-            peer.loaded = total(peer)
-
-        peer.process.machine.disk = disks[name]
-        return counting(peer, merge) | {"journal": disks[name].folder / "journal", "load": load}
-
-    return await fleet.start(name, join, with_options=with_journal, **options)
-
-
-def lose_power(fleet, *peers):
-    for peer in peers:
-        fleet.kill(peer)
-        peer.process.machine.disk.lose_power()
 
 
 @each_stack

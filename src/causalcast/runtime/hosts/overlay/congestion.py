@@ -21,6 +21,7 @@ import random
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
+from causalcast.runtime.hosts.overlay.bottlenecks import BottleneckReport
 from causalcast.runtime.limits import (
     HEALTHY_BYTES_PER_S,
     LAG_S,
@@ -53,6 +54,7 @@ class _LinkBacklog:
 
     since: float
     paid_until: float
+    looked_at: float
     carried_bytes: int | None = None
     """How much the session had carried at the last look."""
 
@@ -60,8 +62,11 @@ class _LinkBacklog:
 class CongestionControl:
     """The backlogs of one member's links, and the pause that it observes. It is the `Pace` of the member's protocol."""
 
-    def __init__(self, sessions: Sessions, layer: SafeLinks | None, changed: Callable[[], None]) -> None:
+    def __init__(
+        self, sessions: Sessions, layer: SafeLinks | None, changed: Callable[[], None], log: Callable[[int, str], None]
+    ) -> None:
         """`changed` wakes those who wait for room."""
+        self.bottlenecks = BottleneckReport(log)
         self.is_paused = False
         self.allowance = 0.0
         """During a pause, the bytes that this member may still send. The host subtracts each broadcast."""
@@ -92,7 +97,7 @@ class CongestionControl:
             return
         now = self._loop.time()
         credit_s = -2 * LAG_S if self._sessions.watch.has_lagged(session) else LAG_S
-        self._backlogs[session] = _LinkBacklog(now, now + credit_s)
+        self._backlogs[session] = _LinkBacklog(now, now + credit_s, now)
         if self._looking is None or self._looking.when() > now + PAUSE_LEAST_S:
             self._look_after(PAUSE_LEAST_S)
 
@@ -133,8 +138,11 @@ class CongestionControl:
         """Credit a link with what it has carried since the last look, and return whether senders are to wait for it."""
         # Written bytes would not do: a link of CPTCast writes nothing while its announcement waits in the kernel.
         carried_bytes = self._sessions.carried_bytes(session)
-        if backlog.carried_bytes is not None:
-            backlog.paid_until += (carried_bytes - backlog.carried_bytes) / HEALTHY_BYTES_PER_S
+        new_bytes = 0 if backlog.carried_bytes is None else carried_bytes - backlog.carried_bytes
+        backlog.paid_until += new_bytes / HEALTHY_BYTES_PER_S
+        if session in self._sessions.watch.paced:
+            self.bottlenecks.add(session.peer, now - backlog.looked_at, new_bytes)
+        backlog.looked_at = now
         backlog.carried_bytes = carried_bytes
         # Both credit and debt are bounded, so that a change of the link's rate counts soon.
         backlog.paid_until = min(max(backlog.paid_until, now - 2 * LAG_S), now + 2 * LAG_S)

@@ -13,6 +13,9 @@ enough. So a member gives one such copy at a time, and takes one: `OfferRows` is
 The copy begins only if the peer's next counts still show the gap. Its link is pinned, and no deadline runs while it
 travels. Release 0.5 knows no offers: it gets a copy when the giver is free, and sends its own unasked.
 
+The counts of past writers travel with the rows, by the same rules: the receiver's request has the digests of its
+`CountArchive`, and it gets the buckets that differ.
+
 The application must have applied its whole queue whenever rows are given or merged. The host sees to that.
 """
 
@@ -27,6 +30,7 @@ import msgspec
 
 from causalcast.model import UnsupportedByStackError
 from causalcast.protocols import WireMessage
+from causalcast.protocols.dissemination.archive import CountArchive
 from causalcast.runtime.hosts.overlay.round_trip import begin_round_trip
 from causalcast.runtime.hosts.state import State, StateTable, TableCopy
 from causalcast.runtime.limits import BUSY_CONTACT_S, FORWARDED_ROWS_BYTES, STATE_CHUNK_BYTES, STATE_CHUNK_ROWS
@@ -49,6 +53,9 @@ _decode_rows: Final = msgspec.msgpack.Decoder(dict[str, bytes]).decode
 class WantRows(WireMessage, frozen=True, array_like=True, gc=False, tag=182):
     """A joiner asks its contact for the state. It asks to join when `RowsSent` has come."""
 
+    digests: dict[int, int] = msgspec.field(default_factory=dict)
+    """Those of the sender's archive. Releases before 0.7 ignore them."""
+
 
 class RowsBegin(WireMessage, frozen=True, array_like=True, gc=False, tag=183):
     """A new copy of the state begins. The receiver discards what it has set aside of an earlier one."""
@@ -59,6 +66,12 @@ class RowPiece(WireMessage, frozen=True, array_like=True, gc=False, tag=184):
 
     data: bytes
     is_last: bool
+
+
+class ArchivePiece(WireMessage, frozen=True, array_like=True, gc=False, tag=216):
+    """Some buckets of the sender's archive, by their numbers. Releases before 0.7 cannot read it."""
+
+    buckets: dict[int, bytes]
 
 
 class RowsSent(WireMessage, frozen=True, array_like=True, gc=False, tag=185):
@@ -72,12 +85,15 @@ class OfferRows(WireMessage, frozen=True, array_like=True, gc=False, tag=186):
 class AcceptRows(WireMessage, frozen=True, array_like=True, gc=False, tag=187):
     """The answer to `OfferRows`. Its sender accepts no other offer until the copy is merged or withdrawn."""
 
+    digests: dict[int, int] = msgspec.field(default_factory=dict)
+    """As in `WantRows`."""
+
 
 class WithdrawRows(WireMessage, frozen=True, array_like=True, gc=False, tag=188):
     """The copy will not come, or not be finished."""
 
 
-ROW_MESSAGES: Final = (WantRows, RowsBegin, RowPiece, RowsSent, OfferRows, AcceptRows, WithdrawRows)
+ROW_MESSAGES: Final = (WantRows, RowsBegin, RowPiece, ArchivePiece, RowsSent, OfferRows, AcceptRows, WithdrawRows)
 
 
 class MergedState(State):
@@ -97,10 +113,12 @@ class MergedState(State):
 class _OutgoingCopy:
     """One copy of the state on its way to one peer."""
 
-    def __init__(self, table: StateTable, session: Session, chunk_bytes: int) -> None:
+    def __init__(self, table: StateTable, session: Session, digests: dict[int, int]) -> None:
         self.session = session
         self.copy = TableCopy(table)
-        self.pieces = _pieces(self.copy.rows(), chunk_bytes)
+        self.digests = digests
+        """The digests of the buckets that the peer has, or was sent."""
+        self.pieces: Iterator[WireMessage] = iter(())
         """What is still to be sent of the present round."""
         self.is_ready = False
         self.requests = 0
@@ -114,6 +132,7 @@ class _IncomingCopy:
         self.session = session
         self.pieces: list[bytes] = []
         self.differing: dict[str, bytes] = {}
+        self.higher_counts: dict[ProcessId, int] = {}
 
 
 class ReplicatedRows:
@@ -129,6 +148,7 @@ class ReplicatedRows:
         """`say` sends a message of the host's own. `call` runs the application's `merge`, and raises `ApplyError`."""
         self.table = StateTable(MergedState)
         self.table.awaits_load = True
+        self.archive = CountArchive()
         self.is_joining = False
         """Whether the rows that come are this member's first state."""
         self.is_current = False
@@ -154,6 +174,11 @@ class ReplicatedRows:
         """Return whether a copy is on its way over `session`, in either direction."""
         return session in (self._giving, self._taking) or session.peer in self._outgoing
 
+    def has_archive(self, peer: ProcessId) -> bool:
+        """Return whether `peer` keeps an archive too."""
+        session = self._sessions.session_with(peer)
+        return session is not None and session.version >= 7
+
     def prepare(self, peer: ProcessId) -> bool:
         """Begin to send the rows to `peer`, once it is its turn. Return whether `finish` may be called."""
         session = self._sessions.session_with(peer)
@@ -163,19 +188,19 @@ class ReplicatedRows:
             if session.paces:
                 self._say((peer,), OfferRows())
             else:
-                self._give_turn(session)
+                self._give_turn(session, {})
         return self._copy_to(session) is not None and self.prepare_join(session)
 
     def prepare_join(self, session: Session) -> bool:
         """Do what `prepare` does without waiting for a turn, since a joiner has only one contact."""
-        outgoing = self._copy_to(session) or self._begin(session)
+        outgoing = self._copy_to(session) or self._begin(session, {})
         outgoing.requests += 1
         return outgoing.is_ready and self.is_current
 
     def finish(self, peer: ProcessId) -> None:
         """Send the last changes, so that `peer` has the rows exactly as they are now."""
         outgoing = self._outgoing[peer]
-        for piece in chain(outgoing.pieces, _pieces(outgoing.copy.changes(), self._chunk_bytes)):
+        for piece in chain(outgoing.pieces, self._round(outgoing, outgoing.copy.changes())):
             self._say((peer,), piece)
         self._end(peer)
 
@@ -198,13 +223,20 @@ class ReplicatedRows:
         outgoing = self._outgoing.get(session.peer)
         return outgoing if outgoing is not None and outgoing.session is session else None
 
-    def _give_turn(self, session: Session) -> None:
+    def _give_turn(self, session: Session, digests: dict[int, int]) -> None:
         self._giving = session
-        self._begin(session)
+        self._begin(session, digests)
 
-    def _begin(self, session: Session) -> _OutgoingCopy:
+    def _round(self, outgoing: _OutgoingCopy, rows: Iterable[tuple[str, bytes | None]]) -> Iterator[WireMessage]:
+        """Yield the pieces of `rows`, and of the buckets that the peer lacks."""
+        yield from _pieces(rows, self._chunk_bytes)
+        if self.has_archive(outgoing.session.peer):
+            yield from _archive_pieces(self.archive.buckets_unlike(outgoing.digests), self._chunk_bytes)
+
+    def _begin(self, session: Session, digests: dict[int, int]) -> _OutgoingCopy:
         self._end(session.peer)
-        outgoing = _OutgoingCopy(self.table, session, self._chunk_bytes)
+        outgoing = _OutgoingCopy(self.table, session, digests)
+        outgoing.pieces = self._round(outgoing, outgoing.copy.rows())
         self._outgoing[session.peer] = outgoing
         self._sessions.spawn(self._give(outgoing), f"causalcast sends its state to {session.peer}")
         return outgoing
@@ -260,7 +292,7 @@ class ReplicatedRows:
             elif (piece := next(outgoing.pieces, None)) is not None:
                 self._say((peer,), piece)
             else:
-                outgoing.pieces = _pieces(outgoing.copy.changes(), self._chunk_bytes)
+                outgoing.pieces = self._round(outgoing, outgoing.copy.changes())
                 if outgoing.is_ready:
                     pause = SLOW_POLL_S
                 else:
@@ -273,7 +305,8 @@ class ReplicatedRows:
     def receive(self, session: Session, message: WireMessage) -> None:
         """Handle one of `ROW_MESSAGES`. Raises `LinkError`, and what decoding raises."""
         match message:
-            case WantRows():
+            case WantRows(digests):
+                self._begin(session, digests)
                 self.prepare_join(session)
             case OfferRows() | AcceptRows() | WithdrawRows():
                 self._negotiate(session, message)
@@ -281,6 +314,8 @@ class ReplicatedRows:
                 self._incoming[session.peer] = _IncomingCopy(session)
             case RowsSent():
                 self.is_fetched = True
+            case ArchivePiece(buckets):
+                self._take_buckets(self._copy_from(session.peer), buckets)
             case RowPiece(data, is_last):
                 incoming = self._copy_from(session.peer)
                 incoming.pieces.append(data)
@@ -292,10 +327,10 @@ class ReplicatedRows:
         match message:
             case OfferRows() if self._is_free(self._taking):
                 self._taking = session
-                self._say((session.peer,), AcceptRows())
-            case AcceptRows() if self._copy_to(session) is None:
+                self._say((session.peer,), AcceptRows(self.archive.digests()))
+            case AcceptRows(digests) if self._copy_to(session) is None:
                 if self._is_free(self._giving):
-                    self._give_turn(session)
+                    self._give_turn(session, digests)
                 else:
                     self._say((session.peer,), WithdrawRows())
             case WithdrawRows():
@@ -325,6 +360,17 @@ class ReplicatedRows:
                 incoming.differing.pop(key, None)
             else:
                 incoming.differing[key] = value
+
+    def _take_buckets(self, incoming: _IncomingCopy, buckets: dict[int, bytes]) -> None:
+        for number, data in buckets.items():
+            if self.is_joining:
+                self.archive.merge_bucket(number, data)
+            else:
+                incoming.higher_counts |= self.archive.higher_in(number, data)
+
+    def counts_from(self, peer: ProcessId) -> dict[ProcessId, int]:
+        """Return the counts that were set aside of the copy from `peer`. Raises `LinkError`."""
+        return self._copy_from(peer).higher_counts
 
     def merge(self, peer: ProcessId, rows: bytes) -> bytes | None:
         """Merge `rows`, or the copy from `peer` if they are empty. Raises `ApplyError` and `LinkError`.
@@ -362,6 +408,21 @@ class ReplicatedRows:
         self._incoming = {peer: each for peer, each in self._incoming.items() if current(peer) is each.session}
         if self._taking is not None and not self._is_open(self._taking):
             self._taking = None
+
+
+def _archive_pieces(buckets: Iterable[tuple[int, bytes]], chunk_bytes: int) -> Iterator[ArchivePiece]:
+    """Yield the buckets in pieces of about half of `chunk_bytes`."""
+    batch = {}
+    size = 0
+    for number, data in buckets:
+        batch[number] = data
+        size += len(data)
+        if size >= chunk_bytes // 2 or len(batch) >= STATE_CHUNK_ROWS:
+            yield ArchivePiece(batch)
+            batch = {}
+            size = 0
+    if batch:
+        yield ArchivePiece(batch)
 
 
 def _pieces(rows: Iterable[tuple[str, bytes | None]], chunk_bytes: int) -> Iterator[RowPiece]:

@@ -4,8 +4,12 @@ It is no log of inputs. The file is like a member that was away: the next start 
 gives the group what that lacks. Each start has a new identity, so an old copy of the file does no harm, and no message
 waits for the disk.
 
-The storage is a `JournalFile`, with its version, checksums and lock. Its snapshot is the counts. A save is one
-transaction in a thread, and costs O(changed rows + origins). The event loop only hands the changes over.
+The storage is a `JournalFile`, with its version, checksums and lock. The buckets of the `CountArchive` are rows of that
+file too, and its snapshot has the counts of the active origins, which take precedence. A save is one transaction in a
+thread, and costs O(changed rows + changed buckets + active origins). The event loop only hands the changes over.
+
+In release 0.6 the snapshot is a map of all counts. A journal keeps that form up to `MANY_ORIGINS` past writers, so
+that its member can go back. Beyond, the snapshot is a `_CountsSnapshot`, which release 0.6 refuses.
 """
 
 from __future__ import annotations
@@ -20,6 +24,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 import msgspec
 
 from causalcast.model import Delivered
+from causalcast.protocols.dissemination.archiving_ledger import MANY_ORIGINS
 from causalcast.runtime.journal.database import JournalError, JournalFile, decoded_keys, explain
 from causalcast.runtime.journal.disk import DiskWorker, call_from_thread, finished
 from causalcast.runtime.journal.threads import in_thread
@@ -33,44 +38,76 @@ if TYPE_CHECKING:
     from causalcast.model import ProcessId
     from causalcast.protocols.dissemination.safelinks import SafeLinks
     from causalcast.runtime.hosts.base import BaseHost
-    from causalcast.runtime.hosts.state import Changes, StateTable
+    from causalcast.runtime.hosts.overlay.rows import ReplicatedRows
+    from causalcast.runtime.hosts.state import Changes
     from causalcast.runtime.journal.database import JournalOwner
 
-_decode_counts: Final = msgspec.msgpack.Decoder(dict[str, int]).decode
+_LAYOUT: Final = 2
+_BUCKET_KEY: Final = "\ud800"
+"""What precedes the number of a bucket in its key. It is no valid UTF-8, so no key of the application has it."""
+
+
+class _CountsSnapshot(msgspec.Struct, frozen=True, array_like=True):
+    """The snapshot of a journal that has buckets."""
+
+    layout: int
+    active: dict[str, int]
+
+
+_decode_snapshot: Final = msgspec.msgpack.Decoder(dict[str, int] | _CountsSnapshot).decode
 
 
 class _Save(NamedTuple):
     """The rows that have changed since the save before, and the counts of the state that results."""
 
     changes: Changes
-    counts: dict[ProcessId, int]
+    counts: dict[ProcessId, int] | _CountsSnapshot
 
 
 async def open_saved_state(
-    path: Path, owner: JournalOwner, host: BaseHost, table: StateTable, layer: SafeLinks
+    path: Path, owner: JournalOwner, host: BaseHost, rows: ReplicatedRows, layer: SafeLinks
 ) -> SavedState:
-    """Load the journal at `path` into `table` and `layer`, or create it. Raises `JournalError`."""
-    file, counts = await in_thread(partial(_read, path, owner, table), lambda result: result[0].close())
-    layer.restore(counts)
-    return SavedState(file, host, table, layer)
+    """Load the journal at `path` into `rows`, or create it. Raises `JournalError`."""
+    file, digests = await in_thread(partial(_read, path, owner, rows), lambda result: result[0].close())
+    if rows.archive:
+        layer.mark_restored()
+    return SavedState(file, host, rows, layer, digests)
 
 
-def _read(path: Path, owner: JournalOwner, table: StateTable) -> tuple[JournalFile, dict[ProcessId, int]]:
+def _read(path: Path, owner: JournalOwner, rows: ReplicatedRows) -> tuple[JournalFile, dict[int, int]]:
+    """Return the open file, and the digests of the buckets that it has."""
     with contextlib.ExitStack() as undo:
         file = undo.enter_context(contextlib.closing(JournalFile(path, owner)))
         try:
             file.check(owner)
-            snapshot = file.snapshot()
-            counts = _decode_counts(snapshot) if snapshot else {}
+            counts = _read_counts(file)
             for keys, values in file.row_groups():
-                table.load(zip(decoded_keys(keys), values, strict=True))
+                group = dict(zip(decoded_keys(keys), values, strict=True))
+                for key in [key for key in group if key.startswith(_BUCKET_KEY)]:
+                    rows.archive.merge_bucket(int(key.removeprefix(_BUCKET_KEY)), group.pop(key))
+                rows.table.load(group.items())
+            digests = rows.archive.digests()
+            rows.archive.assign(counts.items())
             sync_folder(path.resolve())
         except OSError as error:
             raise JournalError(f"the journal {path} cannot be opened: {explain(error)}") from None
         except (sqlite3.Error, msgspec.DecodeError, ValueError, TypeError) as error:
             raise file.damaged(explain(error)) from None
         undo.pop_all()
-    return file, counts
+    return file, digests
+
+
+def _read_counts(file: JournalFile) -> dict[ProcessId, int]:
+    data = file.snapshot()
+    snapshot: dict[ProcessId, int] | _CountsSnapshot = _decode_snapshot(data) if data else {}
+    if isinstance(snapshot, dict):
+        return snapshot
+    if snapshot.layout > _LAYOUT:
+        raise JournalError(
+            f"{file.path} has its counts in layout {snapshot.layout}, and this release reads {_LAYOUT}: "
+            "open it with the release of causalcast that wrote it"
+        )
+    return snapshot.active
 
 
 class SavedState:
@@ -80,12 +117,17 @@ class SavedState:
     one older version of each row in memory, and the member keeps working.
     """
 
-    def __init__(self, file: JournalFile, host: BaseHost, table: StateTable, layer: SafeLinks) -> None:
+    def __init__(
+        self, file: JournalFile, host: BaseHost, rows: ReplicatedRows, layer: SafeLinks, digests: dict[int, int]
+    ) -> None:
+        """`digests` are those of the buckets in `file`."""
         self.obstacle = ""
         """While saves fail, the reason, in words that follow "it waits for"."""
         self._file = file
         self._host = host
-        self._table = table
+        self._table = rows.table
+        self._archive = rows.archive
+        self._digests = digests
         self._layer = layer
         self._loop = asyncio.get_running_loop()
         self._worker = DiskWorker("causalcast saves its state")
@@ -95,7 +137,7 @@ class SavedState:
         self._requests: list[Callable[[bool], object]] = []
         """The callbacks of those who wait for a save that has not begun."""
         self._timer = self._loop.call_later(SAVE_S, self._tick)
-        table.on_change = lambda: None  # changes are tracked, and wait for the next save
+        rows.table.on_change = lambda: None  # changes are tracked, and wait for the next save
 
     def request(self, on_end: Callable[[bool], object]) -> None:
         """Save the present state, and later tell `on_end` whether it is on the disk."""
@@ -164,12 +206,16 @@ class SavedState:
         if not changes:
             return _Save({}, {})
         self._table.changed = {}
-        counts = self._layer.counts()
+        counts = dict(self._layer.active_counts())
         # The protocol also counts the messages that still wait for `apply`.
         for event in reversed(self._host.queue):
             if type(event) is Delivered:
                 counts[event.message.tag.origin] = event.message.tag.counter - 1
-        return _Save(changes, counts)
+        if not self._digests and len(self._archive) <= MANY_ORIGINS:
+            return _Save(changes, dict(self._archive.items()) | counts)
+        for number, data in self._archive.buckets_unlike(self._digests):
+            changes[f"{_BUCKET_KEY}{number}"] = data
+        return _Save(changes, _CountsSnapshot(_LAYOUT, counts))
 
     def _write(self, save: _Save) -> None:
         """Write `save`, in the worker's thread."""

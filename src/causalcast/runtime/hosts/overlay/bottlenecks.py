@@ -1,0 +1,64 @@
+"""A member of an overlay names the neighbours for whose links it keeps pausing the group's bulk senders.
+
+A backlog comes and goes under a steady load, so the pauses for one neighbour are added up. A member cannot tell which
+end of its link is slow. The member on the slow line is the one that all reports have in common.
+"""
+
+from __future__ import annotations
+
+import logging
+import time
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Final
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from causalcast.model import ProcessId
+
+NAMED_AFTER_S: Final = 10.0
+"""A neighbour is named once the senders have been paused for so long because of its link."""
+FORGOTTEN_AFTER_S: Final = 30.0
+"""It is forgotten once its link has caused no pause for so long."""
+
+
+@dataclass(slots=True)
+class _Pauses:
+    seconds: float = 0.0
+    carried_bytes: int = 0
+    last_at: float = 0.0
+
+    @property
+    def rate(self) -> int:
+        return round(self.carried_bytes / self.seconds)
+
+
+class BottleneckReport:
+    """The recent pauses that each of one member's links has caused."""
+
+    def __init__(self, log: Callable[[int, str], None]) -> None:
+        self._log = log
+        self._pauses: dict[ProcessId, _Pauses] = {}
+
+    def add(self, peer: ProcessId, seconds: float, carried_bytes: int) -> None:
+        """Count a pause of `seconds`, in which the link to `peer` has carried so many bytes."""
+        self._pauses = self._recent()
+        pauses = self._pauses.setdefault(peer, _Pauses())
+        was_named = pauses.seconds >= NAMED_AFTER_S
+        pauses.seconds += seconds
+        pauses.carried_bytes += carried_bytes
+        pauses.last_at = time.monotonic()
+        if pauses.seconds >= NAMED_AFTER_S and not was_named:
+            self._log(
+                logging.WARNING,
+                f"its link to {peer} carries {pauses.rate:,} bytes a second, and paces the group's bulk senders; "
+                "send less, or see to the line and the load of the member that all such warnings name",
+            )
+
+    def rates(self) -> dict[ProcessId, int]:
+        """Return the named neighbours, each with the mean bytes a second of its link during the pauses."""
+        return {peer: each.rate for peer, each in self._recent().items() if each.seconds >= NAMED_AFTER_S}
+
+    def _recent(self) -> dict[ProcessId, _Pauses]:
+        now = time.monotonic()
+        return {peer: each for peer, each in self._pauses.items() if now - each.last_at < FORGOTTEN_AFTER_S}

@@ -1,0 +1,13 @@
+import random
+
+import pytest
+
+from causalcast.testing.disk import Disk
+
+
+@pytest.fixture
+def disks(tmp_path):
+    disks = {name: Disk(tmp_path / name, random.Random(1)) for name in ("seed", "a", "b")}
+    yield disks
+    for disk in disks.values():
+        disk.close()

@@ -1,0 +1,125 @@
+"""The counts of past writers cost a join one copy, and a link or a save nothing."""
+
+from asyncio import sleep
+
+import msgspec
+import pytest
+
+from causalcast import JournalError
+from causalcast.runtime.journal.database import JournalFile, owner_of
+from tests.runtime.hosts.overlay.counters import counting, each_stack, lose_power, start, total
+from tests.runtime.hosts.overlay.fleet import play
+from tests.runtime.internals import plant_past_writers
+
+WRITERS = 10_000
+COPY_BYTES = 39 * WRITERS
+SMALL_FRAMES = {"frame_limit": 65_536, "compression": "never"}
+
+
+def past_writers(count, service="checkout"):
+    return [(f"{service}-7d9c6b5f48-{number:05x}+{number:08x}", 2_880) for number in range(count)]
+
+
+def dormant(peer):
+    return peer.group.status().tables["dormant"]
+
+
+@each_stack
+def test_a_joiner_gets_the_counts_once_and_a_new_link_not_at_all(stack):
+    async def story(fleet):
+        peers = [await fleet.start("seed", with_options=counting, **SMALL_FRAMES)]
+        plant_past_writers(peers[0].group, past_writers(WRITERS))
+        for name in "ab":
+            peers[-1].send(b"k ")
+            await sleep(200)  # so that each member archives a writer at another time
+            peers.append(await fleet.start(name, with_options=counting, **SMALL_FRAMES))
+        for _ in range(12):
+            fleet.apart("b")
+            peers[1].send(b"k ")
+            await sleep(1)
+            fleet.apart()
+            await sleep(120)
+        assert [(total(peer), peer.gaps, dormant(peer)) for peer in peers] == [(14, [], WRITERS + 1)] * 3
+        assert fleet.network.carried.total() < 3 * COPY_BYTES
+
+    play(story, stack)
+
+
+@each_stack
+@pytest.mark.parametrize("writers", [(3, 3), (0, 2), (3000, 2000)], ids=str)
+def test_sides_whose_past_writers_differ_merge_while_writes_go_on(stack, writers):
+    async def story(fleet):
+        peers = await fleet.begin(*"abc", with_options=counting, **SMALL_FRAMES)
+        fleet.apart("b", "c")
+        await sleep(5)
+        for side, count, service in zip((peers[:2], peers[2:]), writers, ("near", "far"), strict=True):
+            for peer in side:
+                plant_past_writers(peer.group, past_writers(count, service))
+                if count:
+                    peer.group.state[service] = b"%d " % count
+        fleet.apart()
+        for number in range(200):
+            peers[number % 4].send(b"k ")
+            await sleep(0.2)
+        await sleep(5)
+        assert [total(peer) for peer in peers] == [200 + sum(writers)] * 4
+        assert [sum(gap.last == 2_880 for gap in peer.gaps) for peer in peers[1:3]] == [*reversed(writers)]
+
+    play(story, stack)
+
+
+def test_the_counts_of_recent_writers_may_exceed_a_frame():
+    async def story(fleet):
+        seed, a = await fleet.begin("a", with_options=counting, **SMALL_FRAMES)
+        fleet.apart("a")
+        plant_past_writers(a.group, past_writers(1000, "x" * 60))
+        fleet.apart()
+        await sleep(20)
+        assert seed.group.status().tables["origins"] == 1000
+        b = await fleet.start("b", with_options=counting, **SMALL_FRAMES)
+        b.send(b"k ")
+        await sleep(1)
+        assert total(a) == 1
+
+    play(story, "cptcast")
+
+
+def test_a_save_and_a_restart_cost_what_has_changed(disks, monkeypatch):
+    written = []
+
+    def replace(self, number, counts, rows, original=JournalFile.replace):
+        written.append(len(counts) + sum(map(len, rows[0].values())))
+        original(self, number, counts, rows)
+
+    monkeypatch.setattr(JournalFile, "replace", replace)
+
+    async def story(fleet):
+        seed = await fleet.start("seed", with_options=counting, **SMALL_FRAMES)
+        plant_past_writers(seed.group, past_writers(WRITERS))
+        for _ in range(3):
+            a = await start(fleet, disks, "a", **SMALL_FRAMES)
+            a.send(b"k ")
+            await sleep(6)
+            lose_power(fleet, a)
+        assert written[0] >= COPY_BYTES > 100 * sum(written[1:]) > 0
+        assert fleet.network.carried.total() < 1.5 * COPY_BYTES
+        alone = await start(fleet, disks, "a", join=(), host="elsewhere", **SMALL_FRAMES)
+        assert (alone.loaded, len(alone.group.state), dormant(alone)) == (3, 3, WRITERS + 3)
+
+    play(story, "pc")
+
+
+def test_a_journal_with_a_later_layout_of_its_counts_is_refused(disks):
+    async def story(fleet):
+        seed = await start(fleet, disks, "seed")
+        await seed.do(seed.group.close())
+        seed.process.call(lambda: rewrite(disks["seed"].folder / "journal"))
+        with pytest.raises(JournalError, match="layout 3"):
+            await start(fleet, disks, "seed")
+
+    def rewrite(path):
+        file = JournalFile(path, owner_of(path))
+        file.replace(0, msgspec.msgpack.encode([3, {}]), [])
+        file.close()
+
+    play(story, "pc")
