@@ -49,10 +49,9 @@ _EMPTY: Final = _Bucket()
 
 
 def _packed(counts: dict[ProcessId, int]) -> _Bucket:
-    """Return the bucket with `counts`, which are in the order of their origins."""
     if not counts:
         return _EMPTY
-    data = msgspec.msgpack.encode(counts)
+    data = msgspec.msgpack.encode(counts, order="sorted")
     return _Bucket(data, int.from_bytes(hashlib.sha256(data).digest()[:8]), len(counts), sum(counts.values()))
 
 
@@ -145,8 +144,11 @@ class CountArchive:
 
     def _change(self, number: int, changes: dict[ProcessId, int]) -> None:
         if changes:
-            counts = _decode(self._bucket(number).data) | changes
-            self._put(number, _packed({origin: counts[origin] for origin in sorted(counts) if counts[origin]}))
+            counts = _decode(self._bucket(number).data)
+            counts.update(changes)
+            for origin in [origin for origin, count in changes.items() if not count]:
+                del counts[origin]
+            self._put(number, _packed(counts))
 
     def _put(self, number: int, bucket: _Bucket) -> None:
         before = self._bucket(number)

@@ -218,7 +218,6 @@ class SafeLinks(Dissemination):
 
     __slots__ = (
         "_aging",
-        "_is_restored",
         "_ledger",
         "_max_attempts",
         "_max_size",
@@ -232,6 +231,7 @@ class SafeLinks(Dissemination):
         "_room",
         "_rows",
         "_safe",
+        "_saved",
         "_searches",
     )
 
@@ -251,7 +251,8 @@ class SafeLinks(Dissemination):
         self._rows: Rows | None = None
         self._pace: Pace | None = None
         self._room = 0
-        self._is_restored = False
+        self._saved: dict[ProcessId, int] | None = None
+        """The counts that `restore` has given, until this process is in a group."""
         self._searches = Search(port)
         self._max_size = BUFFER
         self._max_attempts = MAX_ATTEMPTS
@@ -271,9 +272,25 @@ class SafeLinks(Dissemination):
         self._rows = rows
         self._ledger = ArchivingLedger(self._retention, rows.archive)
 
-    def mark_restored(self) -> None:
-        """Note that the rows and the archive come from a disk, so that a contact may lack some of their messages."""
-        self._is_restored = True
+    def restore(self, counts: dict[ProcessId, int]) -> None:
+        """Note that the rows come from a disk, and contain the messages of the archive and of `counts`.
+
+        Call this before `start`. Most of `counts` are active at the contact, and need not enter the archive.
+        """
+        self._saved = counts
+
+    def count_restored(self) -> None:
+        """Count the restored messages as delivered. A join does this itself, and a founder's host must.
+
+        The contact may lack some, so the link to it is not safe after all. It is opened anew, which compares the two.
+        """
+        if self._saved is None:
+            return
+        self._ledger.skip({origin: end for origin, end in self._saved.items() if end > self._ledger.count(origin)})
+        self._saved = None
+        self._age_later()
+        for peer in list(self._safe):
+            self._reopen(peer)
 
     def hold_beyond(self, confirmed: int) -> None:
         """Keep the own messages beyond the count `confirmed` until a later call says that another member has them."""
@@ -680,8 +697,7 @@ class SafeLinks(Dissemination):
         if self._membership.member or sender not in self._safe:
             return
         self._ledger.take_over(counts)
-        if self._is_restored:
-            self._reopen(sender)
+        self.count_restored()
         self._age_later()
         self._membership.settle()
         for peer in list(self._opening):

@@ -104,7 +104,8 @@ def test_a_save_and_a_restart_cost_what_has_changed(disks, monkeypatch):
         assert written[0] >= COPY_BYTES > 100 * sum(written[1:]) > 0
         assert fleet.network.carried.total() < 1.5 * COPY_BYTES
         alone = await start(fleet, disks, "a", join=(), host="elsewhere", **SMALL_FRAMES)
-        assert (alone.loaded, len(alone.group.state), dormant(alone)) == (3, 3, WRITERS + 3)
+        assert (alone.loaded, len(alone.group.state), dormant(alone)) == (3, 3, WRITERS)
+        assert alone.group.status().tables["origins"] == 3
 
     play(story, "pc")
 

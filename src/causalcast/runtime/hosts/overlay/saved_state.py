@@ -68,14 +68,16 @@ async def open_saved_state(
     path: Path, owner: JournalOwner, host: BaseHost, rows: ReplicatedRows, layer: SafeLinks
 ) -> SavedState:
     """Load the journal at `path` into `rows`, or create it. Raises `JournalError`."""
-    file, digests = await in_thread(partial(_read, path, owner, rows), lambda result: result[0].close())
-    if rows.archive:
-        layer.mark_restored()
+    file, digests, counts = await in_thread(partial(_read, path, owner, rows), lambda result: result[0].close())
+    if rows.archive or counts:
+        layer.restore(counts)
     return SavedState(file, host, rows, layer, digests)
 
 
-def _read(path: Path, owner: JournalOwner, rows: ReplicatedRows) -> tuple[JournalFile, dict[int, int]]:
-    """Return the open file, and the digests of the buckets that it has."""
+def _read(
+    path: Path, owner: JournalOwner, rows: ReplicatedRows
+) -> tuple[JournalFile, dict[int, int], dict[ProcessId, int]]:
+    """Return the open file, the digests of its buckets, and the counts that are not in the archive."""
     with contextlib.ExitStack() as undo:
         file = undo.enter_context(contextlib.closing(JournalFile(path, owner)))
         try:
@@ -87,14 +89,18 @@ def _read(path: Path, owner: JournalOwner, rows: ReplicatedRows) -> tuple[Journa
                     rows.archive.merge_bucket(int(key.removeprefix(_BUCKET_KEY)), group.pop(key))
                 rows.table.load(group.items())
             digests = rows.archive.digests()
-            rows.archive.assign(counts.items())
+            if len(counts) > MANY_ORIGINS:
+                rows.archive.assign(counts.items())
+                counts = {}
+            # A bucket may count messages that still waited for `apply`.
+            rows.archive.assign([(origin, end) for origin, end in counts.items() if end < rows.archive.count(origin)])
             sync_folder(path.resolve())
         except OSError as error:
             raise JournalError(f"the journal {path} cannot be opened: {explain(error)}") from None
         except (sqlite3.Error, msgspec.DecodeError, ValueError, TypeError) as error:
             raise file.damaged(explain(error)) from None
         undo.pop_all()
-    return file, digests
+    return file, digests, counts
 
 
 def _read_counts(file: JournalFile) -> dict[ProcessId, int]:
