@@ -82,6 +82,10 @@ def simulate(plan: Plan) -> Result:
     set_limits_by_path(FIXED_LIMITS | plan.limits)
     if plan.kept_messages:
         object.__setattr__(DEFAULT_RETENTION, "messages", plan.kept_messages)
+    if plan.kept_messages and plan.has_state:
+        # So that an overlay's writers are archived within a run, and its gaps and journals have many origins.
+        object.__setattr__(DEFAULT_RETENTION, "forget_after", 1)
+        set_limits_by_path({"protocols.dissemination.archiving_ledger.MANY_ORIGINS": 1})
     with tempfile.TemporaryDirectory() as folder, Cluster(plan.seed, time_of_day=TIME_OF_DAY) as cluster:
         loop = cast("VirtualLoop", cluster.network.loop)
         oracle = Oracle(plan, loop.time)
