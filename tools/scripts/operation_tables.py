@@ -146,6 +146,7 @@ class SampleMember:
         self.peers = {"tokyo": SimpleNamespace(state="up", lag=1)}
         self.silent = {"tokyo": 1}
         self.lagging = ["tokyo"]
+        self.pacing = {"tokyo": 1}
 
     def __getattr__(self, name: str) -> int:
         """Every other field of the status is 1."""
