@@ -9,8 +9,10 @@ import pytest
 
 from causalcast import TopicError
 from causalcast.protocols.tree import locamu
+from causalcast.protocols.tree.locamu import LoCaMu
 from causalcast.protocols.tree.messages import Copy
 from causalcast.protocols.tree.process import LOCAMU
+from causalcast.protocols.tree.routing import RoutedLoCaMu
 from causalcast.protocols.tree.shape import HERE, UP
 from causalcast.simulation.explorer import Case, explore
 from causalcast.simulation.explorer.local import Promptness
@@ -131,3 +133,31 @@ def test_in_every_schedule_of_a_detour_only_a_message_for_ancestors_can_be_overt
     outcome = explore(replace(case, properties=frozenset({"P1", "P3", ACROSS})), limit=200_000)
     assert outcome.exhausted or outcome.found
     assert (outcome.found and outcome.found.violation.property) == (ACROSS if topics == (UP, "") else None)
+
+
+@pytest.mark.parametrize(("dissemination", "topic"), [(LoCaMu, UP), (RoutedLoCaMu, "t")])
+def test_an_upward_message_is_not_looked_at_for_each_site(dissemination, topic):
+    class Counting(dissemination):
+        looks = 0
+
+        def _carries(self, peer, row):
+            Counting.looks += 1
+            return super()._carries(peer, row)
+
+        def _is_unsure(self, peer, topic):
+            Counting.looks += 1
+            return super()._is_unsure(peer, topic)
+
+    def looks_for_a_message(size):
+        sites = [f"r.h.{number}" for number in range(size)]
+        run = Run(replace(LOCAMU, dissemination=Counting), names=["r", "r.h", *sites])
+        Counting.looks = 0
+        for name in sites:
+            run.publish(name, topic)
+        while run.links or run.timers:
+            run.flow()
+            run.fire_timers()
+        assert not run.has_entries("near")
+        return Counting.looks / size
+
+    assert looks_for_a_message(30) == looks_for_a_message(3) > 0

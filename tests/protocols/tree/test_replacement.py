@@ -7,9 +7,7 @@ from dataclasses import replace
 
 import pytest
 
-from causalcast.model import Roster
 from causalcast.protocols.tree import messages
-from causalcast.protocols.tree.neighbourhood import Neighbourhood
 from causalcast.protocols.tree.process import LOCAMU
 from causalcast.protocols.tree.shape import parent
 from causalcast.simulation.explorer import Case, explore
@@ -17,24 +15,9 @@ from causalcast.simulation.explorer.local import Promptness
 from causalcast.simulation.world import world as w
 from causalcast.simulation.world.properties import judge_world, own_tables
 from tests.effort import examples
-from tests.protocols.tree.schedules import Play, is_near
+from tests.protocols.tree.schedules import Play, Replacing, is_near, line, name_of
 
 SEEDS = range(examples(gate=3, full=50))
-
-
-def name_of(identity):
-    return identity.partition("+")[0]
-
-
-class Replacing(Neighbourhood):
-    """Does what the host does: `NAME+` takes the position of `NAME`, which is evicted first."""
-
-    name_of = staticmethod(name_of)
-
-    def receive(self, sender, message):
-        if isinstance(message, messages.Join) and name_of(sender) in self.view.near:
-            self.evict(name_of(sender))
-        super().receive(sender, message)
 
 
 class ReleasesAtOnce(Replacing):
@@ -90,17 +73,6 @@ def test_a_new_node_takes_any_position_and_nothing_is_lost_repeated_or_out_of_or
         for name, view in views.items():
             assert (view.phase, view.path, view.unreleased) == ("member", name_of(name), []), seed
             assert {*view.near} == {each for each in views if is_near(view.path, name_of(each), play.f)}, seed
-
-
-def line(membership):
-    """The stack for a - b - c - d - e, where b has gone."""
-
-    def without_b(port, roster):
-        made = membership(port, Roster((*roster, "b")) if len(roster) > 1 else roster, children=1)
-        made.view.near.pop("b", None)
-        return made
-
-    return replace(LOCAMU, membership=without_b)
 
 
 @pytest.mark.parametrize("speaker", "ad")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import socket
 
 import pytest
 
@@ -12,6 +13,7 @@ from causalcast.audit import assert_causal
 from causalcast.runtime.limits import RESTING_S
 from causalcast.runtime.transport.frames import HEADER
 from tests import clock
+from tests.runtime.certificates import Files
 from tests.runtime.internals import host_of
 
 
@@ -305,8 +307,11 @@ def test_a_sensor_that_no_node_knows_any_more_is_told_that_it_is_out(play, tmp_p
         top.evict("r.g.s")
         await replace_gateway_and_root(tree, tmp_path)
         [sensor] = await tree.start("r.g.s")
-        with pytest.raises(causalcast.EvictedError, match=r"parent was replaced by r\.g\+.*remove its journal"):
+        with pytest.raises(causalcast.EvictedError, match=r"parent was replaced by r\.g\+.*; start it again"):
             await heard(sensor, 1)
+        await sensor.close()
+        [sensor] = await tree.start("r.g.s")
+        assert sensor.identity.startswith("r.g.s+")
 
     play(scene)
 
@@ -322,5 +327,28 @@ def test_a_new_routed_root_names_the_site_that_it_waits_for(play, tmp_path):
             await tree.start("r", **options)
         site.evict("r.b")
         await tree.start("r", **options)
+
+    play(scene)
+
+
+def test_a_tunnel_works_with_tls_and_a_secret_where_no_advertised_address_does(play, tmp_path):
+    files = Files(tmp_path)
+    secret = tmp_path / "secret"
+    secret.write_text("0123456789abcdef" * 4)
+    secret.chmod(0o600)
+
+    async def scene(tree):
+        refusing = tree.enter_context(socket.socket())
+        refusing.bind(("127.0.0.1", 0))
+        options = {"advertise": f"127.0.0.1:{refusing.getsockname()[1]}", "secret_file": secret}
+        for name in ("r", "r.g", "r.g.s"):
+            await tree.start(name, tls=files.tls(name), compression="always", **options)
+        top, _, sensor = tree.nodes.values()
+        await sensor.broadcast(b"up")
+        assert await heard(top, 1) == [b"up"]
+        await until(lambda: not top.status().tables["rows"] and not sensor.status().tables["rows"])
+        assert sensor.status().relayed == {"r": "r.g"}
+        await sensor.leave()
+        await until(lambda: len(top.links()) == 1)
 
     play(scene)

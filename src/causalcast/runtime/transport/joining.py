@@ -20,6 +20,8 @@ if TYPE_CHECKING:
 
 NOT_IN_YET: Final = " is not in the tree yet"
 """Follows the name in the refusal of a node that is joining."""
+JOINING_PARENT_S: Final = 0.4
+"""The longest mean pause before a node asks a joining contact again. In a tree that starts, each level adds one."""
 
 
 class JoinError(CausalcastError, ConnectionError):
@@ -71,6 +73,7 @@ async def _first_to_answer(
     Raises `LinkError` when all contacts refuse.
     """
     backoff = Backoff(REDIAL_FIRST_S, REDIAL_MOST_S)
+    brisk = Backoff(REDIAL_FIRST_S, JOINING_PARENT_S)
     outside: dict[Address, ProcessId] = {}
     while True:
         await contacts.look_up(outside)
@@ -89,4 +92,4 @@ async def _first_to_answer(
         outside = {address: text.removesuffix(NOT_IN_YET) for address, text in early.items() if NOT_IN_YET in text}
         if founder in outside.values() and contacts.all_have_answered(addresses, outside):
             return None
-        await backoff.pause()
+        await (brisk if outside else backoff).pause()

@@ -1,1 +1,10 @@
-"""This package hosts LoCaMu. `host` runs a node, `mesh` keeps its links, and `search` finds nodes that have moved."""
+"""This package hosts LoCaMu.
+
+| Module | Its job |
+|---|---|
+| `host` | runs a node, and decides about joiners and silent nodes |
+| `mesh` | keeps its links |
+| `search`, `questions` | find nodes that have moved or were replaced |
+| `relays`, `tunnel` | connect near nodes that cannot dial each other |
+| `older_tree` | lets a root without state find its tree |
+"""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 from typing import TYPE_CHECKING, Final, cast
 
 from msgspec.structs import replace
@@ -12,9 +13,10 @@ from causalcast.model import EvictedError, MembershipChanged, Roster
 from causalcast.protocols.releases import CURRENT
 from causalcast.protocols.tree.locamu import KEPT_BYTES
 from causalcast.protocols.tree.messages import Children
-from causalcast.protocols.tree.shape import HERE, parent
+from causalcast.protocols.tree.shape import HERE, is_within, parent
 from causalcast.runtime.hosts.durable import DurableHost
 from causalcast.runtime.hosts.locamu.mesh import TreeMesh
+from causalcast.runtime.hosts.locamu.older_tree import OlderTree
 from causalcast.runtime.hosts.locamu.search import TreeSearch
 from causalcast.runtime.journal import inputs
 from causalcast.runtime.journal.journal import JournalError
@@ -26,7 +28,7 @@ from causalcast.runtime.transport.address import Address
 from causalcast.runtime.transport.frames import EARLY, EVICTED, OUTDATED, PARTED, REFUSED, LinkError
 from causalcast.runtime.transport.identity import member_name
 from causalcast.runtime.transport.join_list import JoinList
-from causalcast.runtime.transport.joining import NOT_IN_YET, JoinError, find_contact
+from causalcast.runtime.transport.joining import NOT_IN_YET, JoinError, NameUsedError, find_contact
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Sequence
@@ -48,6 +50,11 @@ if TYPE_CHECKING:
 
 UNCONNECTED_S: Final = 1.0
 """A near node without a connection for so long is routed around. A false suspicion costs only a detour."""
+UNMET_BRANCH_S: Final = 40.0
+"""For so long a new root waits for nodes on other branches that its contact has never met. Then they are evicted.
+
+A running node needs up to one pause of its search, a dial's time-out and a suspicion to notice that the root is lost.
+"""
 OWN_BYTES: Final = 2 * KEPT_BYTES
 """A node that keeps so many bytes of its own messages has no room to send.
 
@@ -71,7 +78,7 @@ class TreeHost(DurableHost):
     """The `Port` of a `LoCaMuProcess`, and the `TreeMeshHost` of its links."""
 
     def __init__(self, me: Identity, stack: Stack, settings: Settings, journal: Journal | None = None) -> None:
-        """The contacts are the addresses of the parent. The root has none, or those of children if it replaces one."""
+        """The contacts are the addresses of the parent. The root needs none, and may have those of children."""
         super().__init__(me, stack, settings, journal)
         self._members = Roster((), group=me.group)
         """The roster of the node's tags. It is empty, and so the same at all nodes."""
@@ -87,7 +94,10 @@ class TreeHost(DurableHost):
         """The near nodes that are not heard, and for how many seconds."""
         self._is_let_go = False
         """Whether a near node is known to have this node's leave."""
-        self._search = TreeSearch(self, self._dynamic, lambda: self._tree)
+        self._root_asks = (-math.inf, -math.inf)
+        """When a new root has first asked to join here, and when last."""
+        self._older = OlderTree(self, self._dynamic, lambda: self._tree)
+        self._search = TreeSearch(self, self._dynamic, lambda: self._tree, self._older)
         self._adopt_new()
 
     def _adopt_new(self) -> None:
@@ -117,16 +127,19 @@ class TreeHost(DurableHost):
 
     @property
     def must_join_anew(self) -> bool:
-        """Whether the node of the journal has left or was evicted. A root is excepted: it might found a second tree."""
+        """Whether the node of the journal has left or was evicted.
+
+        A root that has had children is excepted: if they have another root by now, it would found a second tree.
+        """
         view = self._tree.view
-        return view.phase == "gone" and bool(self._contacts and parent(view.path))
+        return view.phase == "gone" and (bool(self._contacts and parent(view.path)) or self._older.is_alone)
 
     async def start(self) -> None:
         """Listen, and join or come back. Raises `OSError`, `JoinError`, `JournalError` and `EvictedError`."""
         if self.recorder is not None and self._tree.view.phase == "gone":
             raise JournalError(f"{self.name} of {self.recorder.journal.path} is out of its tree; {self._way_back}")
-        joins = not self._lifecycle.begun and bool(self._contacts or parent(self.name))
-        if joins and not self._contacts:
+        joins = not self._lifecycle.begun
+        if joins and parent(self.name) and not self._contacts:
             raise JoinError(f"{self.name} is no root: give the address of its parent {parent(self.name)} to join")
         if joins and self.name != member_name(self.name) and not self._lifecycle.identity:
             self.perform(inputs.Assumed(self.name, "", [], {}, applies=False))
@@ -137,14 +150,33 @@ class TreeHost(DurableHost):
             self.perform(inputs.BeganSparing())
         await super().start()
         if joins:
-            contacts = JoinList(self._contacts, self._dynamic.spawn)
-            contact = await find_contact(self.name, contacts, self._dynamic.introduce, is_root=not parent(self.name))
+            contact = await self._find_contact()
             if contact is not None:
                 self.perform(inputs.AskedToJoin(contact, takes_state=False))
             self._dynamic.closed_because = None
         if not self._lifecycle.begun:
             self.perform(inputs.Founded())
         await self._wait_until_in()
+
+    async def _find_contact(self) -> ProcessId | None:
+        """Return the node that lets this one in, or `None` if this one is to found the tree. Raises `JoinError`."""
+        mesh = self._dynamic
+        contact = None
+        if self._contacts:
+            contacts = JoinList(self._contacts, mesh.spawn)
+            try:
+                contact = await find_contact(self.name, contacts, mesh.introduce, is_root=not parent(self.name))
+            except NameUsedError:
+                raise
+            except JoinError:
+                # A root may be called by children that it cannot dial.
+                contact = await self._older.find_contact() if self._older.contact else None
+                if contact is None:
+                    raise
+        # No child can know a port that the system has just chosen.
+        if contact is None and (self.settings.listen.port or self.settings.advertise):
+            return await self._older.find_contact()
+        return contact
 
     async def _wait_until_in(self) -> None:
         """Wait for the end of a join, for as long as the contact hands down its backlog and `JOIN_S` beyond."""
@@ -164,8 +196,11 @@ class TreeHost(DurableHost):
         link = self._links.get(contact)
         return (link.expected, link.partial_bytes) if link is not None and self._tree.view.contact else (0, 0)
 
-    def check_joiner(self, hello: Hello) -> ProcessId | None:
-        """Return the silent node whose position the joiner takes, if any. Raises `LinkError` if it cannot join here."""
+    def check_joiner(self, hello: Hello) -> list[ProcessId]:
+        """Return the silent nodes that must make way for a joiner. Raises `LinkError` if it cannot join here.
+
+        These are the holder of its position, and the nodes behind it that it could not serve in order.
+        """
         joiner = hello.sender
         near = self._tree.view.near
         name = member_name(joiner)
@@ -178,18 +213,45 @@ class TreeHost(DurableHost):
             raise LinkError(f"the tree of {self.name} needs causalcast 0.5.0 or later: upgrade {name}", REFUSED)
         holder = next((peer for peer, position in near.items() if position.path == path), None)
         if holder == joiner and self._dynamic.book.incarnation(joiner) == hello.incarnation:
-            return None
+            return []
         if holder is not None and holder not in self._silent:
             self.probe(holder)
             raise LinkError(f"another {name!r} is running: stop that one, or take a new name", EARLY)
-        if unheard := self._tree.unheard_behind(path):
-            raise LinkError(f"{self.name} has not heard of {unheard[0]} yet: start that node, or evict it", EARLY)
-        if absent := self._not_answering(self._dissemination.needed_for(path)):
+        unheard = self._tree.unheard_behind(path)
+        if expected := self._still_expected(unheard, path):
+            raise LinkError(f"{self.name} has not heard of {expected[0]} yet: start that node, or evict it", EARLY)
+        if absent := self._not_answering(
+            [peer for peer in self._dissemination.needed_for(path) if peer not in unheard]
+        ):
             raise LinkError(f"a new root needs {', '.join(absent)} to answer: start or evict each such node", EARLY)
         # A node that has replaced another does not know which names that one admitted.
         if joiner in self._dynamic.gone or (joiner == name and self.name != member_name(self.name)):
             raise LinkError(f"the name {joiner!r} may have been another node's", OUTDATED)
-        return holder
+        return unheard if holder is None else [*unheard, holder]
+
+    def _still_expected(self, unheard: list[ProcessId], path: str) -> list[ProcessId]:
+        """Return those of the `unheard` nodes behind `path` that have not had the time to speak, if they run."""
+        if is_within(path, self._tree.view.path):
+            return [peer for peer in unheard if self._silent.get(peer, 0) < SUSPECT_S]
+        # Nodes on other branches come only when the new root tells them to.
+        now = self._loop.time()
+        first, last = self._root_asks
+        if now - last > UNMET_BRANCH_S:
+            first = now
+        self._root_asks = (first, now)
+        return unheard if now - first < UNMET_BRANCH_S else []
+
+    def called_by(self, hello: Hello) -> None:
+        """Take note of a node that asks for a link or an RPC, before it is accepted or refused."""
+        # A caller that seems connected may have come back after a loss of power, which closes no connection.
+        self.probe(hello.sender)
+        if hello.addressee and hello.sender not in self._tree.view.near:
+            # It may be a new parent, whose introduction is stuck in a tunnel through the former one.
+            for peer in self._tree.ancestors:
+                if member_name(peer) == member_name(hello.sender):
+                    self.probe(peer)
+            if hello.knows not in (0, self._dynamic.me.incarnation) and member_name(hello.addressee) == self.name:
+                self._older.called_by(hello, None)
 
     def _not_answering(self, peers: Sequence[ProcessId]) -> list[ProcessId]:
         """Return those of `peers` that were not heard lately. They are probed, since a resting link tells nothing."""
@@ -235,6 +297,9 @@ class TreeHost(DurableHost):
                 if self._lifecycle.begun:
                     tree.changed()
             case inputs.Founded():
+                if self._dissemination.rules >= (0, 7):
+                    # The root may have taken a suffix to join a tree that has ended since. Paths must not have it.
+                    tree.view.path = member_name(self.name)
                 self._lifecycle.begin()
                 tree.changed()
             case inputs.AskedToJoin(contact):
@@ -248,6 +313,9 @@ class TreeHost(DurableHost):
                 tree.follow(heir, address, gone)
             case inputs.Expelled(peer):
                 tree.expelled(peer)
+            case inputs.Stranded(reason):
+                self.ending = reason
+                tree.strand()
             case inputs.Left():
                 tree.leave_now()
             case inputs.Met(peer, incarnation, host, port):
@@ -284,6 +352,8 @@ class TreeHost(DurableHost):
                 self.log(
                     logging.INFO, f"{peer} is back" if peer in before else f"{peer} is silent and is routed around"
                 )
+                if peer in self._silent and self._has_reported(peer):
+                    mesh.end_tunnels_through(peer)
             # A relay cannot wait for a slow node. What that one lacks then stays in the protocol, which has a bound.
             bypassed = peer in self._silent or (peer in mesh.links and mesh.links[peer].full)
             if bypassed != (peer in view.suspects):
@@ -374,7 +444,21 @@ class TreeHost(DurableHost):
     def status(self, given: Status) -> Status:
         status = super().status(given)
         waits = (self._search.waiting, status.waiting, self._awaited_upgrades())
-        return replace(status, waiting="; ".join(filter(None, waits)))
+        without_detour = {
+            peer: replace(status.peers[peer], reason=f"no detour: it cannot be dialled, so the link needs {relay}")
+            for peer, relay in status.relayed.items()
+        }
+        conflict = self._older.conflict
+        return replace(
+            status,
+            waiting="; ".join(filter(None, waits)),
+            peers=status.peers | without_detour,
+            conflict=conflict,
+            obstacle="an operator, since they do not reach the nodes of an older tree" if conflict else status.obstacle,
+        )
+
+    def relay_of(self, name: ProcessId) -> ProcessId | None:
+        return self._dynamic.relay_of(name)
 
     def _awaited_upgrades(self) -> str:
         """Return whose upgrade messages for ancestors or the change to a lean tree wait for, if anybody's."""
@@ -405,7 +489,8 @@ class TreeHost(DurableHost):
             if self.recorder is None or self.must_join_anew
             else "remove its journal and start it again"
         )
-        return step if self._contacts else f"{step}, with the address of one of its children to join"
+        is_enough = self._contacts or self._older.is_alone
+        return step if is_enough else f"{step}, with the address of one of its children to join"
 
     def has_room(self) -> bool:
         return self._dissemination.log.own_bytes < (PACED_BYTES if self._full else OWN_BYTES)
@@ -546,7 +631,7 @@ class TreeHost(DurableHost):
         self.perform(inputs.Expelled(link.peer))
 
     async def serve(self, rpc: Rpc) -> None:
-        """Tell a node that searches for others where they are."""
+        """Tell a node that searches for others where they are, or lead its tunnel on."""
         await self._search.serve(rpc)
 
     def is_wanted(self, name: ProcessId) -> bool:

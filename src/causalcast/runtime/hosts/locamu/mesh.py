@@ -10,19 +10,26 @@ wake-up and the writes of those reports. While a link needs watching, it ticks e
 
 from __future__ import annotations
 
+import asyncio
 from typing import TYPE_CHECKING, Final, Protocol
 
 from msgspec.structs import replace
 
-from causalcast.runtime.limits import HEARTBEAT_S, LATE_ACK_S, RESTING_S, SILENCE_S, SUSPECT_S
+from causalcast.protocols.wire import UNDECODABLE
+from causalcast.runtime.hosts.locamu.questions import WHEREABOUTS
+from causalcast.runtime.hosts.locamu.tunnel import CHUNK, Splice, Tunnel, TunnelConnection
+from causalcast.runtime.limits import HANDSHAKE_S, HEARTBEAT_S, LATE_ACK_S, RESTING_S, SILENCE_S, SUSPECT_S
 from causalcast.runtime.links.dynamic_mesh import DynamicMesh, DynamicMeshHost
 from causalcast.runtime.links.member_link import MemberLink
-from causalcast.runtime.transport.frames import PARTED, LinkError
+from causalcast.runtime.transport.frames import EARLY, LEAVING, PARTED, LinkError
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from causalcast.model import ProcessId
+    from causalcast.runtime.hosts.locamu.questions import Locate, Whereabouts
+    from causalcast.runtime.hosts.locamu.tunnel import ChunkReader
+    from causalcast.runtime.links.rpc import Rpc
     from causalcast.runtime.transport.address import Address
     from causalcast.runtime.transport.connection import Connection
     from causalcast.runtime.transport.frames import Hello
@@ -37,14 +44,14 @@ MISSED_BEATS: Final = 2.5
 class TreeMeshHost(DynamicMeshHost, Protocol):
     """What a `TreeMesh` needs of its host, which decides about joiners and silent nodes."""
 
-    def check_joiner(self, hello: Hello) -> ProcessId | None:
-        """Return the node whose position the joiner takes, if any. Raises `LinkError` if it cannot join here."""
+    def check_joiner(self, hello: Hello) -> list[ProcessId]:
+        """Return the nodes that must make way for a joiner. Raises `LinkError` if it cannot join here."""
 
     def evict(self, name: ProcessId) -> None:
         """Declare a near node gone for good."""
 
-    def probe(self, peer: ProcessId) -> None:
-        """Have a near node show that it is there."""
+    def called_by(self, hello: Hello) -> None:
+        """Take note of a node that asks for a link or an RPC, before it is accepted or refused."""
 
     def look(self) -> bool:
         """Act on silences; returns whether to look again soon."""
@@ -95,6 +102,8 @@ class TreeMesh(DynamicMesh):
         """The links that may have output. A hub has hundreds of links, and most messages concern two of them."""
         self._was_blocked = False
         """Whether writing was forbidden since the last flush, so that any link may have output."""
+        self._readers: dict[MemberLink, ChunkReader] = {}
+        """The RPCs that have become parts of tunnels, each with the reader of its chunks."""
 
     @property
     def patience_s(self) -> float:
@@ -105,13 +114,127 @@ class TreeMesh(DynamicMesh):
         host = self._dynamic_host
         joins = not (hello.addressee or hello.once or self.closed_because) and hello.group == self.me.group
         # Before the address book has the name, which a refused joiner would otherwise have used up.
-        former = host.check_joiner(hello) if joins else None
-        # A caller that seems connected may have come back after a loss of power, which closes no connection.
-        host.probe(hello.sender)
+        displaced = host.check_joiner(hello) if joins else []
+        if hello.group == self.me.group:
+            host.called_by(hello)
+        if isinstance(connection, TunnelConnection) and hello.sender in self.links:
+            # A firewall may accept this side's dials and then swallow them. Those must not win against the tunnel.
+            self._check_caller(hello)
+            self.links[hello.sender].give_way_to(hello)
         link = super().introduced(connection, hello)
-        if former is not None:
-            host.evict(former)
+        for name in displaced:
+            host.evict(name)
         return link
+
+    def _check_caller(self, hello: Hello) -> None:
+        super()._check_caller(hello)
+        # No tree gives an identity out twice. So this node has lost nothing: the caller is left over from another tree.
+        if hello.addressee == self._name and hello.knows not in (0, self._me.incarnation):
+            raise LinkError(f"{hello.sender} looks for the {self._name} of another tree", EARLY)
+
+    async def locate(self, address: Address, question: Locate) -> tuple[Hello, Whereabouts]:
+        """Return the hello and the answer of the node at `address`. Raises `LinkError` and `TimeoutError`."""
+        async with asyncio.timeout(2 * HANDSHAKE_S):
+            rpc = await self.open_rpc(address)
+            try:
+                await rpc.write(question)
+                answer = await rpc.read(WHEREABOUTS)
+            finally:
+                self.end_rpc(rpc)
+        return rpc.hello, answer
+
+    # ------------------------------------------------------------------ tunnels
+
+    def relay_of(self, peer: ProcessId) -> ProcessId | None:
+        """Return the next node on the way to `peer`, if their link runs through other nodes."""
+        connection = self.connection(peer)
+        return connection.relay if isinstance(connection, TunnelConnection) and connection.relay != peer else None
+
+    def splice(self, one: Rpc, other: Rpc) -> None:
+        """Pass the chunks of two RPCs on to each other, until either ends."""
+        self._read_chunks(one, Splice(other, self._end_tunnel))
+        self._read_chunks(other, Splice(one, self._end_tunnel))
+
+    def accept_through(self, rpc: Rpc, peer: ProcessId, peer_host: str) -> TunnelConnection:
+        """Await the hello of `peer` in the tunnel that `rpc` ends."""
+        return self._connect_through(rpc, None, peer, peer_host)
+
+    def dial_through(self, rpc: Rpc, peer: ProcessId, peer_host: str) -> TunnelConnection:
+        """Connect the link to `peer` through the tunnel that `rpc` begins, in place of the dial that is under way."""
+        link = self.links[peer]
+        if link.dialling is not None:
+            link.dialling.cancel()
+        self._begin_dialling(link)
+        if (attempt := self._connections.get(link)) is not None:
+            attempt.drop(LinkError(f"{self.address_of(peer)} cannot be reached: no answer"))
+        return self._connect_through(rpc, link, peer, peer_host)
+
+    async def introduce_through(self, rpc: Rpc) -> ProcessId:
+        """Do what `introduce` does, with the caller of `rpc` and over its connection."""
+
+        async def connect(link: MemberLink) -> None:
+            self._connect_through(rpc, link, rpc.peer, rpc.remote_host)
+
+        return await self._introduce_over(connect)
+
+    def end_tunnels_through(self, relay: ProcessId) -> None:
+        """End the tunnels whose next node is `relay`, which is silent. An idle tunnel would not notice for minutes."""
+        for rpc in [each for each in self._readers if each.peer == relay]:
+            self._end_tunnel(rpc)
+
+    def end_rpc(self, rpc: Rpc, reason: str = "") -> None:
+        """End `rpc`, unless a tunnel has taken it over."""
+        if rpc not in self._readers:
+            super().end_rpc(rpc, reason)
+
+    async def close(self, code: int = LEAVING, timeout: float = HANDSHAKE_S) -> None:
+        # Connections end in order, and a tunnel must still carry the goodbye of its link.
+        for rpc in self._readers:
+            self._connections[rpc] = self._connections.pop(rpc)
+        await super().close(code, timeout)
+
+    def _connect_through(self, rpc: Rpc, link: MemberLink | None, peer: ProcessId, peer_host: str) -> TunnelConnection:
+        connection = TunnelConnection(self, link, peer, rpc.peer)
+        if link is not None:
+            self._connections[link] = connection
+        tunnel = Tunnel(rpc, self._end_tunnel, connection, peer_host)
+        connection.connection_made(tunnel)
+        self._read_chunks(rpc, tunnel)
+        return connection
+
+    def _read_chunks(self, rpc: Rpc, reader: ChunkReader) -> None:
+        if rpc not in self._connections:
+            reader.abort()
+            return
+        self._readers[rpc] = reader
+        rpc.acknowledges_late = True
+        early = [*rpc.inbox]
+        rpc.inbox.clear()
+        try:
+            self._received_on_rpc(rpc, early)
+        except LinkError as error:
+            self._connections[rpc].end(error)
+
+    def _received_on_rpc(self, rpc: Rpc, bodies: Sequence[bytes]) -> None:
+        reader = self._readers.get(rpc)
+        if reader is None:
+            super()._received_on_rpc(rpc, bodies)
+            return
+        try:
+            chunks = [*map(CHUNK.decode, bodies)]
+        except UNDECODABLE as error:
+            raise LinkError(f"{rpc.peer} sent what no correct member sends: {error}") from None
+        for chunk in chunks:
+            reader.take(chunk)
+        if rpc.owes_own_acknowledgement:
+            self._flush_rpc_soon(rpc)
+
+    def _end_tunnel(self, rpc: MemberLink) -> None:
+        if (connection := self._connections.get(rpc)) is not None:
+            connection.flush()
+            connection.end(LinkError(f"{self._name} has ended the tunnel", PARTED))
+
+    # ------------------------------------------------------------------ writing, resting and waking
 
     def flush_soon(self) -> None:
         if self._asleep:
@@ -140,7 +263,7 @@ class TreeMesh(DynamicMesh):
 
     def received(self, link: MemberLink, bodies: Sequence[bytes]) -> None:
         self._unflushed[link] = None
-        if self._asleep and (bodies or link.receiving):
+        if self._asleep and (bodies or link.receiving) and link not in self._readers:
             self.wake()
         super().received(link, bodies)
 
@@ -150,9 +273,12 @@ class TreeMesh(DynamicMesh):
 
     def ended(self, connection: Connection[MemberLink], error: LinkError) -> None:
         self.wake()
-        if connection.link is not None and self._connections.get(connection.link) is connection:
-            self._unflushed.pop(connection.link, None)
+        link = connection.link
         super().ended(connection, error)
+        if link is not None and link not in self._connections:
+            self._unflushed.pop(link, None)
+            if (reader := self._readers.pop(link, None)) is not None:
+                reader.abort()
 
     def sending_to(self, peer: ProcessId) -> bool:
         """Return whether `peer` has a link. If nothing was expected of it so far, its silence counts from now."""
@@ -203,6 +329,11 @@ class TreeMesh(DynamicMesh):
         busy = False
         is_calm = True
         for link, connection in list(self._connections.items()):
+            if link in self._readers:
+                # The link in the tunnel has the heartbeats.
+                if now - connection.spoke > MISSED_BEATS * RESTING_S + SILENCE_S:
+                    self._end_tunnel(link)
+                continue
             is_idle = _is_idle(link, connection, now)
             can_hear = connection.reading and connection.made
             if excuses or is_idle or not can_hear:

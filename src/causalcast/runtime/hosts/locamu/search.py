@@ -5,6 +5,8 @@ NAT. So each node looks for its silent ancestors, and for silent nodes on other 
 asks the nearest ancestor that it reaches where they are now. If it reaches none, it asks its `join` list.
 
 The questions are RPCs, so a node that stays away for months adds nothing to any journal. Release 0.4.0 refuses them.
+If an answer shows that a node runs which cannot be dialled, `relays` connects the two. The questions of a root's
+children also tell a new root that its tree exists, see `older_tree`.
 
 The node at the `join` address may be a new parent, whose introduction was lost with the grandparent. Then:
 
@@ -18,13 +20,12 @@ The node at the `join` address may be a new parent, whose introduction was lost 
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import logging
 from typing import TYPE_CHECKING, Final
 
-import msgspec
-
-from causalcast.protocols.tree.shape import parent
+from causalcast.protocols.tree.shape import fork, is_within, on_way, parent
+from causalcast.runtime.hosts.locamu.questions import LOCATE, Locate, Whereabouts
+from causalcast.runtime.hosts.locamu.relays import DIRECT_S, TreeRelays
 from causalcast.runtime.journal import inputs
 from causalcast.runtime.limits import HANDSHAKE_S, SEARCHED_ADDRESSES
 from causalcast.runtime.transport.address import Address
@@ -39,41 +40,25 @@ if TYPE_CHECKING:
 
     from causalcast.model import ProcessId
     from causalcast.protocols.tree.neighbourhood import Neighbourhood
-    from causalcast.runtime.hosts.durable import DurableHost
+    from causalcast.runtime.hosts.locamu.host import TreeHost
     from causalcast.runtime.hosts.locamu.mesh import TreeMesh
+    from causalcast.runtime.hosts.locamu.older_tree import OlderTree
     from causalcast.runtime.links.rpc import Rpc
 
-FIRST_PAUSE_S: Final = 1.0
+FIRST_PAUSE_S: Final = 0.8
 LONGEST_PAUSE_S: Final = 15.0
-"""The pauses between two rounds of questions grow from `FIRST_PAUSE_S` to this."""
+"""The pauses between two rounds of questions grow from `FIRST_PAUSE_S` to this.
 
-
-class Locate(msgspec.Struct, frozen=True):
-    """Asks a node of a tree what it knows of the nodes `names`. The reply is a `Whereabouts`."""
-
-    names: tuple[str, ...]
-
-
-class Whereabouts(msgspec.Struct, frozen=True):
-    """The reply to `Locate`."""
-
-    found: tuple[BookEntry, ...]
-    """Those of the nodes to which the sender has a connection."""
-    gone: tuple[str, ...]
-    """Those that have left or were evicted."""
-    path: str
-    """The sender's position. It is empty if the sender is cut off, since it may then have been replaced itself."""
-    knows_caller: bool
-
-
-_LOCATE: Final = msgspec.msgpack.Decoder(Locate)
-_WHEREABOUTS: Final = msgspec.msgpack.Decoder(Whereabouts)
+They do not grow at a child that has lost the root, because a new root listens for only `older_tree.CALL_S`.
+"""
+TUNNEL_VERSION: Final = 7
+"""The first `Hello.version` that has tunnels."""
 
 
 class TreeSearch:
     """Both ends of the search of one node; see the module."""
 
-    def __init__(self, host: DurableHost, mesh: TreeMesh, tree: Callable[[], Neighbourhood]) -> None:
+    def __init__(self, host: TreeHost, mesh: TreeMesh, tree: Callable[[], Neighbourhood], older: OlderTree) -> None:
         """`tree` returns the membership layer, which a recovery replaces."""
         self._tree = tree
         self._host = host
@@ -81,6 +66,16 @@ class TreeSearch:
         self._contacts = JoinList(host.settings.contacts, mesh.spawn)
         self._searching: asyncio.Task[None] | None = None
         self._has_warned = False
+        self._older = older
+        self._relays = TreeRelays(host, mesh, tree)
+        self._missed_above: set[ProcessId] = set()
+        """The ancestors that were missing at the last `look`."""
+        self._last_answer: tuple[ProcessId, Address] | None = None
+        """The ancestor that has answered last, and where, unless that address has failed since."""
+        self._has_failed = False
+        """Whether the last question to an ancestor that has a connection has failed."""
+        self._root_contact: ProcessId = ""
+        """`Whereabouts.root_contact` of the last answer, to be passed on to the nodes below."""
 
     @property
     def waiting(self) -> str:
@@ -99,7 +94,14 @@ class TreeSearch:
             self._host.log(
                 logging.WARNING, f"waits for {waiting}; if they have moved, give the parent's address to join"
             )
+        missed = {peer for peer in self._above() if not self._is_reached(peer)}
+        has_lost_more = not missed <= self._missed_above or (waiting and not self._has_warned)
+        self._missed_above = missed
         self._has_warned = bool(waiting)
+        if has_lost_more and self._searching is not None:
+            # The search may be in one of its long pauses.
+            self._searching.cancel()
+            self._searching = None
         if (self._searching is None or self._searching.done()) and self._has_work():
             self._searching = self._mesh.spawn(self._search())
 
@@ -124,28 +126,76 @@ class TreeSearch:
         backoff = Backoff(FIRST_PAUSE_S, LONGEST_PAUSE_S)
         await backoff.pause()
         while self._has_work():
-            await asyncio.gather(*map(self._ask, await self._whom_to_ask()))
+            await self._ask_around()
+            if self.waiting and self._tree().view.path.count(".") == 1:
+                backoff.reset()
             await backoff.pause()
+        self._root_contact = ""
+
+    async def _ask_around(self) -> None:
+        # A machine that is gone answers only with a time-out, and its successor must not wait for that.
+        for address in await self._whom_to_ask():
+            self._mesh.spawn(self._ask(address))
+
+    def _nearest_above(self) -> ProcessId:
+        """Return the nearest ancestor that is reached directly, or nothing."""
+        return next((peer for peer in self._above() if self._is_reached(peer) and not self._mesh.relay_of(peer)), "")
+
+    def _upward(self) -> Address | None:
+        """Return where to call the nearest ancestor. A gateway may advertise an address on its other network."""
+        nearest = self._nearest_above()
+        if self._last_answer is not None and nearest in ("", self._last_answer[0]):
+            return self._last_answer[1]
+        return self._mesh.address_of(nearest)
 
     async def _whom_to_ask(self) -> list[Address]:
-        for peer in filter(self._is_reached, self._above()):
-            if address := self._mesh.address_of(peer):
-                return [address]
+        upward = self._upward() if self._nearest_above() else None
+        if upward is not None and not self._has_failed:
+            return [upward]
         await self._contacts.look_up()
-        addresses = self._contacts.addresses
-        return self._host.random.sample(addresses, min(len(addresses), SEARCHED_ADDRESSES))
+        addresses = self._contacts.addresses or [*filter(None, map(self._mesh.address_of, self._above()))]
+        chosen = self._host.random.sample(addresses, min(len(addresses), SEARCHED_ADDRESSES))
+        return chosen if upward is None or upward in chosen else [upward, *chosen]
 
     async def _ask(self, address: Address) -> None:
-        # The links report why a node cannot be reached.
-        with contextlib.suppress(LinkError, TimeoutError):
-            async with asyncio.timeout(2 * HANDSHAKE_S):
-                rpc = await self._mesh.open_rpc(address)
-                try:
-                    await rpc.write(Locate(tuple(self._missing())))
-                    answer = await rpc.read(_WHEREABOUTS)
-                finally:
-                    self._mesh.end_rpc(rpc)
-            self._learn(BookEntry(rpc.peer, *address, rpc.hello.incarnation), answer)
+        view = self._tree().view
+        question = Locate(tuple(self._missing()), view.path if view.phase == "member" else "")
+        try:
+            hello, answer = await self._mesh.locate(address, question)
+            self._learn(BookEntry(hello.sender, *address, hello.incarnation), answer)
+        except (LinkError, TimeoutError):
+            # The links report why a node cannot be reached, but an idle one must first be used.
+            if address == self._upward():
+                self._last_answer = None
+                self._has_failed = True
+                self._host.probe(self._nearest_above())
+            return
+        path = view.near[hello.sender].path if hello.sender in view.near else answer.path or member_name(hello.sender)
+        if is_within(parent(view.path), path):
+            self._last_answer = (hello.sender, address)
+            self._has_failed = False
+            self._root_contact = answer.root_contact
+            if hello.version >= TUNNEL_VERSION and self._has_work():
+                self._open_tunnels(hello.sender, path, address, answer)
+
+    def _open_tunnels(self, ancestor: ProcessId, path: str, address: Address, answer: Whereabouts) -> None:
+        """Ask the `ancestor` at `path`, which has given `answer`, for the tunnels that are needed."""
+        view = self._tree().view
+        links = self._mesh.links
+        if answer.root_contact == self._host.name:
+            self._relays.open(ancestor, path, address)
+        running = {entry.name for entry in answer.found}
+        for peer in self._missing():
+            if peer not in view.near or peer not in links:
+                continue
+            target = view.near[peer].path
+            top = fork(view.path, target)
+            if path == target or not on_way(view.path, path, top):
+                continue
+            if peer in answer.waiting or peer == answer.root_contact:
+                self._relays.open(peer, target, address)
+            elif peer in running and (top == target or links[peer].incarnation):
+                self._relays.open(peer, target, address, after_s=DIRECT_S)
 
     def _learn(self, sender: BookEntry, answer: Whereabouts) -> None:
         missing = self._missing()
@@ -154,13 +204,17 @@ class TreeSearch:
                 entry.check()
                 self._mesh.found_at(entry.name, entry.incarnation, Address(entry.host, entry.port))
                 self._mesh.dial(entry.name)
-        if self._has_work() and not any(map(self._is_reached, self._above())) and self._is_heir(sender.name, answer):
+        if self._has_work() and not any(map(self._is_reached, self._above())) and self._is_heir(sender, answer):
             self._meet_heir(sender, answer)
 
-    def _is_heir(self, name: ProcessId, answer: Whereabouts) -> bool:
-        """Return whether `name` has taken the position of the node that this one has joined, unknown to this one."""
+    def _is_heir(self, sender: BookEntry, answer: Whereabouts) -> bool:
+        """Return whether `sender` has taken the position of the node that this one has joined, unknown to this one."""
         view = self._tree().view
-        if not answer.path or name in view.near or name == view.contact or name in self._mesh.gone:
+        name = sender.name
+        is_known = name in view.near or name == view.contact or name in self._mesh.gone
+        # A tree that was started afresh uses the same identities again. If only its root is new, that has to give way.
+        is_namesake = self._mesh.book.incarnation(name) not in (0, sender.incarnation)
+        if not answer.path or (is_known and not (is_namesake and (view.contact or parent(answer.path)))):
             return False
         return member_name(name) == member_name(view.contact) if view.contact else answer.path == parent(view.path)
 
@@ -174,21 +228,39 @@ class TreeSearch:
             where = f"{heir.incarnation:x}@{Address(heir.host, heir.port)}"
             host.perform(inputs.Followed(heir.name, where, answer.gone))
         elif not (answer.knows_caller and introducers):
-            host.outdated(heir.name, f"its parent was replaced by {heir.name}, and no node can bring the two together")
+            reason = f"its parent was replaced by {heir.name}, and no node can bring the two together"
+            host.perform(inputs.Stranded(reason))
 
     async def serve(self, rpc: Rpc) -> None:
         """Reply to the `Locate` of another node. Raises `LinkError` and `TimeoutError`."""
         async with asyncio.timeout(2 * HANDSHAKE_S):
-            names = (await rpc.read(_LOCATE)).names
-            mesh = self._mesh
-            view = self._tree().view
-            witnesses = self._above() if parent(view.path) else view.near
-            is_in_touch = view.phase == "member" and any(map(self._is_reached, witnesses))
-            answer = Whereabouts(
-                tuple(mesh.book.entries(filter(self._is_reached, names))),
-                tuple(name for name in names if mesh.gone.get(name, PARTED) != PARTED),
-                view.path if is_in_touch else "",
-                knows_caller=rpc.peer in view.near,
-            )
-            await rpc.write(answer)
-            await rpc.until(lambda: rpc.error is not None)
+            question = await rpc.read(LOCATE)
+            if question.tunnel is None:
+                await rpc.write(self._answer(rpc, question))
+                await rpc.until(lambda: rpc.error is not None)
+                return
+        if rpc.peer == self._older.asked_contact and question.tunnel.target == self._host.name:
+            await self._older.offer(rpc)
+            return
+        try:
+            await self._relays.serve(rpc, question.tunnel, self._upward())
+        except LinkError:
+            # The address of the parent may be at fault. The caller will ask again.
+            if self._above():
+                await self._ask_around()
+            raise
+
+    def _answer(self, rpc: Rpc, question: Locate) -> Whereabouts:
+        mesh = self._mesh
+        view = self._tree().view
+        is_of_older_tree = self._older.called_by(rpc.hello, question.path)
+        witnesses = self._above() if parent(view.path) else view.near
+        is_in_touch = any(map(self._is_reached, witnesses)) or (self._older.is_alone and mesh.closed_because is None)
+        return Whereabouts(
+            tuple(mesh.book.entries(filter(self._is_reached, question.names))),
+            tuple(name for name in question.names if mesh.gone.get(name, PARTED) != PARTED),
+            view.path if view.phase == "member" and is_in_touch and not is_of_older_tree else "",
+            knows_caller=rpc.peer in view.near and mesh.book.incarnation(rpc.peer) in (0, rpc.hello.incarnation),
+            waiting=self._relays.waiting_for(rpc.peer),
+            root_contact=self._older.asked_contact or self._root_contact,
+        )

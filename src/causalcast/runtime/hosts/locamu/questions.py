@@ -1,0 +1,51 @@
+"""What the nodes of a tree ask each other in RPCs, outside their links and journals.
+
+The fields with a default are new in release 0.7.0. Earlier releases ignore them.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+import msgspec
+
+from causalcast.runtime.transport.address_book import BookEntry
+
+
+class TunnelEnds(msgspec.Struct, frozen=True):
+    """The node that asks for a tunnel and the node that it wants to reach, each with its position."""
+
+    origin: str
+    origin_path: str
+    target: str
+    target_path: str
+
+
+class Locate(msgspec.Struct, frozen=True):
+    """Asks a node of a tree what it knows of the nodes `names`. The reply is a `Whereabouts`."""
+
+    names: tuple[str, ...]
+    path: str | None = None
+    """The sender's position. It is empty while the sender is no member."""
+    tunnel: TunnelEnds | None = None
+    """Asks for a tunnel instead. The reply is an empty `Chunk`, as soon as the tunnel leads to its target."""
+
+
+class Whereabouts(msgspec.Struct, frozen=True):
+    """The reply to `Locate`."""
+
+    found: tuple[BookEntry, ...]
+    """Those of the nodes to which the sender has a connection."""
+    gone: tuple[str, ...]
+    """Those that have left or were evicted."""
+    path: str
+    """The sender's position. It is empty if the sender is cut off, since it may then have been replaced itself."""
+    knows_caller: bool
+    waiting: tuple[str, ...] = ()
+    """The nodes whose tunnels wait at the sender for the caller."""
+    root_contact: str = ""
+    """The child through which a new root is joining. It must first meet its near nodes on the other branches."""
+
+
+LOCATE: Final = msgspec.msgpack.Decoder(Locate)
+WHEREABOUTS: Final = msgspec.msgpack.Decoder(Whereabouts)

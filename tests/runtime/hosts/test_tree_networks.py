@@ -1,0 +1,229 @@
+"""`locamu` where a node reaches only its parent, and a root whose command is the same at each start."""
+
+from __future__ import annotations
+
+import asyncio
+import random
+
+import pytest
+
+from causalcast.daemon.health import why_not_ready
+from causalcast.runtime.hosts.locamu.tunnel import WINDOW_BYTES
+from tests.runtime.plant import TOPIC, host, play
+
+STACKS = ["locamu", "locamu(routed=true)", "locamu(f=2)", "locamu(f=2, routed=true)"]
+LINE = ("r", "r.h", "r.h.g", "r.h.g.s")
+BRANCHES = (*LINE, "r.i", "r.i.s")
+STAR = ("r", "r.a", "r.b", "r.c")
+
+
+@pytest.mark.sampled(6)
+@pytest.mark.parametrize("lost", LINE[:3])
+@pytest.mark.parametrize("stack", STACKS)
+def test_nodes_that_reach_only_their_parents_keep_nothing_and_lose_nothing_in_a_replacement(stack, lost, tmp_path):
+    async def scene(plant):
+        plant.allow_only_parents(BRANCHES)
+        await plant.start(*BRANCHES)
+        await plant.assert_whole()
+        await plant.lose(lost)
+        meanwhile = await plant.all_publish()
+        await asyncio.sleep(10)
+        await plant.start(lost)
+        await plant.assert_whole()
+        plant.assert_got_once(meanwhile)
+
+    play(scene, stack, tmp_path)
+
+
+@pytest.mark.parametrize("stack", STACKS[:2])
+def test_a_gateway_is_replaced_before_its_sensor_has_met_the_hub(stack, tmp_path):
+    async def scene(plant):
+        plant.cut("r.h", "r.h.g.s")
+        await plant.start(*LINE)
+        await plant.lose("r.h.g")
+        assert plant.nodes["r.h"].status().peers["r.h.g.s"].heard_s is None
+        meanwhile = await plant.all_publish()
+        await plant.start("r.h.g")
+        await plant.assert_whole()
+        plant.assert_got_once(meanwhile)
+
+    play(scene, stack, tmp_path)
+
+
+@pytest.mark.parametrize(("one", "relay", "other"), [LINE[1:], ("r.h", "r", "r.i")])
+def test_a_detour_that_is_closed_later_is_reported_and_works_again_once_it_opens(one, relay, other, tmp_path):
+    async def scene(plant):
+        await plant.start(*BRANCHES)
+        plant.cut(one, other)
+        await plant.assert_whole()
+        for name, peer in ((one, other), (other, one)):
+            status = plant.nodes[name].status()
+            assert status.relayed == {peer: relay}
+            assert status.peers[peer].reason.startswith("no detour")
+        plant.network.mend_all()
+        await asyncio.sleep(100)
+        assert not plant.nodes[one].status().relayed
+        await plant.kill(relay)
+        said = await plant.all_publish()
+        await asyncio.sleep(10)
+        plant.assert_got_once(said)
+
+    play(scene, "locamu", tmp_path)
+
+
+def test_an_idle_tunnel_stays_open_and_rests(tmp_path, caplog):
+    async def scene(plant):
+        plant.allow_only_parents(LINE[:3])
+        await plant.start(*LINE[:3])
+        await plant.assert_whole()
+        before = plant.nodes["r.h"].status().sent_bytes
+        caplog.clear()
+        await asyncio.sleep(600)
+        assert plant.nodes["r.h"].status().sent_bytes - before < 2000
+        assert plant.nodes["r"].status().relayed
+        assert "is down" not in caplog.text
+
+    play(scene, "locamu", tmp_path)
+
+
+def test_a_tunnel_carries_more_than_its_window_past_a_stuck_gateway_to_a_reader_that_pauses(tmp_path, limits):
+    limits(QUEUED_EVENTS=2)
+    payloads = [random.Random(number).randbytes(WINDOW_BYTES // 2) for number in range(12)]
+
+    async def scene(plant):
+        plant.allow_only_parents(LINE[:3])
+        await plant.start(*LINE[:3])
+        await asyncio.sleep(20)
+        for name in ("r.h", "r.h.g"):
+            plant.readers[name].cancel()
+        for payload in payloads:
+            await plant.nodes["r"].broadcast(payload, TOPIC)
+        await asyncio.sleep(20)
+        assert plant.nodes["r.h.g"].status().received_bytes < sum(map(len, payloads))
+        plant.read("r.h.g")
+        await asyncio.sleep(20)
+        assert plant.got["r.h.g"] == payloads
+
+    play(scene, "locamu", tmp_path)
+
+
+@pytest.mark.parametrize("stack", STACKS[:2])
+def test_a_site_that_sleeps_through_two_replacements_blocks_neither_and_joins_again(stack, tmp_path):
+    async def scene(plant):
+        await plant.start("r", "r.h", "r.h.a", "r.h.b")
+        await plant.kill("r.h.a")
+        for name in ("r", "r.h"):
+            await plant.lose(name)
+            await plant.start(name)
+        await plant.start("r.h.a")
+        await asyncio.sleep(10)
+        assert plant.errors.pop("r.h.a").endswith("; start it again")
+        await plant.kill("r.h.a")
+        await plant.start("r.h.a")
+        await plant.assert_whole()
+
+    play(scene, stack, tmp_path)
+
+
+@pytest.mark.sampled(4)
+@pytest.mark.parametrize("join", [[], ["r:7400"], ["r-a:7400"]], ids=["nobody", "itself", "a child"])
+@pytest.mark.parametrize("has_left", [False, True])
+@pytest.mark.parametrize("stack", STACKS[:2])
+def test_a_root_joins_its_tree_although_it_can_dial_no_child(stack, has_left, join, tmp_path):
+    async def scene(plant):
+        plant.network.dial_only.update(map(host, STAR[1:]))
+        await plant.start(*STAR)
+        for _ in range(2):
+            await plant.assert_whole()
+            if has_left:
+                await plant.nodes["r"].leave()
+            await plant.lose("r")
+            meanwhile = await plant.all_publish()
+            await plant.start("r", join=join)
+        await plant.assert_whole()
+        plant.assert_got_once(meanwhile)
+
+    play(scene, stack, tmp_path)
+
+
+@pytest.mark.parametrize("stack", STACKS[:2])
+def test_a_child_that_sleeps_behind_nat_delays_a_new_root_and_joins_again(stack, tmp_path):
+    async def scene(plant):
+        plant.network.dial_only.update(map(host, STAR[1:]))
+        await plant.start(*STAR)
+        await plant.kill("r.c")
+        await plant.lose("r")
+        await plant.start("r", "r.c")
+        await asyncio.sleep(10)
+        del plant.errors["r.c"]
+        await plant.kill("r.c")
+        await plant.start("r.c")
+        await plant.assert_whole()
+
+    play(scene, stack, tmp_path)
+
+
+def test_a_lone_root_that_is_called_late_stops_and_joins_at_its_next_start(tmp_path):
+    async def scene(plant):
+        await plant.start("r", "r.a")
+        await plant.kill("r.a")
+        await plant.lose("r")
+        await plant.start("r", "r.a")
+        await asyncio.sleep(5)
+        assert plant.errors.pop("r").endswith("r.a of the older one calls; start it again")
+        await plant.kill("r")
+        await plant.start("r")
+        await plant.assert_whole()
+
+    play(scene, "locamu", tmp_path)
+
+
+def test_a_root_with_a_second_tree_reports_a_conflict_and_is_not_ready_while_it_is_called(tmp_path):
+    async def scene(plant):
+        await plant.start("r", "r.a")
+        await plant.kill("r.a")
+        await plant.lose("r")
+        await plant.start("r", "r.b", "r.a")
+        await asyncio.sleep(60)
+        status = plant.nodes["r"].status()
+        assert status.conflict.startswith("r.a belongs to an older tree")
+        assert "older tree" in why_not_ready(status)
+        await plant.lose("r.a")
+        await plant.start("r.a")
+        await plant.assert_whole()
+
+    play(scene, "locamu", tmp_path)
+
+
+def test_a_root_whose_caller_ends_too_founds_a_tree_with_the_usual_paths(tmp_path):
+    async def scene(plant):
+        await plant.start("r", "r.a")
+        # The new root cannot get in at once, since r.a waits for a sibling that it has never met.
+        plant.cut("r.a", "r.b")
+        await plant.start("r.b")
+        for name in ("r.b", "r"):
+            await plant.lose(name)
+        starting = asyncio.create_task(plant.start("r"))
+        await asyncio.sleep(5)
+        await plant.lose("r.a")
+        await starting
+        assert plant.nodes["r"].identity != "r"
+        await plant.start("r.a")
+        await plant.nodes["r.a"].broadcast(b"up", "@..")
+        await plant.assert_whole()
+        assert b"up" in plant.got["r"]
+
+    play(scene, "locamu", tmp_path)
+
+
+def test_a_sensor_of_a_former_tree_is_told_so_and_evicts_nobody(tmp_path):
+    async def scene(plant):
+        await plant.start(*LINE)
+        await plant.kill("r.h.g.s")
+        for name in LINE[:3]:
+            await plant.lose(name)
+        await plant.start(*LINE)
+        await asyncio.sleep(10)
+        assert [*plant.errors] == ["r.h.g.s"]
+
+    play(scene, "locamu", tmp_path)
