@@ -1,6 +1,6 @@
-# Alert rules for Prometheus. They expect the sites in a job named causalcast, or with
-# the label of the pods in kubernetes.yaml, which the usual job for annotated pods copies.
-# tools/scripts/alert_rules.py writes this file from the table that `causalcast check-store` uses.
+# Alert rules for Prometheus. They expect the nodes and sites in a job named causalcast, or with
+# the label of the pods in the manifests, which the usual job for annotated pods copies.
+# tools/scripts/alert_rules.py writes this file. The store's rules are those of `causalcast check-store`.
 # Test them with: promtool test rules deploy/alerts_test.yaml
 groups:
   - name: causalcast-store
@@ -11,13 +11,15 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} does not answer. Look at its log."
-      # A pod that is pending or deleted is no target, so it has no series that could be 0.
+      # A pending or deleted pod has no series that could be 0. Beside nodes, a store is missed for a day.
       - alert: CausalcastNoSite
-        expr: absent(causalcast_store_ready)
+        expr: >-
+          absent(causalcast_store_ready)
+          and (absent(causalcast_up) or count(count_over_time(causalcast_store_ready[1d])))
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: "No site of the store reports. Look for its pods."
+          summary: "No site of the store reports, or no member at all. Look for their pods."
       - alert: CausalcastSiteNotReady
         expr: causalcast_store_ready == 0
         for: 15m
@@ -164,13 +166,13 @@ groups:
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.member }} is at a new address and reaches no site. Unless it is a copy, run CAUSAL MOVED."
+          summary: "{{ $labels.member }} is at a new address. Unless it is a copy, run CAUSAL MOVED or causalcast moved."
       - alert: CausalcastAnyoneCanJoin
         expr: causalcast_exposure == 1
         for: 1h
         labels: {severity: warning}
         annotations:
-          summary: "Whoever reaches {{ $labels.member }} can join and has all data. Give the sites --secret-file."
+          summary: "Whoever reaches {{ $labels.member }} can join and has all data. Give all members --secret-file."
       - alert: CausalcastBackupFailed
         expr: causalcast_store_last_backup_failed == 1
         for: 1m
@@ -188,3 +190,78 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.site }} has writes that no backup of the last 26 hours holds."
+  - name: causalcast-members
+    rules:
+      - alert: CausalcastMemberConflict
+        expr: >-
+          causalcast_conflict == 1
+          unless on (job, instance) causalcast_store_ready
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.member }} sees a split brain. `causalcast status` names the other side."
+      - alert: CausalcastMemberDataDiffers
+        expr: >-
+          causalcast_difference == 1
+          unless on (job, instance) causalcast_store_ready
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.member }} has other data than a member with the same messages. See its log."
+      # Unlike increase(), this also sees a gap from before the first scrape.
+      - alert: CausalcastMemberMissedMessages
+        expr: >-
+          causalcast_missed_total > 0
+          unless causalcast_missed_total == causalcast_missed_total offset 1h
+          unless on (job, instance) causalcast_store_ready
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.member }} has a gap, and will never get those messages. See its log."
+      - alert: CausalcastMemberNotRunning
+        expr: >-
+          (causalcast_up == 0 or causalcast_phase{phase!="member"})
+          unless on (job, instance) causalcast_store_ready
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.member }} hangs, or is not in its group. Its /readyz says why."
+      - alert: CausalcastMemberPeerSilent
+        expr: >-
+          max without (state) (causalcast_peer_state{state=~"silent|refused"})
+          unless on (job, instance) causalcast_store_ready
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.member }} cannot reach {{ $labels.peer }}."
+      - alert: CausalcastMemberAlone
+        expr: >-
+          causalcast_alone == 1
+          unless on (job, instance) causalcast_store_ready
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.member }} reaches no other member."
+      - alert: CausalcastMemberBacklogFilling
+        expr: >-
+          causalcast_backlog_ratio > 0.5
+          unless on (job, instance) causalcast_store_ready
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The backlog of {{ $labels.member }} is over half full. Bring the absent member back."
+      - alert: CausalcastMemberStabilityStalled
+        expr: >-
+          causalcast_unstable > 0 and changes(causalcast_stable_total[5m]) == 0
+          unless on (job, instance) causalcast_store_ready
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Nothing becomes stable at {{ $labels.member }}. A member is absent, or takes no events."
+      - alert: CausalcastMemberCertificateExpires
+        expr: >-
+          causalcast_certificate_due == 1
+          unless on (job, instance) causalcast_store_ready
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A certificate of {{ $labels.member }} expires soon, or has expired. Replace its files."

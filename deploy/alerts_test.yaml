@@ -11,7 +11,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical}
             exp_annotations:
-              summary: "No site of the store reports. Look for its pods."
+              summary: "No site of the store reports, or no member at all. Look for their pods."
   - interval: 1m
     input_series:
       - {series: 'up{job="causalcast",instance="paris:9400"}', values: 1x60 0x90}
@@ -172,7 +172,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, member: paris}
             exp_annotations:
-              summary: "paris is at a new address and reaches no site. Unless it is a copy, run CAUSAL MOVED."
+              summary: "paris is at a new address. Unless it is a copy, run CAUSAL MOVED or causalcast moved."
   - interval: 1m
     input_series:
       - {series: 'causalcast_exposure{member="paris"}', values: 0x60 1x90}
@@ -183,7 +183,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, member: paris}
             exp_annotations:
-              summary: "Whoever reaches paris can join and has all data. Give the sites --secret-file."
+              summary: "Whoever reaches paris can join and has all data. Give all members --secret-file."
   - interval: 1m
     input_series:
       - {series: 'causalcast_store_last_backup_failed{site="paris"}', values: 0x60 1x90}
@@ -364,3 +364,129 @@ tests:
           - exp_labels: {severity: warning, site: paris}
             exp_annotations:
               summary: "A change of places at paris does not end. It may need a site that is away."
+  - interval: 1m
+    input_series:
+      - {series: 'causalcast_conflict{member="hq"}', values: 0x60 1x90}
+    alert_rule_test:
+      - {eval_time: 55m, alertname: CausalcastMemberConflict}
+      - eval_time: 140m
+        alertname: CausalcastMemberConflict
+        exp_alerts:
+          - exp_labels: {severity: critical, member: hq}
+            exp_annotations:
+              summary: "hq sees a split brain. `causalcast status` names the other side."
+  - interval: 1m
+    input_series:
+      - {series: 'causalcast_difference{member="hq"}', values: 0x60 1x90}
+    alert_rule_test:
+      - {eval_time: 55m, alertname: CausalcastMemberDataDiffers}
+      - eval_time: 140m
+        alertname: CausalcastMemberDataDiffers
+        exp_alerts:
+          - exp_labels: {severity: critical, member: hq}
+            exp_annotations:
+              summary: "hq has other data than a member with the same messages. See its log."
+  - interval: 1m
+    input_series:
+      - {series: 'causalcast_missed_total{member="hq"}', values: 0x100 7x50}
+    alert_rule_test:
+      - {eval_time: 55m, alertname: CausalcastMemberMissedMessages}
+      - eval_time: 140m
+        alertname: CausalcastMemberMissedMessages
+        exp_alerts:
+          - exp_labels: {severity: critical, member: hq}
+            exp_annotations:
+              summary: "hq has a gap, and will never get those messages. See its log."
+  - interval: 1m
+    input_series:
+      - {series: 'causalcast_up{member="hq"}', values: 1x60 0x90}
+    alert_rule_test:
+      - {eval_time: 55m, alertname: CausalcastMemberNotRunning}
+      - eval_time: 140m
+        alertname: CausalcastMemberNotRunning
+        exp_alerts:
+          - exp_labels: {severity: warning, member: hq}
+            exp_annotations:
+              summary: "hq hangs, or is not in its group. Its /readyz says why."
+  - interval: 1m
+    input_series:
+      - {series: 'causalcast_peer_state{member="hq",peer="hq.a",state="up"}', values: 1x60 stale}
+      - {series: 'causalcast_peer_state{member="hq",peer="hq.a",state="silent"}', values: _x61 1x76 stale}
+      - {series: 'causalcast_peer_state{member="hq",peer="hq.a",state="refused"}', values: _x138 1x12}
+      - {series: 'causalcast_peer_state{member="hq",peer="hq.b",state="not watched"}', values: 1x150}
+    alert_rule_test:
+      - {eval_time: 55m, alertname: CausalcastMemberPeerSilent}
+      - eval_time: 140m
+        alertname: CausalcastMemberPeerSilent
+        exp_alerts:
+          - exp_labels: {severity: warning, member: hq, peer: hq.a}
+            exp_annotations:
+              summary: "hq cannot reach hq.a."
+  - interval: 1m
+    input_series:
+      - {series: 'causalcast_alone{member="hq"}', values: 0x60 1x90}
+    alert_rule_test:
+      - {eval_time: 55m, alertname: CausalcastMemberAlone}
+      - eval_time: 140m
+        alertname: CausalcastMemberAlone
+        exp_alerts:
+          - exp_labels: {severity: warning, member: hq}
+            exp_annotations:
+              summary: "hq reaches no other member."
+  - interval: 1m
+    input_series:
+      - {series: 'causalcast_backlog_ratio{member="hq"}', values: 0.4x60 0.6x90}
+    alert_rule_test:
+      - {eval_time: 55m, alertname: CausalcastMemberBacklogFilling}
+      - eval_time: 140m
+        alertname: CausalcastMemberBacklogFilling
+        exp_alerts:
+          - exp_labels: {severity: warning, member: hq}
+            exp_annotations:
+              summary: "The backlog of hq is over half full. Bring the absent member back."
+  - interval: 1m
+    input_series:
+      - {series: 'causalcast_unstable{member="hq"}', values: 5x150}
+      - {series: 'causalcast_stable_total{member="hq"}', values: 0+9x60 540x90}
+    alert_rule_test:
+      - {eval_time: 55m, alertname: CausalcastMemberStabilityStalled}
+      - eval_time: 140m
+        alertname: CausalcastMemberStabilityStalled
+        exp_alerts:
+          - exp_labels: {severity: warning, member: hq}
+            exp_annotations:
+              summary: "Nothing becomes stable at hq. A member is absent, or takes no events."
+  - interval: 1m
+    input_series:
+      - {series: 'causalcast_certificate_due{member="hq"}', values: 0x60 1x90}
+    alert_rule_test:
+      - {eval_time: 55m, alertname: CausalcastMemberCertificateExpires}
+      - eval_time: 140m
+        alertname: CausalcastMemberCertificateExpires
+        exp_alerts:
+          - exp_labels: {severity: warning, member: hq}
+            exp_annotations:
+              summary: "A certificate of hq expires soon, or has expired. Replace its files."
+  - name: a gap before the first scrape is reported for an hour, and an idle node without a store is healthy
+    interval: 1m
+    input_series:
+      - {series: 'causalcast_up{member="hq"}', values: 1x150}
+      - {series: 'causalcast_missed_total{member="hq"}', values: 7x150}
+      - {series: 'causalcast_unstable{member="hq"}', values: 0x150}
+      - {series: 'causalcast_stable_total{member="hq"}', values: 9x150}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS)
+        eval_time: 55m
+        exp_samples: [{labels: '{alertname="CausalcastMemberMissedMessages"}', value: 1}]
+      - {expr: ALERTS, eval_time: 140m}
+  - name: a site raises only the store's alerts, and is missed beside healthy nodes
+    interval: 1m
+    input_series:
+      - {series: 'causalcast_up{instance="hq"}', values: 1x150}
+      - {series: 'causalcast_store_ready{instance="paris"}', values: 1x60 stale}
+      - {series: 'causalcast_conflict{instance="paris"}', values: 1x60 stale}
+    promql_expr_test:
+      - {expr: ALERTS, eval_time: 55m}
+      - expr: count by (alertname) (ALERTS)
+        eval_time: 140m
+        exp_samples: [{labels: '{alertname="CausalcastNoSite"}', value: 1}]

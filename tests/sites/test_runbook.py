@@ -64,7 +64,7 @@ def test_the_sections_that_a_remedy_names_have_its_commands_and_symptoms(name):
 
 
 def test_the_runbook_names_only_alerts_that_exist_and_every_critical_one():
-    rules = (ROOT / "deploy/alerts.yaml").read_text(encoding="utf-8")
+    rules = (ROOT / "deploy/alerts.yaml").read_text(encoding="utf-8").partition("name: causalcast-members")[0]
     severities = dict(re.findall(r"(?s)- alert: (\w+).*?severity: (\w+)", rules))
     named = set(re.findall(r"`(Causalcast\w+)`", RUNBOOK))
     assert named <= set(severities)

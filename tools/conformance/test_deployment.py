@@ -1,14 +1,15 @@
 """The files of `deploy/`, as far as one machine without a container engine can try them.
 
-Their command lines and variables start three real sites. Only folders, hosts and ports are replaced. Each file also
-passes the validator of the program that it is for, which `tools/scripts/validators.py` installs. A missing validator is
-a failure.
+Their command lines and variables start three real sites or nodes. Only folders, hosts and ports are replaced. Each file
+also passes the validator of the program that it is for, which `tools/scripts/validators.py` installs. A missing
+validator is a failure.
 """
 
 from __future__ import annotations
 
 import contextlib
 import http.client
+import itertools
 import os
 import re
 import secrets
@@ -23,6 +24,8 @@ from pathlib import Path
 import dockerfile
 import pytest
 import yaml
+from paho import mqtt
+from paho.mqtt import publish, subscribe
 
 from conformance.redis_suite import FOLDER
 from harness.ports import free_port
@@ -67,28 +70,53 @@ def systemd():
         yield name, shlex.split(re.search(r"ExecStart=(.*)", unit)[1]), variables
 
 
+def nodes_on_kubernetes():
+    *_, root, sites = yaml.safe_load_all((DEPLOY / "node-kubernetes.yaml").read_text())
+    for stateful_set in (root, sites):
+        (container,) = stateful_set["spec"]["template"]["spec"]["containers"]
+        variables = {each["name"]: each["value"] for each in container["env"] if "value" in each}
+        for number in range(stateful_set["spec"]["replicas"]):
+            name = f"{stateful_set['metadata']['name']}-{number}"
+            arguments = [each.replace("$(POD)", name).replace("$(NAMESPACE)", "shop") for each in container["args"]]
+            yield name, [*container["command"], *arguments], IMAGE_VARIABLES | variables
+
+
+def nodes_under_systemd():
+    unit = (DEPLOY / "causalcast-node.service").read_text()
+    unit = re.sub("%[St]/causalcast-node", "/data", unit).replace("%d", "/run/secrets")
+    variables = dict(re.findall(r"(?m)^Environment=(\w+)=(.*)", unit))
+    for name in ("hq", "oslo", "rome"):
+        yield name, shlex.split(re.search(r"ExecStart=(.*)", unit)[1].replace("%H", f"{name}.example")), variables
+
+
+def node_settings(machine):
+    """Return the file of settings, edited for one machine as its comments say."""
+    text = (DEPLOY / "node.toml").read_text()
+    if machine == "hq":
+        return re.sub(r"(?m)^(name|join) = .*|^# (?=(name|join) = )", "", text)
+    return text.replace("hq.oslo", f"hq.{machine}")
+
+
 class Machine:
-    """What a container or a unit gives a site, in a folder of its own."""
+    """What a container or a unit gives its process, in a folder of its own."""
 
     def __init__(self, folder, name, line, variables, listens):
         self.folder, self._listens = folder / name, listens
-        self._ports = {"7400": listens[name], "9400": free_port()}
+        self._ports = {"7400": listens[name], "9400": free_port(), "1883": free_port()}
         self.folder.mkdir()
-        if "--config=/etc/causalcast/store.toml" in line:
-            (self.folder / "store.toml").write_text(self.placed((DEPLOY / "store.toml").read_text()))
-        self.port = free_port()
-        self.line = [PROGRAM, *map(self.placed, line[1:]), f"--port={self.port}"]
+        self.line = [PROGRAM, *map(self.placed, line[1:])]
         self.variables = {name: self.placed(value) for name, value in variables.items()}
-        self.client = connect(self.port, password=(folder / "password").read_text())
+        self.password = (folder / "password").read_text()
 
     def placed(self, text):
-        text = re.sub(r"(?:0\.0\.0\.0|127\.0\.0\.1):([79]400)", lambda m: f"127.0.0.1:{self._ports[m[1]]}", text)
+        text = re.sub(r"(?:0\.0\.0\.0|127\.0\.0\.1):([79]400|1883)", lambda m: f"127.0.0.1:{self._ports[m[1]]}", text)
         text = re.sub(r"\b([a-z][\w-]*)[\w.-]*:7400", lambda m: f"127.0.0.1:{self._listens[m[1]]}", text)
         folders = {"/data": self.folder, "/etc/causalcast": self.folder, "/run/secrets": self.folder.parent}
+        folders["/tmp/control"] = self.folder / "control"
         return re.sub("|".join(folders), lambda m: str(folders[m[0]]), text.replace("0.0.0.0", "127.0.0.1"))
 
-    def start(self):
-        self.process = SyncChild(self.line, env=self.variables, cwd=self.folder)
+    def start(self, **options):
+        self.process = SyncChild(self.line, env=self.variables, cwd=self.folder, **options)
 
     def is_healthy(self):
         check = [sys.executable, *map(self.placed, HEALTHCHECK[1:])]
@@ -104,15 +132,46 @@ class Machine:
     def stop(self):
         self.process.terminate()
         assert self.process.wait(PATIENCE_S) == 0
+
+
+class SiteMachine(Machine):
+    def __init__(self, *arguments):
+        super().__init__(*arguments)
+        if any(word.endswith("store.toml") for word in self.line):
+            (self.folder / "store.toml").write_text(self.placed((DEPLOY / "store.toml").read_text()))
+        port = free_port()
+        self.line.append(f"--port={port}")
+        self.client = connect(port, password=self.password)
+
+    def stop(self):
+        super().stop()
         self.client.connection_pool.disconnect()
 
 
-def machines_of(folder, platform):
+class NodeMachine(Machine):
+    def __init__(self, *arguments):
+        super().__init__(*arguments)
+        if any(word.endswith("node.toml") for word in self.line):
+            (self.folder / "node.toml").write_text(self.placed(node_settings(self.folder.name)))
+        self.log = self.folder / "log"
+        self.anonymous = {"hostname": "127.0.0.1", "port": self._ports["1883"]}
+        self.login = self.anonymous | {"auth": {"username": "ann", "password": self.password}}
+
+    def start(self):
+        with self.log.open("a") as log:
+            super().start(stderr=log)
+
+    def is_healthy(self):
+        assert self.process.poll() is None, self.log.read_text()
+        return super().is_healthy()
+
+
+def machines_of(folder, platform, kind=SiteMachine):
     for name in ("password", "secret"):
         (folder / name).touch(0o640)
         (folder / name).write_text(secrets.token_hex(32))
     listens = {name: free_port() for name, _, _ in platform()}
-    return [Machine(folder, *each, listens) for each in platform()]
+    return [kind(folder, *each, listens) for each in platform()]
 
 
 @pytest.mark.parametrize("platform", [compose, kubernetes, systemd])
@@ -170,6 +229,8 @@ def promtool():
 
 
 def test_the_alert_rules_pass_their_tests(promtool):
+    tested = re.findall(r"alertname: (\w+)", (DEPLOY / "alerts_test.yaml").read_text())
+    assert set(re.findall(r"- alert: (\w+)", (DEPLOY / "alerts.yaml").read_text())) == set(tested)
     checked(promtool, "check", "rules", DEPLOY / "alerts.yaml")
     checked(promtool, "test", "rules", DEPLOY / "alerts_test.yaml")
 
@@ -210,6 +271,57 @@ def test_a_new_deployment_raises_no_alert_until_a_pod_stops_answering(tmp_path, 
     (file := tmp_path / "new.yaml").write_text(
         yaml.safe_dump({"rule_files": [str(DEPLOY / "alerts.yaml")], "evaluation_interval": "5m", "tests": [test]})
     )
+    checked(promtool, "test", "rules", file)
+
+
+@contextlib.contextmanager
+def tree_of(folder, platform):
+    machines = machines_of(folder, platform, NodeMachine)
+    with contextlib.ExitStack() as exits:
+        for machine in machines:
+            machine.start()
+            exits.callback(lambda machine=machine: (machine.process.kill(), machine.process.wait()))
+        for machine in machines:
+            until(machine.is_healthy)
+        yield machines
+
+
+@pytest.mark.parametrize("platform", [nodes_on_kubernetes, nodes_under_systemd])
+def test_three_nodes_are_one_guarded_broker_over_restarts_and_lost_volumes(tmp_path, platform):
+    with tree_of(tmp_path, platform) as machines:
+        for machine in machines:
+            assert "is no setting" not in machine.log.read_text()
+            with pytest.raises(mqtt.MQTTException):
+                publish.single("door", **machine.anonymous)
+            status = [PROGRAM, "status", machine.placed("127.0.0.1:7400")]
+            assert "secret" in subprocess.run(status, capture_output=True, text=True, check=False).stderr
+            assert checked(PROGRAM, "status", machine.folder / "control", "--check").stdout == "ready\n"
+        for step, (is_lost, machine) in enumerate(itertools.product((False, True), machines)):
+            machine.stop()
+            if is_lost:
+                for file in machine.folder.glob("journal*"):
+                    file.unlink()
+            machine.start()
+            until(machine.is_healthy)
+            publish.single(f"step/{step}", b"done", qos=1, retain=True, **machine.login)
+            for each in machines:
+                assert subscribe.simple(f"step/{step}", **each.login).payload == b"done"
+
+
+def test_healthy_nodes_raise_no_alert_and_a_dead_peer_raises_one(tmp_path, promtool):
+    with tree_of(tmp_path, nodes_on_kubernetes) as (root, site, _):
+        healthy = root.samples()
+        site.process.kill()
+        until(lambda: any('state="silent"' in name for name in root.samples()))
+        afterwards = root.samples()
+    tests = []
+    for samples, alerts in ((healthy, []), (afterwards, ["CausalcastMemberPeerSilent"])):
+        series = [{"series": name, "values": f"{float(value):f}x70"} for name, value in samples.items()]
+        expected = [{"labels": f'{{alertname="{name}"}}', "value": 1} for name in alerts]
+        question = {"expr": "count by (alertname) (ALERTS)", "eval_time": "65m", "exp_samples": expected}
+        tests.append({"interval": "1m", "input_series": series, "promql_expr_test": [question]})
+    file = tmp_path / "nodes.yaml"
+    file.write_text(yaml.safe_dump({"rule_files": [str(DEPLOY / "alerts.yaml")], "tests": tests}))
     checked(promtool, "test", "rules", file)
 
 

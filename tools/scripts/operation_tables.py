@@ -13,10 +13,11 @@ from itertools import pairwise
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any, cast
 
+from alert_rules import MEMBER_ALERTS
 from causalcast.runtime.metrics import GroupCollector
 from causalcast.store.config import Config
 from causalcast.store.engine.homes.library_homes import PATTERNS
-from causalcast.store.operating.problems import TABLE
+from causalcast.store.operating.problems import TABLE, Alert
 from causalcast.store.server.monitoring.info_fields import BACKUP_FIELDS, CAUSAL_FIELDS, LINK_FIELDS
 from causalcast.store.server.monitoring.metrics import metrics_of
 from marked import DOCS, keep_current, table
@@ -164,17 +165,18 @@ def heading_of(target: str) -> str:
     return next(each for each in headings if anchor in {"", each.lower().replace(" ", "-")})
 
 
-def alerts() -> str:
-    """The alerts of the store, grouped by the section of the manual that has their remedy."""
+def alerts(pages: dict[Alert, str]) -> str:
+    """Some alerts, grouped by the section of the manual that has their remedy."""
     names = defaultdict(list)
-    for kind in TABLE:
-        names[kind.page].append(f"`{kind.alert.name}`")
+    for alert, page in pages.items():
+        names[page].append(f"`{alert.name}`")
     return table(("Alert", "Go to"), ((", ".join(names[page]), f"[{heading_of(page)}](../{page})") for page in names))
 
 
 def sections() -> Iterator[tuple[str, str, str]]:
     """The page, the source named in the mark, and the text of each generated part."""
-    yield "operate/runbook.md", "the problems", alerts()
+    yield "operate/runbook.md", "the problems", alerts({kind.alert: kind.page for kind in TABLE})
+    yield "operate/operations.md", "the alerts of a member", alerts(MEMBER_ALERTS)
     yield "store/reference.md", "the table of commands", commands()
     yield "store/reference.md", "the libraries", libraries()
     yield "store/reference.md", "the limits of a site", site_limits()

@@ -161,6 +161,7 @@ def _show(state: Status, *, tables: bool) -> None:
         ("conflict", state.conflict),
         ("isolated", state.isolation and f"{state.isolation}; see `causalcast moved --help`"),
         ("exposed", state.exposure),
+        ("certificate", state.certificate_due),
         ("difference", state.difference),
         ("full queue", state.full_queue),
         *(("given up", f"{gap.origin}:{gap.first} to {gap.last}") for gap in state.given_up),

@@ -97,6 +97,12 @@ class Status(msgspec.Struct, frozen=True):
     """What fills the queue of events, if it has been full for so long that the member is held up. Otherwise empty."""
     pacing: dict[ProcessId, int] = {}
     """In an overlay: the neighbours whose links slow the group's bulk senders down, with each link's bytes a second."""
+    backlog_ratio: float = 0.0
+    """How full the space is in which messages wait for absent or slow peers. At 1, senders wait or peers get gaps."""
+    certificate_expires_at: int = 0
+    """When the first of the member's TLS certificates expires, in seconds since 1970. It is 0 without TLS."""
+    certificate_due: str = ""
+    """A warning while a certificate has less than 14 days and less than a fifth of its life left. Otherwise empty."""
 
     def keys(self) -> tuple[str, ...]:
         """Return the names of the fields. So `dict(status)` is plain data for JSON, and FastAPI can return a status."""

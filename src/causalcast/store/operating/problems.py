@@ -190,9 +190,10 @@ TABLE: Final = (
             "CausalcastNoSite",
             "critical",
             "2m",
-            "absent(causalcast_store_ready)",
-            "No site of the store reports. Look for its pods.",
-            "A pod that is pending or deleted is no target, so it has no series that could be 0.",
+            "absent(causalcast_store_ready)\n"
+            "and (absent(causalcast_up) or count(count_over_time(causalcast_store_ready[1d])))",
+            "No site of the store reports, or no member at all. Look for their pods.",
+            "A pending or deleted pod has no series that could be 0. Beside nodes, a store is missed for a day.",
         ),
     ),
     ProblemKind(
@@ -474,7 +475,7 @@ TABLE: Final = (
             "critical",
             "5m",
             "causalcast_isolated == 1",
-            "{{ $labels.member }} is at a new address and reaches no site. Unless it is a copy, run CAUSAL MOVED.",
+            "{{ $labels.member }} is at a new address. Unless it is a copy, run CAUSAL MOVED or causalcast moved.",
         ),
     ),
     ProblemKind(
@@ -486,7 +487,7 @@ TABLE: Final = (
             "warning",
             "1h",
             "causalcast_exposure == 1",
-            "Whoever reaches {{ $labels.member }} can join and has all data. Give the sites --secret-file.",
+            "Whoever reaches {{ $labels.member }} can join and has all data. Give all members --secret-file.",
         ),
     ),
     ProblemKind(

@@ -442,7 +442,8 @@ class TreeHost(DurableHost):
         return self._tree.view.near
 
     def status(self, given: Status) -> Status:
-        status = super().status(given)
+        log = self._dissemination.log
+        status = replace(super().status(given), backlog_ratio=(log.own_bytes + log.foreign_bytes) / KEPT_BYTES)
         waits = (self._search.waiting, status.waiting, self._awaited_upgrades())
         without_detour = {
             peer: replace(status.peers[peer], reason=f"no detour: it cannot be dialled, so the link needs {relay}")
