@@ -73,9 +73,9 @@ test: $(VENV)/.has-dev $(VENV)/.has-java ## The short run: ruff, the quick tests
 	$(BIN)/ruff format --check
 	@$(MAKE) --no-print-directory test-quick
 
-# Three workers keep two cores busy, since tests with child processes also wait.
+# Each worker collects all tests, and few of these wait, so a third worker would only add work on two cores.
 test-quick: $(VENV)/.has-dev $(VENV)/.has-java ## The short run's tests alone; TESTS=tests/runtime for a part
-	CAUSALCAST_PURE=1 $(BIN)/pytest --short -n 3 --dist worksteal $(TESTS)
+	CAUSALCAST_PURE=1 $(BIN)/pytest --short -n 2 --dist worksteal $(TESTS)
 
 test-selection: $(VENV)/.has-dev ## Renew the list of tests that the short run leaves out, from the times of the last test-full or TIMES=FILE
 	@$(BIN)/python -m tests.selection.renew $(TIMES)
@@ -87,6 +87,7 @@ test-full: $(VENV)/.has-programs $(VENV)/.has-tools ## The full gate: lint, type
 	@$(MAKE) $(TOGETHER) test-all test-beside
 
 MEASURED := build/test-times.jsonl
+# Three workers keep two cores busy, since tests with child processes also wait.
 test-all: $(VENV)/.has-dev $(VENV)/.has-java $(VENV)/.has-programs
 	$(BIN)/pytest -n 3 --dist worksteal --durations=20 --times=$(MEASURED)
 

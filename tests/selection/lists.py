@@ -21,12 +21,14 @@ def function_of(node_id):
     return node_id.partition("[")[0]
 
 
-def stale(root, entries):
-    """Return the entries that name no test. This reads the sources, since a collection takes many seconds."""
+def functions_in(file):
+    """Return the names of a file's tests. This reads the source, since a collection takes many seconds."""
+    return _DEFINITION.findall(file.read_text(encoding="utf-8")) if file.is_file() else []
 
-    @functools.cache
-    def tests_in(file):
-        return _DEFINITION.findall(file.read_text(encoding="utf-8")) if file.is_file() else []
+
+def stale(root, entries):
+    """Return the entries that name no test."""
+    tests_in = functools.cache(functions_in)
 
     def exists(entry):
         file, _, name = entry.partition("::")

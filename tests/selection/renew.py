@@ -11,40 +11,59 @@ from statistics import mean
 
 from tests.selection import lists
 
-QUICK_CPU_S = 0.3
-QUICK_WALL_S = 1.5
-"""The bound for a test that mostly waits. It leaves room for the other workers of the measured run."""
+QUICK_SHARE = 0.02
+"""The share of the measured run's cost that the quick tests may have. A faster machine thus selects no more of them."""
+WAITING_WEIGHT = 0.2
+"""What a second of waiting costs, in CPU seconds. Other workers use the cores meanwhile."""
 TIMES = Path("build/test-times.jsonl")
 HEADER = "# The tests that `make test` leaves out: they are slow or start a process. `make test-selection` writes this."
 
 
 def measured(file):
-    """Return for each function the rows of the cases that the short run would take, or else all its rows."""
+    """Return the rows of each function's cases."""
     functions = defaultdict(list)
     for row in map(json.loads, file.read_text(encoding="utf-8").splitlines()):
         functions[lists.function_of(row["test"])].append(row)
-    return {name: [row for row in rows if row["is_representative"]] or rows for name, rows in functions.items()}
+    return functions
 
 
-def is_slow(rows):
-    return (
-        any(row["has_children"] for row in rows)
-        or mean(row["cpu"] for row in rows) > QUICK_CPU_S
-        or mean(row["wall"] for row in rows) > QUICK_WALL_S
-    )
+def cost(row):
+    return max(row["cpu"], WAITING_WEIGHT * row["wall"])
 
 
-def renew(root, functions):
+def total_cost(functions):
+    return sum(cost(row) for rows in functions.values() for row in rows)
+
+
+def quickest(functions, share):
+    """Return the cheapest functions without child processes that fit into `share` of the total, with their rows.
+
+    Only the cases that the short run would take count. The order is by the cost of one case, so that a test is not left
+    out for running on all five systems.
+    """
+    taken = {name: [row for row in rows if row["is_representative"]] or rows for name, rows in functions.items()}
+    candidates = [name for name, rows in taken.items() if not any(row["has_children"] for row in rows)]
+    budget = share * total_cost(functions)
+    quick = {}
+    for name in sorted(candidates, key=lambda name: (mean(map(cost, taken[name])), name)):
+        budget -= sum(map(cost, taken[name]))
+        if budget < 0:
+            break
+        quick[name] = taken[name]
+    return quick
+
+
+def renew(root, functions, share=QUICK_SHARE):
     """Write the list from the result of `measured`, and print what has changed."""
     before = lists.read(root / lists.SLOW)
-    quick = {name for name, rows in functions.items() if not is_slow(rows)}
-    slow = (before | functions.keys()) - quick
+    quick = quickest(functions, share)
+    slow = (before | functions.keys()) - quick.keys()
     slow -= lists.stale(root, slow)
     (root / lists.SLOW).write_text("\n".join([HEADER, *sorted(slow), ""]), encoding="utf-8")
     print(f"{lists.SLOW} has {len(slow):,} functions: {len(slow - before):,} added, {len(before - slow):,} removed.")
     if functions:
-        seconds = sum(row["cpu"] for name in quick for row in functions[name])
-        print(f"Of {len(functions):,} measured functions, {len(quick):,} are quick, and take {seconds:.0f} CPU s.")
+        seconds = f"{total_cost(quick):,.0f} of {total_cost(functions):,.0f} s"
+        print(f"Of {len(functions):,} measured functions, {len(quick):,} are quick, and take {seconds}.")
 
 
 def main(given=None):

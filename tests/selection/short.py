@@ -63,9 +63,28 @@ class Short:
 
     def __init__(self, config):
         self._config = config
-        self._slow = lists.read(config.rootpath / lists.SLOW)
         self._end_to_end = lists.read(config.rootpath / lists.END_TO_END)
+        self._slow = lists.read(config.rootpath / lists.SLOW) - set(map(lists.function_of, self._end_to_end))
         self._left_out = Counter()
+
+    def pytest_ignore_collect(self, collection_path):
+        """Do not even import a file that has only slow tests. Every worker would pay for that."""
+        if not (collection_path.match("test_*.py") and collection_path.is_relative_to(self._config.rootpath)):
+            return None
+        file = collection_path.relative_to(self._config.rootpath)
+        functions = {f"{file}::{name}" for name in lists.functions_in(collection_path)}
+        if functions and functions <= self._slow:
+            self._left_out["slow"] += len(functions)
+            return True
+        return None
+
+    @pytest.hookimpl(tryfirst=True)
+    def pytest_pycollect_makeitem(self, collector, name):
+        """Make no cases of a slow function."""
+        if f"{collector.nodeid}::{name}" in self._slow:
+            self._left_out["slow"] += 1
+            return []
+        return None
 
     def choose(self, items, unsampled):
         """Return the items that run. `unsampled` are those that the mark `sampled` keeps out of the full gate."""
@@ -74,11 +93,11 @@ class Short:
             of_full_gate = set(cases) - unsampled
             if function + lists.ALL_CASES in self._end_to_end:
                 chosen |= of_full_gate
-            elif function in self._end_to_end or function not in self._slow:
+            elif function not in self._slow:
                 chosen.update(representatives(cases, unsampled))
                 self._left_out["cases"] += len(of_full_gate - chosen)
-            else:
-                self._left_out["slow"] += len(of_full_gate)
+            else:  # a method of a `TestCase`, which pytest collects in another way
+                self._left_out["slow"] += 1
         if hasattr(self._config, "workeroutput"):
             self._config.workeroutput["left_out"] = dict(self._left_out)
         return chosen
@@ -91,7 +110,7 @@ class Short:
     def pytest_unconfigure(self, config):
         if self._left_out and not hasattr(config, "workerinput"):
             config.get_terminal_writer().line(
-                f"Left out: {self._left_out['slow']:,} slow tests ({lists.SLOW}), "
+                f"Left out: {self._left_out['slow']:,} slow functions ({lists.SLOW}), "
                 f"{self._left_out['cases']:,} further cases of the others,\n"
                 "all that needs Redis, NATS or a browser, mypy, the import contracts and the store's compiled core.\n"
                 "`make test-full` runs them."

@@ -53,12 +53,15 @@ def test_on(stack): pass
 @pytest.mark.parametrize("workers", [0, 2])
 def test_the_short_run_has_new_tests_and_every_system_and_says_what_it_left_out(tmp_path, workers):
     write_suite(tmp_path, MIXED, slow=["slow", "listed", "whole", "gone"], end_to_end=["listed", "whole[*]"])
+    (tmp_path / "test_heavy.py").write_text("raise ImportError\ndef test_slow(): pass")
+    with (tmp_path / lists.SLOW).open("a") as slow:
+        slow.write("test_heavy.py::test_slow")
     passed, output = run_suite(tmp_path, "--short", f"-n{workers}")
     assert [name.partition("[")[0] for name in passed] == ["listed", "new", *["on"] * 5, "one", "whole", "whole"]
-    assert re.search(r"\n10 passed, 2 skipped.*\nLeft out: 1 slow tests .*, 2 further cases", output), output
+    assert re.search(r"\n10 passed, 2 skipped.*\nLeft out: 2 slow functions .*, 2 further cases", output), output
 
 
-COSTS = f"""
+COSTS = """
 @pytest.fixture(scope="module")
 def server(): subprocess.run([sys.executable, "-c", ""])
 
@@ -66,10 +69,10 @@ def test_starts(server): pass
 def test_shares(server): pass
 def test_now_quick(): pass
 def test_fails_early(): assert False
-def test_waits(): time.sleep({renew.QUICK_WALL_S} + 0.1)
+def test_waits(): time.sleep(1.5)
 
 def test_computes():
-    end = time.process_time() + {renew.QUICK_CPU_S} + 0.1
+    end = time.process_time() + 0.3
     while time.process_time() < end: pass
 """
 
@@ -77,9 +80,24 @@ def test_computes():
 def test_the_selection_is_renewed_from_a_measured_run(tmp_path):
     write_suite(tmp_path, COSTS, slow=["now_quick", "fails_early", "gone"])
     run_suite(tmp_path, "--times=times.jsonl", "-n1")
-    renew.renew(tmp_path, renew.measured(tmp_path / "times.jsonl"))
+    renew.renew(tmp_path, renew.measured(tmp_path / "times.jsonl"), share=0.2)
     slow = ("starts", "shares", "fails_early", "waits", "computes")
     assert lists.read(tmp_path / lists.SLOW) == {f"test_it.py::test_{name}" for name in slow}
+
+
+def test_the_same_tests_are_quick_on_a_machine_of_any_speed():
+    def row(cpu, **fields):
+        return {"cpu": cpu * pace, "wall": cpu * pace, "has_children": False, "is_representative": True} | fields
+
+    for pace in (0.001, 1, 30):
+        functions = {
+            "on five systems": [row(1)] * 5,
+            "with a large case": [row(2), row(70, is_representative=False)],
+            "over the budget": [row(4)],
+            "waits": [row(0, wall=90 * pace)],
+            "starts a process": [row(1, has_children=True)],
+        }
+        assert set(renew.quickest(functions, share=0.1)) == {"on five systems", "with a large case"}
 
 
 def test_an_entry_without_a_test_is_named_with_its_remedy(tmp_path):
