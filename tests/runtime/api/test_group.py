@@ -315,7 +315,7 @@ def test_an_exception_inside_the_group_closes_it_and_is_the_one_that_is_raised()
     ("options", "error"),
     [
         ({"name": "a b"}, InvalidNameError),
-        ({"peers": {"a": "h:1"}}, InvalidNameError),
+        ({"peers": {"": "h:1"}}, InvalidNameError),
         ({"listen": "localhost"}, InvalidAddressError),
         ({"listen": "localhost:99999"}, InvalidAddressError),
         ({"peers": {"b": "::1:80"}}, InvalidAddressError),
