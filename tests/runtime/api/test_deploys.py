@@ -25,14 +25,23 @@ def stacks(kind):
 @stacks("service")
 def test_a_member_of_a_service_comes_back_without_its_state(stack):
     topic = "t" if STACKS[stack].topics else ""
+    where = dict(zip("ab", addresses(2), strict=True))
 
     async def main():
         async with starter(stack) as start:
-            a = await start("a")
+
+            async def enter(name, *contacts):
+                if "join" in STACKS[stack].capabilities:
+                    return await start(name, *contacts)
+                app = await start(name, listen=where[name], peers=where)
+                await app.group.topic(topic).subscribe()
+                return app
+
+            a = await enter("a")
             if topic:
                 a.group.subscribe(topic)
             for life in range(1, 3):
-                b = await start("b", a.group.address)
+                b = await enter("b", a.group.address)
                 await b.group.broadcast(b"x", topic)
                 await a.until_delivered(life)
                 await b.group.close()
@@ -46,7 +55,7 @@ def test_a_restarted_fixed_member_is_told_whichever_side_dials(stack, name):
     where = dict(zip("abc", addresses(3), strict=True))
 
     def settings(name):
-        return {"listen": where[name], "peers": {peer: where[peer] for peer in where if peer != name}}
+        return {"listen": where[name], "peers": where}
 
     async def main():
         async with starter(stack) as start:
@@ -56,14 +65,8 @@ def test_a_restarted_fixed_member_is_told_whichever_side_dials(stack, name):
             async with causalcast.open(name, stack=stack, **settings(name)) as again:
                 if not STACKS[stack].suspects:
                     await until(lambda: again.evicted)
-                if "leave" in STACKS[stack].capabilities:
-                    assert again.identity.startswith(f"{name}+")
+                with pytest.raises(EvictedError, match=rf"{name} was started again.* all members"):
                     await again.broadcast(b"x")
-                    for app in apps.values():
-                        await app.until_delivered(1)
-                else:
-                    with pytest.raises(EvictedError, match=rf"{name} was started again.* all members"):
-                        await again.broadcast(b"x")
             assert not any(app.group.evicted for app in apps.values())
 
     run(main())

@@ -51,7 +51,7 @@ SYSTEMS: Final = (
         "VCube-PS",
         "de Araujo 2019",
         "vcube-ps",
-        "Topics that reach only their subscribers, each in its own order. The members are fixed.",
+        "Topics that reach only their subscribers, each in its own order. The names are listed in advance.",
     ),
     PublishedSystem(
         "LoCaMu",
