@@ -2,92 +2,30 @@
 
 import asyncio
 import itertools
-import shutil
+from functools import partial
 from types import SimpleNamespace
 
 import pytest
 
-import causalcast
-from causalcast import EvictedError, Gap, JoinError, LastHolderError, Lost
-from causalcast.protocols.pubsub import topic
+from causalcast import Gap, JoinError, LastHolderError, Lost
+from causalcast.protocols.pubsub import claim, topic
 from causalcast.protocols.pubsub.vcube_ps import VCubePS
-from causalcast.runtime.hosts.vcube import claim
-from causalcast.runtime.hosts.vcube.founders import Founders
+from causalcast.runtime.hosts.vcube import host
 from causalcast.runtime.hosts.vcube.messages import Holder, Holders
-from causalcast.runtime.limits import HELLO_LIMIT
-from causalcast.testing import Cluster
 from tests.runtime.contract.scene import got, named, until
+from tests.runtime.cubes import play_in
 from tests.runtime.internals import host_of
 
 SIZES = pytest.mark.parametrize("names", ["abc", "abcde"])
 
 
-class Cube(dict):
-    """The running groups by name. All subscribe to the topic `t`."""
-
-    def __init__(self, names, folder, network):
-        self.names = names
-        self.network = network
-        self.new_disks = (folder / str(number) for number in itertools.count())
-        self.disks = {}
-        self.events = {}
-        self.readers = {}
-
-    def open(self, name, host, **options):
-        peers = {peer: f"{peer}:7400" for peer in self.names if peer != name}
-        return causalcast.open(name, listen=f"{host}:7400", peers=peers, stack="vcube-ps", **options)
-
-    async def start(self, names):
-        for name in names:
-            disk = self.disks.setdefault(name, next(self.new_disks))
-            disk.mkdir(exist_ok=True)
-            self[name] = await self.open(name, name, journal=disk / "journal").__aenter__()
-            self.events[name] = []
-            self.readers[name] = asyncio.create_task(self._read(self[name], self.events[name]))
-        for name in names:
-            await self[name].topic("t").subscribe()
-
-    async def _read(self, group, events):
-        try:
-            async for event in group:
-                events.append(event)
-        except EvictedError as error:
-            return error
-
-    async def kill(self, name, *, wipe):
-        self.network.divide({name: 1})
-        disk = self.disks.pop(name)
-        if not wipe:
-            self.disks[name] = shutil.copytree(disk, next(self.new_disks))
-        await self.pop(name).close(0)
-        self.network.divide({})
-
-    async def publish(self, name, numbers):
-        for number in numbers:
-            await self[name].topic("t").publish(b"%d" % number)
-            await asyncio.sleep(0.3)
-
-    async def agree_on_members(self):
-        identities = {group.identity for group in self.values()}
-        await until(lambda: all(set(group.members) == identities for group in self.values()))
+def lost(events):
+    return [int(each.payload) for each in events if isinstance(each, Lost)]
 
 
 @pytest.fixture
 def play(tmp_path):
-    def run(scene, names, spare=""):
-        async def main():
-            cube = Cube(names + spare, tmp_path, cluster.network)
-            try:
-                await cube.start(names)
-                await asyncio.sleep(3)
-                await scene(cube)
-            finally:
-                await asyncio.gather(*(group.close(0) for group in cube.values()))
-
-        with Cluster(1) as cluster:
-            cluster.run(main(), 1000)
-
-    return run
+    return partial(play_in, tmp_path)
 
 
 @SIZES
@@ -95,7 +33,7 @@ def test_a_name_is_taken_over_twice_although_the_clock_goes_back_and_all_journal
     async def scene(cube):
         identities = ["b"]
         for number, now in enumerate((1e12, 0)):
-            monkeypatch.setattr(claim, "time", SimpleNamespace(time=lambda now=now: now))
+            monkeypatch.setattr(host, "time", SimpleNamespace(time=lambda now=now: now))
             await cube.kill("b", wipe=True)
             await cube.start("b")
             await cube.publish("b", [number])
@@ -140,7 +78,7 @@ def test_a_replacement_that_has_reached_nobody_gets_its_publications_back(play, 
         await cube.publish("b", range(3))
         cube.network.divide({})
         assert "any of its 3 publications" in str(await cube.readers["b"])
-        assert [int(each.payload) for each in cube.events["b"] if isinstance(each, Lost)] == [0, 1, 2]
+        assert lost(cube.events["b"]) == [0, 1, 2]
         await cube["b"].close()
         await cube.start("b")
         await cube.publish("b", [3])
@@ -149,9 +87,8 @@ def test_a_replacement_that_has_reached_nobody_gets_its_publications_back(play, 
     play(scene, names)
 
 
-@SIZES
 @pytest.mark.parametrize(("lone", "successor"), ["bc", "cb"])
-def test_a_successor_that_has_not_heard_of_a_name_lets_nobody_use_it_again(play, names, lone, successor, monkeypatch):
+def test_a_successor_that_meets_a_lone_founder_first_never_mixes_it_with_the_group(play, lone, successor, monkeypatch):
     async def scene(cube):
         await cube.publish(lone, range(2))
         await cube.kill(lone, wipe=True)
@@ -160,31 +97,33 @@ def test_a_successor_that_has_not_heard_of_a_name_lets_nobody_use_it_again(play,
         await cube.start(lone)
         new_epoch = claim.Claim.new_epoch
 
-        def change_sides(answers):
+        def change_sides(*arguments):
             cube.network.divide({lone: 1, successor: 2})
-            return new_epoch(answers)
+            return new_epoch(*arguments)
 
         with monkeypatch.context() as patch:
             patch.setattr(claim.Claim, "new_epoch", change_sides)
             await cube.start(successor)
         await cube.publish(lone, range(2, 5))
         cube.network.divide({lone: 1, successor: 1})
-        await until(cube.readers[lone].done)
-        assert [int(each.payload) for each in cube.events[lone] if isinstance(each, Lost)] == [2, 3, 4]
-        await cube[lone].close()
-        await cube.start(lone)
+        await until(lambda: lone in cube[successor].reachable())
         cube.network.divide({})
+        for name in (lone, successor):
+            await until(cube.readers[name].done)
+            await cube[name].close()
+        assert lost(cube.events[lone]) == [2, 3, 4]
+        await cube.start(lone + successor)
         await cube.agree_on_members()
         await cube.publish(lone, [5])
         await until(lambda: got(cube.events["a"]) == [0, 1, 5])
 
-    play(scene, names)
+    play(scene, "abcde")
 
 
 @SIZES
-@pytest.mark.parametrize("replaced", [1, 2])
+@pytest.mark.parametrize("replaced", [0, 2])
 @pytest.mark.parametrize("survivor", [0, -1])
-def test_the_successors_in_a_second_group_never_mix_it_with_the_first(play, names, replaced, survivor):
+def test_an_old_journal_gives_way_to_a_redeployed_group(play, names, replaced, survivor):
     old = names[survivor]
     others = names.replace(old, "")
 
@@ -195,30 +134,119 @@ def test_the_successors_in_a_second_group_never_mix_it_with_the_first(play, name
             await cube.kill(name, wipe=True)
         await cube.start(others)
         await cube.publish(others[0], range(2, 6))
-        for name, wipe in itertools.product(others[-replaced:], [True, False]):
+        for name, wipe in itertools.product(others[:replaced], [True, False]):
             await cube.kill(name, wipe=wipe)
             await cube.start(name)
         await cube.start(old)
-        for name in others:
-            await until(cube.readers[name].done)
-            await cube.pop(name).close()
-        assert "founded twice" in str(await cube.readers[others[-1]])
-        await cube.start(others)
+        await cube.publish(old, [6])
+        assert "founded twice" in str(await cube.readers[old])
+        assert lost(cube.events[old]) == [6]
+        assert set(got(cube.events[old])) <= {0, 1}
+        await cube.pop(old).close()
+        await cube.start(old)
         await cube.agree_on_members()
-        await cube.publish(others[0], [6])
-        await until(lambda: 6 in got(cube.events[old]))
-        assert set(got(cube.events[old])) <= {0, 1, 6}
+        await cube.publish(old, [7])
+        await until(lambda: all(7 in got(cube.events[name]) for name in others))
+        assert not any(cube[name].evicted or 6 in got(cube.events[name]) for name in others)
 
     play(scene, names)
+
+
+@pytest.mark.parametrize("old", ["k", "aceik", "abcdef"])
+def test_the_side_with_fewer_running_members_gives_way_although_each_member_hears_only_its_neighbours(play, old):
+    names = "abcdefghijk"
+    new = [name for name in names if name not in old]
+
+    async def scene(cube):
+        cube.network.divide(dict.fromkeys(old, 1))
+        for name in new:
+            await cube.pop(name).close(0)
+            del cube.disks[name]
+        await cube.start_together(new)
+        await asyncio.sleep(50)
+        cube.network.divide({})
+        await asyncio.sleep(25)
+        assert {name for name in names if cube[name].evicted} == set(min(old, new, key=len))
+
+    play(scene, names)
+
+
+@pytest.mark.parametrize("spare", ["yz", "xyz"])
+def test_spare_names_that_link_two_groups_pass_nothing_between_them(play, spare):
+    async def scene(cube):
+        await cube.publish("b", range(2))
+        await cube.kill("b", wipe=True)
+        for one, other in ("ab", "az", "by"):
+            cube.network.cut(one, other)
+            cube.network.cut(other, one)
+        cube.network.divide({"a": 1, "b": 2})
+        await cube.start("byz")
+        await cube.publish("b", range(2, 6))
+        cube.network.divide({})
+        await asyncio.sleep(60)
+        assert got(cube.events["a"]) == [0, 1]
+        assert all(got(cube.events[name]) in ([], [0, 1], [2, 3, 4, 5]) for name in "yz")
+        assert any(group.evicted for group in cube.values())
+
+    play(scene, "ab", spare=spare)
+
+
+def test_groups_that_have_no_name_in_common_merge(play):
+    async def scene(cube):
+        cube.network.divide({"y": 1, "z": 1})
+        await cube.start("yz")
+        await asyncio.sleep(40)
+        await cube.publish("a", [1])
+        await cube.publish("z", [2])
+        cube.network.divide({})
+        await until(lambda: sorted(got(cube.events["b"])) == sorted(got(cube.events["y"])) == [1, 2])
+
+    play(scene, "ab", spare="xyz")
+
+
+def test_members_that_have_just_entered_hold_up_no_other_claim(play):
+    async def scene(cube):
+        for name in "adf":
+            await cube.kill(name, wipe=True)
+        await asyncio.sleep(10)
+        async with asyncio.timeout(3):
+            await cube.start("adf")
+        await cube.agree_on_members()
+
+    play(scene, "abcdefgh")
+
+
+def test_a_member_with_too_many_callers_makes_no_name_a_used_one(play, limits):
+    limits(STRANGERS=3)
+
+    async def scene(cube):
+        for name in cube.names:
+            cube.network.latency_s[name, "a"] = 0.05
+        await cube.start_together("bcdefgh")
+        assert all(group.identity == name for name, group in cube.items())
+
+    play(scene, "a", spare="bcdefgh")
+
+
+def test_a_stray_process_that_reaches_no_neighbour_of_the_holder_is_refused(play):
+    async def scene(cube):
+        await asyncio.sleep(60)
+        assert "a" not in cube["h"].connected()
+        for name in "abcdefg":
+            cube.network.cut("stray", name)
+        with pytest.raises(JoinError, match="h still hears another a"):
+            await cube.open("a", "stray").__aenter__()
+
+    play(scene, "abcdefgh")
 
 
 def test_a_successor_passes_the_founders_on_to_one_that_it_had_met_before(play, monkeypatch):
     async def scene(cube):
         new_epoch = claim.Claim.new_epoch
 
-        def part_from_the_founder(answers):
+        def part_from_the_founder(*arguments):
             cube.network.divide({"a": 1})
-            return new_epoch(answers)
+            return new_epoch(*arguments)
 
         monkeypatch.setattr(claim.Claim, "new_epoch", part_from_the_founder)
         for name in "bc":
@@ -227,7 +255,7 @@ def test_a_successor_passes_the_founders_on_to_one_that_it_had_met_before(play, 
         await cube.start("c")
         await asyncio.sleep(5)
         assert cube["c"].identity in cube["b"].reachable()
-        assert not any(host_of(cube["c"]).founders)
+        assert not host_of(cube["c"]).founders.known
         cube.network.cut("a", "c")
         cube.network.cut("c", "a")
         cube.network.divide({})
@@ -242,17 +270,6 @@ def test_gossip_about_another_incarnation_of_the_same_epoch_is_reported(play, ca
         await until(lambda: "members have met two incarnations of b" in caplog.text)
 
     play(scene, "abc")
-
-
-@pytest.mark.parametrize("size", [2, 512, 513, 1_024, 2_048, 4_096])
-def test_the_founders_of_any_group_fit_into_a_hello_and_the_smaller_group_yields(size):
-    first = Founders.of([2**62 + slot for slot in range(size)])
-    second = Founders.of([0, 2**62 + 2, *[0] * (size - 2)])
-    unknown = Founders.decode(b"", size)
-    assert len(first.encode()) <= HELLO_LIMIT / 2
-    assert Founders.decode(first.encode(), size) == unknown.completed_by(first) == first.completed_by(second) == first
-    assert (first.disputed_slot(second), first.disputed_slot(unknown)) == (1, None)
-    assert (first.yields_to(second), second.yields_to(first)) == (False, True)
 
 
 @SIZES

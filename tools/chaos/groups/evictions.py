@@ -4,7 +4,7 @@
 |---|---|
 | TCB | It has no journal, and a majority has not heard it for the grace period. |
 | TCB | Its contact was evicted by members that had not heard of its join: by vote, for a successor, or by command. |
-| VCube-PS | It has founded the group a second time, or entered that second group. The oracle judges this. |
+| VCube-PS | A name has had two founders, and another side has at least as many running members as its own. |
 | LoCaMu | Its parent was replaced before the node that admits the new parent had heard of it. |
 | LoCaMu | More than f nodes directly above it were lost at the same time. |
 
@@ -16,6 +16,7 @@ from __future__ import annotations
 import asyncio
 import itertools
 import math
+from collections import deque
 from typing import TYPE_CHECKING, Final
 
 from causalcast import member_name
@@ -52,6 +53,10 @@ class EvictionReasons:
         """The nodes of a tree that have lost all their near ancestors."""
         self._apart: dict[tuple[str, str], tuple[float, float]] = {}
         """For a name and another member's identity, when they were first and last seen apart without a break."""
+        self._outnumbered: dict[str, bool] = {}
+        """By name, whether another side of a cube was at least as large when the member was last seen in its group."""
+        self._sides: deque[list[set[str]]] = deque(maxlen=int(SILENCE_S / LOOK_S))
+        """The sides of a cube at the last looks. Members count a peer that has just died, until they suspect it."""
 
     def entered(self, member: Member, life: Life, members: tuple[str, ...]) -> None:
         """Record that `life` has joined a group of `members`."""
@@ -94,6 +99,10 @@ class EvictionReasons:
             return True
         return any(removed in self._depends_on(identity, known) for removed, known in self._removals)
 
+    def is_outnumbered(self, name: str) -> bool:
+        """Return whether the member `name` of a cube may give way to a second group."""
+        return self._outnumbered.get(name, False)
+
     def is_stranded(self, identity: str) -> bool:
         """Return whether the contact of `identity` was evicted by a member that had not heard of its join."""
         return any(removed in self._depends_on(identity, known)[1:] for removed, known in self._removals)
@@ -108,13 +117,17 @@ class EvictionReasons:
 
     async def watch(self) -> None:
         """Look for reasons until cancelled."""
-        while self._world.plan.system in ("tcb-dynamic", "locamu"):
+        while self._world.plan.system in ("tcb-dynamic", "vcube-ps", "locamu"):
             self.look()
             await asyncio.sleep(LOOK_S)
 
     def look(self) -> None:
         """Record the reasons that hold now. A start and the end of a cut call this too, since a join is quick."""
         world = self._world
+        if world.plan.system == "vcube-ps":
+            if world.oracle.counts["names used twice"]:
+                self._note_sides()
+            return
         views = dict(self._views())
         has_votes = world.plan.system == "tcb-dynamic"
         if has_votes:
@@ -125,6 +138,22 @@ class EvictionReasons:
             for identity in known:
                 if self._is_claimed_at(judge, identity) or (has_votes and self._is_outvoted(identity, judge, known)):
                     self.allow(identity, known)
+
+    def _note_sides(self) -> None:
+        """Divide the running members of a cube by their connections."""
+        runs = {name: member.run for name, member in self._world.members.items()}
+        groups = {name: run.group for name, run in runs.items() if run and run.life and run.group}
+        running = {name: {*map(member_name, group.reachable())} for name, group in groups.items() if not group.evicted}
+        sides: list[set[str]] = []
+        for name, reached in running.items():
+            # Both ends must agree, since a frozen member still lists the peers that it had.
+            linked = {name, *(peer for peer in reached if name in running.get(peer, ()))}
+            sides = [each for each in sides if not each & linked] + [linked.union(*filter(linked.intersection, sides))]
+        self._sides.append(sides)
+        for own in sides:
+            others = (side for earlier in self._sides for side in earlier if not side & own)
+            is_outnumbered = any(len(side) >= len(own) for side in others)
+            self._outnumbered.update(dict.fromkeys(own, is_outnumbered))
 
     def _note_orphans(self) -> None:
         members = self._world.members

@@ -95,8 +95,6 @@ class Life:
     doubtful: int = 0
     maybe_stable: int = 0
     """The messages whose `Stable` event is doubtful."""
-    may_be_in_second_group: bool = False
-    """Whether it began after a founder's name was used again. The manual of VCube-PS lets it be evicted for that."""
 
     def checkpoint(self) -> Committed:
         """Return what a `commit` that is called now makes durable."""
@@ -153,24 +151,16 @@ class Oracle:
         """Return a new life."""
         self._runs[identity] += 1
         self.counts["names used twice"] += self._runs[identity] > 1
-        life = Life(name, identity, may_be_in_second_group=self.counts["names used twice"] > 0)
+        life = Life(name, identity)
         self.gaps.lives[name] = life
         return life
 
-    def is_name_reused(self, life: Life) -> bool:
-        """Return whether another life has had the identity of `life`."""
-        return self._runs[life.identity] > 1
-
-    def is_of_second_group(self, life: Life, error: str) -> bool:
-        """Return whether a second founding of a cube explains the eviction of `life` with `error`."""
-        return self.is_name_reused(life) or (life.may_be_in_second_group and "founded twice" in error)
-
     def judge_given_back(self, life: Life, error: str) -> None:
-        """Fail unless `life`, which its group has never accepted, has got each of its messages back as `Lost`.
+        """Fail unless `life`, which has given way to another group, has got each of its messages back as `Lost`.
 
         For a message that it need not have kept, the count in its `error` must do.
         """
-        self.counts["false founders"] += 1
+        self.counts["members that gave way"] += 1
         own = life.own & ~life.doubtful
         if untold := own & ~sum(1 << self.number_of(each) for each in life.given_back):
             count = re.search(r"any of its (\d+) publications", error.replace(",", ""))

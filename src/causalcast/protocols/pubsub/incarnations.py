@@ -34,6 +34,11 @@ def first_notice(epoch: int) -> int:
     return epoch >> SUFFIX_BITS << NOTICE_BITS
 
 
+def is_notice(number: int) -> bool:
+    """Return whether a change with this `number` was made by a notice, and is not just the beginning of an epoch."""
+    return number % (1 << NOTICE_BITS) > 0
+
+
 def origin_of(column: int, roster: Roster) -> ProcessId:
     """Return the identity of a publisher."""
     if column <= SLOT_MASK:

@@ -4,7 +4,17 @@ For example, c forwards a:5 to d, which is away, and then dies with that copy. W
 whole period. So it asks one subscriber for all that it lacks (`Since`), and then all other members for the rest. Each
 sends what it retains, and says what it has forgotten. That becomes a `Gap` after all trusted members have answered.
 
-A repair costs two messages for each member, and usually one copy of each publication. The thesis has none.
+That costs two messages for each member, and usually one copy of each publication. The thesis has no repair.
+
+The loss of a *last* publication shows in no later one. So the end of a link begins a repair too, but a *narrow* one:
+only in the topics that the link's peer has subscribed to, and only among `PubSubTopic.witnesses`. It widens to all
+members as soon as an answer shows that something is missing. Two rules make sure that it finds every loss:
+
+* A wave is sent again until it is acknowledged, so only a member that was not waited for can lose it. The publisher
+  knows these members from the acknowledgements, and invites them to ask it.
+* If the publisher is gone too, take the smallest subcube in which one subscriber has its publication and another lacks
+  it. One half has it and the other lacks it, so somebody gets it from a neighbour. That member hands it over to the
+  publisher's heir, who sends it to all.
 """
 
 from __future__ import annotations
@@ -39,6 +49,12 @@ class Repair(msgspec.Struct, array_like=True):
     """The publications that were waited for a period ago."""
     periods: int = 0
     """For how long `lost` has waited."""
+    needs_witnesses: bool = False
+    """Whether the topic's witnesses become `due` at the end of the period. By then the subscribers are known."""
+    is_narrow: bool = False
+    """Whether only some members are asked, because nothing is known to be missing."""
+    orphans: list[int] = []
+    """The columns of former or suspected publishers of which an answer has brought a new publication in this period."""
 
     def is_under_way(self, trusted: int) -> bool:
         """Return whether an answer or a gap is still to come."""
@@ -55,6 +71,7 @@ class Repair(msgspec.Struct, array_like=True):
             self.to_skip = sorted(self.lost.values(), key=_size)
             self.lost = {}
         self.has_lapsed &= bool(self.asked or self.due)
+        self.is_narrow &= bool(self.asked or self.due)
         candidates = _among(self.due, trusted & subscribers) or _among(self.due, trusted)
         self.first = next(iter(candidates), None)
         return self._ask(candidates[:1])

@@ -3,24 +3,47 @@
 from __future__ import annotations
 
 import asyncio
+import math
+import struct
 from typing import TYPE_CHECKING, Final, Protocol, cast
 
 from msgspec.structs import replace
 
 from causalcast.runtime.hosts.vcube.sparse_mesh import SparseMesh
+from causalcast.runtime.limits import REASON_LIMIT, REDIAL_MOST_S, UNUSED_S
 from causalcast.runtime.links.mesh import FixedLink, HelloProbe, Mesh
-from causalcast.runtime.transport.frames import CROSSED, EARLY, HEADER, VACANT, LinkError
+from causalcast.runtime.transport.frames import (
+    CROSSED,
+    DISPUTED,
+    EARLY,
+    FOUNDERS,
+    HEADER,
+    HELD,
+    OUTNUMBERED,
+    VACANT,
+    LinkError,
+    PeerClosedError,
+    data_frame,
+)
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Callable, Iterable, Sequence
 
     from causalcast.model import ProcessId
+    from causalcast.protocols.pubsub.founders import Founders
     from causalcast.runtime.transport.connection import Connection
     from causalcast.runtime.transport.frames import Hello
     from causalcast.runtime.transport.identity import Identity
 
 UNDECIDED: Final = -1
 """The epoch of a process without a state, while it asks whether its name was used before."""
+
+VACANT_PROBES: Final = 3
+"""How many names without a holder a member of a large group probes at each review. That makes about five a second."""
+
+_FOUNDER: Final = struct.Struct("!HI")
+"""A slot and a fingerprint in a `FOUNDERS` frame."""
+_FOUNDERS_PER_FRAME: Final = REASON_LIMIT // _FOUNDER.size
 
 
 class EpochHost(Protocol):
@@ -31,8 +54,18 @@ class EpochHost(Protocol):
         """The epoch of this incarnation, or `UNDECIDED`."""
 
     @property
-    def founders(self) -> bytes:
-        """See `Hello.founders`."""
+    def founders(self) -> Founders:
+        """The table of founders. It is the same object until it grows."""
+
+    @property
+    def side(self) -> tuple[int, int]:
+        """See `Hello.side`."""
+
+    def hear_founders(self, peer: ProcessId, news: Iterable[tuple[int, int]]) -> None:
+        """Adopt the founders that `peer` has learnt of since its hello, or raise `LinkError`."""
+
+    def closed_by(self, peer: ProcessId, answer: PeerClosedError) -> None:
+        """Act on the code with which `peer` has ended a connection."""
 
     def greeted(self, hello: Hello, *, is_late: bool) -> None:
         """Let the link follow `hello`, or raise `LinkError`. With `is_late`, a later connection was there already."""
@@ -44,11 +77,19 @@ class EpochHost(Protocol):
 class ReopeningLink(FixedLink):
     """A link to whichever incarnation has the peer's name. Its host judges each hello first."""
 
-    __slots__ = ("_host",)
+    __slots__ = ("_host", "_told", "peer_version", "probed_at", "seen_at")
 
     def __init__(self, me: Identity, peer: ProcessId, host: EpochHost) -> None:
         super().__init__(me, peer)
         self._host = host
+        self.peer_version = 0
+        """The `Hello.version` of the latest connection."""
+        self.seen_at = -math.inf
+        """The loop time at which any process with the peer's name last said hello, or answered one."""
+        self.probed_at = -math.inf
+        """The loop time of the last probe that was made because the name had no holder."""
+        self._told: Founders | None = None
+        """The founders that the peer was told on the present connection."""
 
     def reopen(self, epoch: int, incarnation: int, expects: int) -> None:
         """Drop all frames, and go on with the number that this incarnation `expects`. No connection is open."""
@@ -64,6 +105,36 @@ class ReopeningLink(FixedLink):
         self._unsent.clear()
         self.renumber(expects, bool)
 
+    def keep_only(self, is_owed: Callable[[bytes], bool]) -> None:
+        """Drop the messages that are not owed, and number the rest anew. The link has never had a connection."""
+        bodies = self.unacknowledged_bodies()
+        self._unsent.clear()
+        self.resend_bytes = 0
+        self.next_number = self._first_number
+        self._unverified_below = 0
+        for body in filter(is_owed, bodies):
+            self.push(data_frame(self.next_number, body))
+
+    def output(self, limit: int) -> bytes | memoryview:
+        # Control frames go ahead of data. New founders are not worth a write of their own.
+        if (self._unsent or self._control) and self._told is not self._host.founders:
+            self._tell_founders()
+        return super().output(limit)
+
+    def _tell_founders(self) -> None:
+        if self._told is None or not self.connected or self.peer_version < 7:
+            return
+        entries = [_FOUNDER.pack(*each) for each in self._host.founders.news_since(self._told)]
+        self._told = self._host.founders
+        for start in range(0, len(entries), _FOUNDERS_PER_FRAME):
+            body = b"".join(entries[start : start + _FOUNDERS_PER_FRAME])
+            self.signal(HEADER.pack(len(body), FOUNDERS, 0) + body)
+
+    def _read_founders(self, body: bytes) -> None:
+        if len(body) % _FOUNDER.size:
+            raise LinkError(f"{len(body):,} bytes are no list of founders")
+        self._host.hear_founders(self.peer, _FOUNDER.iter_unpack(body))
+
     def unacknowledged_bodies(self) -> list[bytes]:
         """Return the messages that the peer may lack."""
         return [frame[HEADER.size :] for frame in self._single_frames()]
@@ -71,7 +142,14 @@ class ReopeningLink(FixedLink):
     def with_epochs(self, hello: Hello) -> Hello:
         """Return `hello` with the incarnations at both ends of this link, and those of the founders."""
         host = self._host
-        return replace(hello, epoch=host.epoch, knows_epoch=self.epoch, knows=self.incarnation, founders=host.founders)
+        return replace(
+            hello,
+            epoch=host.epoch,
+            knows_epoch=self.epoch,
+            knows=self.incarnation,
+            founders=host.founders.encode(),
+            side=host.side,
+        )
 
     def answer(self, probe: Hello) -> LinkError:
         self._follow(probe)
@@ -80,6 +158,7 @@ class ReopeningLink(FixedLink):
         return super().answer(probe)
 
     def _hello(self) -> Hello:
+        self._told = self._host.founders
         return self.with_epochs(super()._hello())
 
     def _check(self, hello: Hello) -> None:
@@ -89,6 +168,7 @@ class ReopeningLink(FixedLink):
     def _open(self, hello: Hello) -> None:
         # Release 0.5.0 does not ask for the acknowledgements that it waits for when it closes.
         self.saves_acknowledgements = hello.epoch is not None
+        self.peer_version = hello.version
         super()._open(hello)
 
     def _follow(self, hello: Hello) -> None:
@@ -157,22 +237,58 @@ class ReopeningMesh(Mesh):
     def _witnesses(self) -> Sequence[ProcessId]:
         return list(self._peers) if self._epochs.epoch == UNDECIDED else super()._witnesses()
 
+    def _notice_outdated(self, link: FixedLink | None, error: LinkError) -> None:
+        if link is not None and isinstance(error, PeerClosedError):
+            self.link(link.peer).seen_at = self._loop.time()
+            self._epochs.closed_by(link.peer, error)
+        else:
+            super()._notice_outdated(link, error)
+
     def _note_answer(self, link: FixedLink, answer: LinkError) -> None:
         self._epochs.answered(link.peer, answer)
         super()._note_answer(link, answer)
 
     def _stranger_ended(self, connection: Connection[FixedLink], error: LinkError) -> None:
-        if error.code == EARLY or error.code >= VACANT:
+        if error.code in (EARLY, HELD, OUTNUMBERED, DISPUTED) or error.code >= VACANT:
             self._strangers.pop(connection, None)
         else:
             super()._stranger_ended(connection, error)
 
 
 class SparseReopeningMesh(ReopeningMesh, SparseMesh):
-    """The mesh of a large group."""
+    """The mesh of a large group.
+
+    It does not keep dialling the names that have no holder, since a process that takes one calls all members. It only
+    probes them in turn, to find a process that has started behind a partition.
+    """
+
+    def _is_vacant(self, peer: ProcessId) -> bool:
+        link = self.link(peer)
+        is_spare = not link.incarnation and peer in self.silent and self._loop.time() - link.seen_at > UNUSED_S
+        return is_spare or bool(link.fate)
+
+    def need(self, peer: ProcessId) -> None:
+        if peer not in self._demands and not self._is_vacant(peer):
+            super().need(peer)
 
     def check_on(self, peer: ProcessId) -> None:
-        SparseMesh.check_on(self, peer)
+        # A name that nobody has met counts as silent without a call.
+        if self.links[peer].incarnation:
+            SparseMesh.check_on(self, peer)
+
+    def review(self) -> None:
+        for peer in self.silent:
+            self.need(peer)
+        vacant = [self.link(peer) for peer in self.links if self._is_vacant(peer)]
+        for link in vacant:
+            if link not in self._connections and (demand := self._demands.pop(link.peer, None)) is not None:
+                demand.task.cancel()
+        now = self._loop.time()
+        for link in sorted(vacant, key=lambda link: link.probed_at)[:VACANT_PROBES]:
+            if now - link.probed_at > REDIAL_MOST_S and not self._closed:
+                link.probed_at = now
+                self.probe(link.peer)
+        super().review()
 
     def introduced(self, connection: Connection[FixedLink], hello: Hello) -> FixedLink:
         if hello.epoch == UNDECIDED:

@@ -70,7 +70,8 @@ class SparseMesh(Mesh):
 
     def states(self) -> tuple[LinkState, ...]:
         """Return the state of every link that is connected or should be, in order of name."""
-        return tuple(state for state in super().states() if state.connected or state.peer in self._demands)
+        needed = {*self._demands, *self.silent}
+        return tuple(state for state in super().states() if state.connected or state.peer in needed)
 
     def need(self, peer: ProcessId) -> None:
         """Have a connection to `peer` until a `review` finds no use for it."""

@@ -3,7 +3,7 @@
 A founder's identity is its bare name. If b and c lose their state while they are cut off from a, they found a second
 group, and number their publications from 1 again. A later process can reach both groups without meeting b or c, and
 would pass the publications of one for those of the other. So each member remembers the founders of its group, also
-those that have successors, and each hello carries them. Two members whose tables contradict each other get no link.
+those that have successors. `admission` has the rule that uses these tables.
 """
 
 from __future__ import annotations
@@ -11,13 +11,11 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
-from causalcast.runtime.limits import HELLO_LIMIT
-
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Iterable, Sequence
 
-_TABLE_BYTES: Final = HELLO_LIMIT // 2
-"""The room in a hello. Beyond 512 names the fingerprints get shorter, and only the first 2,048 names have one."""
+_TABLE_BYTES: Final = 2048
+"""Half of a hello. Beyond 512 names the fingerprints get shorter, and only the first 2,048 names have one."""
 _FINGERPRINT_BYTES: Final = 4
 
 
@@ -46,13 +44,34 @@ class Founders:
 
     def encode(self) -> bytes:
         """Return the table as hellos and journals have it."""
+        if not self.known:
+            return b""
         width = _width(len(self.fingerprints))
         return b"".join(each.to_bytes(width) for each in self.fingerprints)
 
     @property
     def known(self) -> int:
         """How many founders the table has."""
-        return sum(map(bool, self.fingerprints))
+        return len(self.fingerprints) - self.fingerprints.count(0)
+
+    def at(self, slot: int) -> int:
+        """Return the fingerprint of the founder at `slot`, or 0."""
+        return self.fingerprints[slot] if slot < len(self.fingerprints) else 0
+
+    def news_since(self, earlier: Founders) -> list[tuple[int, int]]:
+        """Return the slot and the fingerprint of each founder that `earlier` lacks."""
+        pairs = enumerate(zip(self.fingerprints, earlier.fingerprints, strict=True))
+        return [(slot, own) for slot, (own, its) in pairs if own != its]
+
+    @classmethod
+    def from_news(cls, news: Iterable[tuple[int, int]], names: int) -> Founders:
+        """Return the table that has only `news`. Raises `ValueError` for an entry that no such table has."""
+        fingerprints = [0] * min(names, _TABLE_BYTES)
+        for slot, fingerprint in news:
+            if slot >= len(fingerprints) or fingerprint >> 8 * _width(names):
+                raise ValueError(f"{fingerprint} at slot {slot} is no founder among {names} names")
+            fingerprints[slot] = fingerprint
+        return cls(tuple(fingerprints))
 
     def completed_by(self, other: Founders) -> Founders:
         """Return this table, with its unknown slots filled from `other`."""
@@ -63,10 +82,12 @@ class Founders:
         pairs = enumerate(zip(self.fingerprints, other.fingerprints, strict=True))
         return next((slot for slot, (own, its) in pairs if own and its and own != its), None)
 
-    def yields_to(self, other: Founders) -> bool:
-        """Return whether the holder of this table is the one to be evicted in a dispute with `other`.
+    def is_foreign_to(self, other: Founders) -> bool:
+        """Return whether both tables have founders, but none in common."""
+        pairs = zip(self.fingerprints, other.fingerprints, strict=True)
+        return bool(self.known and other.known) and not any(own and own == its for own, its in pairs)
 
-        The second group has fewer founders, since it lacks those that kept their state. Only spare names that start in
-        it can change that. A tie is broken arbitrarily, but alike on both sides.
-        """
-        return (self.known, self.fingerprints) < (other.known, other.fingerprints)
+    @property
+    def rank(self) -> tuple[int, tuple[int, ...]]:
+        """What decides between sides of one size. The one with more founders, which is usually the older, stays."""
+        return self.known, self.fingerprints

@@ -1,0 +1,162 @@
+"""The rule by which two processes of VCube-PS get a link, or one of them gives way. The thesis has none.
+
+A process that starts without a state and reaches nobody who knows its name is a *founder*. It publishes under its bare
+name, from number 1. So after a deploy that has missed one machine, there are two publications called a:1, and two
+groups that must not exchange any. A *side* is a set of running processes that have links among themselves.
+
+**The rule.**
+
+1. Each process keeps a table of `Founders`, whose entries never change. It tells a peer each entry before any later
+   frame, and reads a peer's frames only after it has adopted that peer's entries.
+2. Two processes are in *dispute* if their tables contradict each other, or if each takes the other for ended. They are
+   too if one takes the other for ended, although their groups have no founder in common. They get no link.
+3. Without a dispute, the later epoch has a name, and an incarnation that has ended is out. All others get a link, so
+   that groups which never used the same name merge.
+4. In a dispute, each says how many members it hears now, itself included. The one that is behind takes a *census*: it
+   connects to all members for `CENSUS_ROUNDS`. If it is behind even then, it gives way. The tables break a tie.
+
+**No publications are confused.** Whatever a process knows of a bare name stems from the founder in its table. That
+holds at its start. By rule 1 it holds after each frame, since sender and receiver then have the same entry. Successors
+need no entry, since their identities differ. None of this depends on time or on counting.
+
+**No larger side gives way.** What a process hears is at most its side. After a census it is all of its side that it can
+reach. So it gives way only to a side that is at least as large. Dead members count for nothing, whatever an old journal
+says of them. A member that is cut off from its own side throughout a census counts as a side of its own.
+
+**Disputes end.** Each greeting makes the one behind take a census or give way. A process that starts again has an empty
+table, and enters no side during a census, so it does not prolong the life of the side that it has just left.
+
+For example, one old member meets eleven new ones, each of which hears four neighbours. It is behind by 1 to 5, finds
+nobody in its census, and gives way. The eleven do nothing. A census costs one connection for each member.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from enum import Enum, auto
+from typing import TYPE_CHECKING, Final
+
+if TYPE_CHECKING:
+    from causalcast.model import ProcessId
+    from causalcast.protocols.pubsub.founders import Founders
+
+CENSUS_ROUNDS: Final = 8
+"""The length of a census. Its result holds for as many rounds again, in case the rival does not answer at once."""
+
+
+class Ruling(Enum):
+    """What follows from a greeting, for the process that has got it."""
+
+    LINK = auto()
+    WAIT = auto()
+    """One is new and the other takes a census, so they try again later."""
+    ENDED = auto()
+    """This process has a successor."""
+    PEER_ENDED = auto()
+    BEHIND = auto()
+    """This process takes a census."""
+    AHEAD = auto()
+    """The peer must take a census."""
+    LOST = auto()
+    """This process gives way."""
+    WON = auto()
+
+
+@dataclass(frozen=True, slots=True)
+class Greeting:
+    """What one process says to another before they get a link."""
+
+    sender: ProcessId
+    epoch: int
+    incarnation: int
+    knows_epoch: int
+    knows: int
+    """With `knows_epoch`, the latest incarnation that the sender knows to have the addressee's name, or 0."""
+    founders: Founders
+    hears: int
+    """How many members the sender hears, itself included. It is 0 from release 0.6, which does not say."""
+    census_round: int
+    """See `Admission.census_round`."""
+
+    def knows_twin_of(self, other: Greeting) -> bool:
+        """Return whether the sender knows another process with the name and the epoch of the sender of `other`."""
+        return self.knows_epoch == other.epoch and self.knows not in (0, other.incarnation)
+
+
+@dataclass(slots=True)
+class Admission:
+    """The rule's state at one process. Only `founders` must survive a restart. Each call costs O(names) at most."""
+
+    names: int
+    founders: Founders
+    rival: ProcessId | None = None
+    """During a census, the peer that was last found to be ahead."""
+    census_round: int = 0
+    """The round of the census, from 1, or 0 if there is none."""
+
+    def adopt(self, founders: Founders) -> bool:
+        """Add a peer's `founders` to the table. Returns false, and adds nothing, if they contradict it."""
+        if self.founders.disputed_slot(founders) is not None:
+            return False
+        if (completed := self.founders.completed_by(founders)) != self.founders:
+            self.founders = completed
+        return True
+
+    def judge(self, own: Greeting, theirs: Greeting, *, has_ended: bool) -> Ruling:
+        """Rule on `theirs`, given the greeting that this process would send to that peer now.
+
+        `has_ended` says whether the incarnation in `own.knows` has left or was evicted.
+        """
+        is_out = theirs.knows_epoch > own.epoch
+        is_peer_out = own.knows_epoch > theirs.epoch or (own.knows_epoch == theirs.epoch and has_ended)
+        has_twins = own.knows_twin_of(theirs) or theirs.knows_twin_of(own)
+        if has_twins or own.founders.disputed_slot(theirs.founders) is not None or (is_out and is_peer_out):
+            return self._compare(own, theirs)
+        if is_out or is_peer_out:
+            if own.founders.is_foreign_to(theirs.founders):
+                return self._compare(own, theirs)
+            return Ruling.ENDED if is_out else Ruling.PEER_ENDED
+        if (own.census_round and not theirs.founders.known) or (theirs.census_round and not own.founders.known):
+            return Ruling.WAIT
+        self.note_lead(theirs.sender)
+        return Ruling.LINK
+
+    def _compare(self, own: Greeting, theirs: Greeting) -> Ruling:
+        # Release 0.6 lets the tables decide. So does this process with such a peer, unless it hears most of all names.
+        their_side = theirs.hears or min(own.hears, self.names - own.hears)
+        if (own.hears, own.founders.rank, own.sender) < (their_side, theirs.founders.rank, theirs.sender):
+            return self._fall_behind(theirs.sender)
+        self.note_lead(theirs.sender)
+        return Ruling.WON if theirs.census_round > CENSUS_ROUNDS or not theirs.hears else Ruling.AHEAD
+
+    def judge_refusal(self, stranger: ProcessId, hears: int) -> Ruling:
+        """Rule on the bare word of a `stranger` that this process is out, as a leftover of release 0.6 gives it."""
+        if 2 * hears <= self.names:
+            return self._fall_behind(stranger)
+        self.note_lead(stranger)
+        return Ruling.AHEAD
+
+    def _fall_behind(self, peer: ProcessId) -> Ruling:
+        self.note_rival(peer)
+        return Ruling.LOST if self.census_round > CENSUS_ROUNDS else Ruling.BEHIND
+
+    def note_rival(self, peer: ProcessId) -> None:
+        """Begin a census, unless one is under way, because `peer` is ahead."""
+        self.rival = peer
+        self.census_round = self.census_round or 1
+
+    def note_lead(self, peer: ProcessId) -> None:
+        """End the census if it was taken because of `peer`, which is not ahead any more."""
+        if peer == self.rival:
+            self._end_census()
+
+    def end_round(self) -> None:
+        """Count a round in which the host has called all members, and has greeted the rival."""
+        if self.census_round >= 2 * CENSUS_ROUNDS:
+            self._end_census()
+        elif self.census_round:
+            self.census_round += 1
+
+    def _end_census(self) -> None:
+        self.rival = None
+        self.census_round = 0

@@ -1,0 +1,96 @@
+"""A process of VCube-PS that has no state claims its name, by asking all members what they know of it.
+
+Only first-hand knowledge decides. One member that hears the name's holder makes the process wait. Otherwise one member
+that has found the latest holder silent or ended lets it succeed that holder. A member that has just started, or has no
+connection to the holder, is unsure: it calls the holder, and matters only until somebody knows better. So members that
+enter together do not hold each other up, and a stray process gets no name from members that can reach its holder.
+
+If nobody knows the name, the process is a founder. `admission` deals with the case that this was a mistake.
+"""
+
+from __future__ import annotations
+
+from enum import Enum, auto
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from causalcast.protocols.pubsub.incarnations import SUFFIX_BITS
+
+if TYPE_CHECKING:
+    from causalcast.model import ProcessId
+
+_LATEST_SECOND: Final = 2**32 - 2**24
+"""A clock that is far ahead must leave room for later epochs within 64 bits."""
+
+
+class Testimony(Enum):
+    """What a member says of a name."""
+
+    NOTHING = auto()
+    """It knows of no holder, or cannot be reached."""
+    LATER = auto()
+    """It must be asked again, for example because it has too many callers. That proves nothing about the name."""
+    HELD = auto()
+    UNSURE = auto()
+    VACANT = auto()
+
+
+class ClaimAnswer(NamedTuple):
+    """One member's answer to a claim."""
+
+    testimony: Testimony
+    reason: str = ""
+    second: int = 0
+    """With `UNSURE` and `VACANT`: the second of the holder's epoch."""
+
+
+def testify(*, is_known: bool, is_heard: bool, is_gone: bool, is_founder: bool, knows_founders: bool) -> Testimony:
+    """Return what a member says of a name. The first three facts are about its holder, the others about the member.
+
+    A successor calls no name new, since it may not have heard of all founders, and a needless suffix does no harm.
+    """
+    if is_founder and not is_known:
+        return Testimony.NOTHING
+    if is_gone or (knows_founders and not is_known):
+        return Testimony.VACANT
+    return Testimony.HELD if is_heard else Testimony.UNSURE
+
+
+class Claim:
+    """The answers that a starting process has got."""
+
+    def __init__(self) -> None:
+        self.is_name_used = False
+        self._answers: dict[ProcessId, ClaimAnswer] = {}
+        self._latest_second = 0
+        self._vacant_second = -1
+
+    def answered(self, peer: ProcessId, answer: ClaimAnswer) -> None:
+        """Record the latest answer of `peer`."""
+        self._answers[peer] = answer
+        self.is_name_used |= answer.testimony not in (Testimony.NOTHING, Testimony.LATER)
+        self._latest_second = max(self._latest_second, answer.second)
+        if answer.testimony is Testimony.VACANT:
+            self._vacant_second = max(self._vacant_second, answer.second)
+
+    @property
+    def awaited(self) -> list[ProcessId]:
+        """The members whose answers hold the claim up, and who are to be asked again."""
+        unsure = [peer for peer in self._saying(Testimony.UNSURE) if self._answers[peer].second > self._vacant_second]
+        return self._saying(Testimony.HELD) + self._saying(Testimony.LATER) or unsure
+
+    def _saying(self, testimony: Testimony) -> list[ProcessId]:
+        return [peer for peer, answer in self._answers.items() if answer.testimony is testimony]
+
+    @property
+    def objection(self) -> str:
+        """Why the process cannot have the name now. Empty if it can."""
+        if awaited := self.awaited:
+            return self._answers[awaited[0]].reason or f"{awaited[0]} objects"
+        if self.is_name_used and self._vacant_second < 0:
+            return "its name was used before, and no member answers: check the addresses in peers"
+        return ""
+
+    def new_epoch(self, now: float, suffix: int) -> int:
+        """Return an epoch later than all that the answers name, given the time of day and `SUFFIX_BITS` random bits."""
+        second = max(min(int(now), _LATEST_SECOND), self._latest_second + 1)
+        return second << SUFFIX_BITS | suffix | 1

@@ -1,0 +1,75 @@
+"""The answers of `pubsub.claim` and `pubsub.admission` travel as the code and the reason of a close frame."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from causalcast.protocols.pubsub.admission import Ruling
+from causalcast.protocols.pubsub.claim import ClaimAnswer, Testimony
+from causalcast.protocols.pubsub.incarnations import SUFFIX_BITS
+from causalcast.runtime.transport.frames import (
+    CROSSED,
+    DISPUTED,
+    EARLY,
+    EVICTED,
+    HELD,
+    OUTDATED,
+    OUTNUMBERED,
+    UNSURE,
+    VACANT,
+    LinkError,
+    OutdatedError,
+)
+
+if TYPE_CHECKING:
+    from causalcast.model import ProcessId
+    from causalcast.protocols.pubsub.admission import Greeting
+    from causalcast.runtime.transport.frames import Hello
+
+
+def answer_to_claim(testimony: Testimony, witness: ProcessId, claim: Hello, epoch: int) -> LinkError:
+    """Return what `witness` answers to `claim`. The latest holder that it knows of has `epoch`."""
+    name = claim.sender
+    second = epoch >> SUFFIX_BITS
+    match testimony:
+        case Testimony.VACANT:
+            return LinkError(f"the name {name} was used, and is free", VACANT + second)
+        case Testimony.HELD:
+            reason = f"{witness} still hears another {name}: stop that one, or take a spare name"
+            return LinkError(reason, HELD if claim.version >= 7 else EARLY)
+        case Testimony.UNSURE:
+            reason = f"{witness} does not know yet whether another {name} runs: start it again"
+            return LinkError(reason, UNSURE + second if claim.version >= 7 else EARLY)
+        case _:
+            return LinkError(f"{name} is starting", CROSSED)
+
+
+def read_answer(end: LinkError) -> ClaimAnswer:
+    """Return what the `end` of a claim's connection says."""
+    if end.code >= UNSURE:
+        return ClaimAnswer(Testimony.UNSURE, end.reason, end.code - UNSURE)
+    if end.code >= VACANT:
+        return ClaimAnswer(Testimony.VACANT, end.reason, end.code - VACANT)
+    return ClaimAnswer({HELD: Testimony.HELD, EARLY: Testimony.LATER}.get(end.code, Testimony.NOTHING), end.reason)
+
+
+def refusal_for(ruling: Ruling, own: Greeting, theirs: Greeting, fate: str) -> LinkError:
+    """Return the error that ends a connection after any `ruling` but `LINK`. `fate` is that of the link."""
+    name = own.sender
+    peer = theirs.sender
+    if ruling is Ruling.WAIT:
+        return LinkError("a new member must wait until one of two groups has given way", CROSSED)
+    if ruling is Ruling.ENDED:
+        return OutdatedError(f"{peer} knows another incarnation of {name}", peer)
+    if ruling is Ruling.PEER_ENDED:
+        is_evicted = fate == "evicted" and theirs.epoch == own.knows_epoch
+        return LinkError("it was evicted" if is_evicted else f"{name} knows another incarnation of {peer}", OUTDATED)
+    reason = (
+        f"the group was founded twice or has split, and the smaller side gives way (running members: {own.hears} "
+        f"with {name}, {theirs.hears or 'an unknown number'} with {peer})"
+    )
+    if ruling is Ruling.LOST:
+        return OutdatedError(reason, peer)
+    if ruling is Ruling.WON:
+        return LinkError(reason, EVICTED if theirs.hears else OUTDATED)
+    return LinkError(reason, OUTNUMBERED if ruling is Ruling.AHEAD else DISPUTED)

@@ -1,0 +1,103 @@
+"""Release 0.6.0 of `vcube-ps` repaired by other rules, and let a leftover evict a whole group."""
+
+import asyncio
+import contextlib
+import json
+import signal
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from harness.node import Node
+from harness.ports import free_port
+from harness.processes import ROOT
+from tests.conftest import environment_or_skip
+from tests.runtime.contract.scene import got, until
+from tests.runtime.cubes import play_in
+
+OLD_GROUP = """
+import asyncio, json, pathlib, sys
+sys.path += [sys.argv[2], sys.argv[2] + "/tools"]
+from tests.runtime.cubes import play_in
+
+async def scene(cube):
+    cube.readers["d"].cancel()
+    await cube.start("y")
+    cube.network.divide({"d": 1})
+    await asyncio.sleep(8)
+    await cube.publish("a", range(3))
+    await cube.kill("c", wipe=True)
+    await cube.start("c")
+    await asyncio.sleep(float(sys.argv[3]))
+    await cube.publish("c", [3])
+    for name in list(cube):
+        await cube[name].commit()
+        await cube.kill(name, wipe=False)
+    print(json.dumps(cube.disks, default=str))
+
+play_in(pathlib.Path(sys.argv[1]), scene, "abcd", spare="yz")
+"""
+
+
+@pytest.mark.parametrize("repair_s", [0, 20])
+def test_the_journals_of_a_group_that_was_killed_during_or_after_a_repair(tmp_path, repair_s):
+    old = tmp_path / "old"
+    old.mkdir()
+    line = [sys.executable, "-c", OLD_GROUP, old, ROOT, str(repair_s)]
+    printed = subprocess.run(line, env=environment_or_skip("0.6.0"), check=True, stdout=subprocess.PIPE).stdout
+
+    async def scene(cube):
+        cube.disks = {name: Path(disk) for name, disk in json.loads(printed).items()}
+        await cube.start("abcdy")
+        await until(lambda: sorted(got(cube.events["d"])) == [0, 1, 2, 3])
+        await asyncio.sleep(20)
+        assert not any(group.status().resend_bytes for group in cube.values())
+        await cube.start("z")
+        await cube.publish("z", [4])
+        await until(lambda: all(got(cube.events[name]) == [4] for name in "abcy"))
+        await cube.agree_on_members()
+
+    play_in(tmp_path, scene, "", spare="abcdyz")
+
+
+@pytest.mark.long
+def test_a_leftover_of_0_6_gives_way_to_a_redeployed_group_and_then_enters_it(tmp_path):
+    ports = {name: free_port() for name in "abcde"}
+    printed = {name: [] for name in ports}
+
+    def node(name, release=None):
+        peers = ",".join(f"{peer}=127.0.0.1:{port}" for peer, port in ports.items() if peer != name or not release)
+        folder = tmp_path / ("old" if release else "new")
+        folder.mkdir(exist_ok=True)
+        made = Node(
+            name, ports[name], folder / "trace", ["--stack", "vcube-ps", "--peers", peers], printed[name].append
+        )
+        made.environment = release
+        return made
+
+    async def talk(nodes, topic):
+        for each in nodes:
+            printed[each.name].clear()
+            each.tell(f"sub {topic}")
+        await until(lambda: all(any(line.event == "subscribed" for line in printed[each.name]) for each in nodes))
+        nodes[0].tell(f"pub {topic} {topic}")
+        await until(lambda: all(any(line.payload == topic for line in printed[each.name]) for each in nodes))
+
+    async def main(release):
+        async with contextlib.AsyncExitStack() as exits:
+            leftover, *others = [await exits.enter_async_context(node(name, release)) for name in "cabde"]
+            await talk([leftover, *others], "before")
+            leftover.send_signal(signal.SIGSTOP)
+            for each in others:
+                await each.kill()
+            new = [await exits.enter_async_context(node(name)) for name in "abde"]
+            await talk(new, "apart")
+            leftover.send_signal(signal.SIGCONT)
+            await until(lambda: leftover.status is not None)
+            assert "has given way" in leftover.last_word
+            await leftover.start()
+            await talk([leftover, *new], "after")
+
+    asyncio.run(main(environment_or_skip("0.6.0")))

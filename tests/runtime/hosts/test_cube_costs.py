@@ -1,0 +1,113 @@
+"""On `vcube-ps`, a topic's work goes only to its subscribers, and yet a repair finds every last publication."""
+
+import asyncio
+import string
+
+import pytest
+
+from causalcast.protocols.pubsub import expiry
+from causalcast.protocols.pubsub.messages import Notice, Since
+from causalcast.runtime.hosts.vcube.host import PubSubHost
+from tests.runtime.contract.scene import got, named, until
+from tests.runtime.cubes import play_in
+
+
+def record_calls(monkeypatch, owner, name):
+    """Return a list that gets the arguments of each later call."""
+    calls = []
+    original = getattr(owner, name)
+
+    def recording(*arguments):
+        calls.append(arguments)
+        return original(*arguments)
+
+    monkeypatch.setattr(owner, name, recording)
+    return calls
+
+
+def test_a_replacement_is_repaired_only_in_its_topics_and_among_neighbours(tmp_path, monkeypatch):
+    async def scene(cube):
+        for name in "ad":
+            await cube[name].topic("other").subscribe()
+        await cube.publish("a", [0])
+        calls = record_calls(monkeypatch, PubSubHost, "send")
+        await cube.kill("h", wipe=True)
+        await cube.start("h")
+        await asyncio.sleep(20)
+        questions = [(peers, each) for host, peers, each in calls if host.name == "a" and type(each) is Since]
+        asked = {(each.topic, peer) for peers, each in questions for peer in peers}
+        assert asked == {(topic, neighbour) for topic in ("", "t") for neighbour in "bce"}
+
+    play_in(tmp_path, scene, "abcdefgh")
+
+
+def test_a_spare_name_is_owed_only_plain_broadcasts_and_its_start_repeats_no_subscription(tmp_path, monkeypatch):
+    async def scene(cube):
+        await cube["a"].topic("other").subscribe()
+        await cube.publish("a", range(5))
+        await cube["a"].broadcast(b"9")
+        await asyncio.sleep(5)
+        await cube.kill("a", wipe=False)
+        await cube.start("a")
+        await asyncio.sleep(5)
+        assert sum(link.unacknowledged for group in cube.values() for link in group.links() if link.peer == "z") == 1
+        calls = record_calls(monkeypatch, PubSubHost, "send")
+        await cube.start("z")
+        await asyncio.sleep(15)
+        await cube.publish("a", [5])
+        assert got(cube.events["z"])[0] == 9
+        assert got(cube.events["z"])[-1] == 5
+        assert {each.topic for _, _, each in calls if type(each) is Notice} == {"t"}
+
+    play_in(tmp_path, scene, "abcd", spare="z")
+
+
+def test_spare_names_are_dialled_in_turn_and_a_far_one_is_found_at_once(tmp_path, monkeypatch):
+    async def scene(cube):
+        await asyncio.sleep(5)
+        dials = record_calls(monkeypatch, cube.network, "connect")
+        await asyncio.sleep(10)
+        assert 0 < len(dials) / len(cube) / 10 < 6
+        starting = asyncio.create_task(cube.start("z"))
+        await until(lambda: "z" in cube["0"].reachable(), 4)
+        await starting
+
+    play_in(tmp_path, scene, "01", spare=string.digits[2:] + string.ascii_lowercase)
+
+
+def test_the_end_of_a_period_passes_idle_topics_by(tmp_path, monkeypatch):
+    async def scene(cube):
+        await cube["a"].topic("idle").subscribe()
+        await cube.publish("a", [0])
+        calls = record_calls(monkeypatch, expiry, "age")
+        await asyncio.sleep(10)
+        assert {topic.name for topic, *_ in calls} == {"t"}
+
+    play_in(tmp_path, scene, "ab")
+
+
+@pytest.mark.parametrize("publisher_then", ["stays", "unsubscribes", "is replaced"])
+@pytest.mark.parametrize("is_forwarder_known", [False, True])
+def test_a_last_publication_that_has_died_with_its_forwarder_arrives(tmp_path, is_forwarder_known, publisher_then):
+    async def scene(cube):
+        for name in "abd" + "c" * is_forwarder_known:
+            await cube[name].topic("u").subscribe()
+        await cube.kill("d", wipe=False)
+        await asyncio.sleep(8)
+        await cube["c"].topic("u").subscribe()
+        await cube["a"].topic("u").publish(b"1")
+        await asyncio.sleep(1)
+        if publisher_then == "unsubscribes":
+            for name in "ab":
+                await cube[name].topic("u").unsubscribe()
+            await asyncio.sleep(1)
+        replaced = "ac" if publisher_then == "is replaced" else "c"
+        for name in replaced:
+            await cube.kill(name, wipe=True)
+        await cube.start(replaced)
+        await cube.start("d")
+        await asyncio.sleep(30)
+        assert (got(cube.events["d"]), named(cube.events["d"], "missed")) == ([1], [])
+
+    # A topic that was left is retained only while some name is suspected.
+    play_in(tmp_path, scene, "abcd", spare="z")
