@@ -3,11 +3,10 @@
 import itertools
 import random
 from asyncio import gather, sleep
-from time import monotonic
 
 import pytest
 
-from causalcast import LastHolderError
+from causalcast import GroupClosedError, LastHolderError
 from tests.runtime.hosts.overlay.counters import counting, total
 from tests.runtime.hosts.overlay.fleet import play
 
@@ -114,6 +113,19 @@ def test_the_survivor_of_a_crash_leaves_freely_if_it_has_only_listened(stack):
     play(story, stack)
 
 
+def test_a_close_ends_a_leave_that_waits():
+    async def story(fleet):
+        _, a = await fleet.begin("a")
+        silence(fleet, [a])
+        leaving = a.do(a.group.leave(60))
+        await sleep(2)
+        await a.do(a.group.close())
+        with pytest.raises(GroupClosedError):
+            await leaving
+
+    play(story, "pc")
+
+
 @both
 def test_a_close_does_not_wait_for_calls_to_dead_addresses(stack):
     async def story(fleet):
@@ -121,9 +133,9 @@ def test_a_close_does_not_wait_for_calls_to_dead_addresses(stack):
         fleet.network.dial_only.add(dead.host)
         fleet.kill(dead)
         await sleep(2)
-        began = monotonic()
+        began = fleet.network.loop.time()
         for peer in others:
             await peer.do(peer.group.close())
-        assert monotonic() - began < 2  # virtual time
+        assert fleet.network.loop.time() - began < 2  # virtual time
 
     play(story, stack)

@@ -85,7 +85,7 @@ class LeaveHandover:
         self._is_taken_over = False
 
     async def wait(self, unconfirmed: Sized, seconds: float) -> None:
-        """Return once this member may leave. The caller cancels that after `seconds`.
+        """Return once this member may leave, or is being closed. The caller cancels that after `seconds`.
 
         `unconfirmed` are the own messages that no other member is known to have.
         """
@@ -95,7 +95,7 @@ class LeaveHandover:
             while unconfirmed and not await self._host.until(lambda: not unconfirmed, CONFIRM_SOON_S):
                 await self._is_last(seconds)  # its calls find a neighbour, or show that nobody is left to confirm
             self._renew_question()
-            while not (self._is_answered() or await self._is_last(seconds)):
+            while not (self._is_closing or self._is_answered() or await self._is_last(seconds)):
                 self._ask()
                 await self._host.until(self._is_answered, CONFIRM_SOON_S)
 
