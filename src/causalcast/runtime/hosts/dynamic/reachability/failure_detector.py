@@ -2,7 +2,7 @@
 
 Silence alone evicts nobody unless `evict_after` is set. Otherwise this member only votes, and the protocol evicts a
 member once a majority has voted against it. So the smaller side of a partition cannot evict the larger one. A member
-that a relay or the collector hears is not silent.
+that a relay or the collector hears is not silent. While a partition heals, `reprieves` holds the votes back.
 """
 
 from __future__ import annotations
@@ -11,6 +11,7 @@ import asyncio
 import logging
 from typing import TYPE_CHECKING
 
+from causalcast.runtime.hosts.dynamic.reachability.reprieves import Reprieves
 from causalcast.runtime.journal.inputs import Suspected, Voted, Withdrawn
 from causalcast.runtime.limits import CALM_S, DETECTIONS, HEARTBEAT_S, SILENCE_S
 from causalcast.runtime.transport.identity import is_expected_back, member_name
@@ -57,6 +58,9 @@ class FailureDetector:
         self._looked = 0.0
         self._ticking: asyncio.TimerHandle | None = None
         self._patience = min(SILENCE_S, host.settings.grace_period or SILENCE_S)
+        self._reprieves = Reprieves(self._patience)
+        self._voted: frozenset[ProcessId] = frozenset()
+        """The own vote as this detector has left it. The protocol may withdraw it meanwhile."""
         self._step = min(self._patience / 2, host.settings.evict_after or SILENCE_S) / DETECTIONS
         self._pause = self._step
         """The time from the last look to the next. It is longer than `_step` only while the group is calm."""
@@ -76,6 +80,25 @@ class FailureDetector:
         if self._pause > self._step and self._ticking is not None and not self._ticking.cancelled():
             self._ticking.cancel()
             self._ticking = asyncio.get_running_loop().call_later(self._step, self._look)
+
+    def connected(self, name: ProcessId) -> None:
+        """Suspend the votes if `name` or its predecessor was silent, before its link brings the other side's news."""
+        if self._host.is_member and member_name(name) in map(member_name, self.silent):
+            self._returned(name)
+            self._vote()
+
+    @property
+    def postpones_a_vote(self) -> bool:
+        """Whether only a reprieve keeps this member from voting against somebody."""
+        return any(name in self._reprieves and self._wants_evicted(name) for name in self.silent)
+
+    def _returned(self, peer: ProcessId) -> None:
+        now = asyncio.get_running_loop().time()
+        for name in self.silent:
+            if self._wants_evicted(name):
+                self._reprieves.postpone(name, member_name(peer), now)
+            else:
+                self._reprieves.grant(name, now)
 
     def share_look(self) -> None:
         """Look now if a calm pause would end within `HEARTBEAT_S`, for a caller that wakes so often."""
@@ -124,6 +147,9 @@ class FailureDetector:
         host = self._host
         before = self.silent
         self.silent = {name: self._silence[name] for name in present if self._silence[name] > self._patience}
+        for name in before.keys() - self.silent.keys():
+            if name in present:  # it may be back through a relay, without a connection
+                self._returned(name)
         unstarted = {name for name in self.silent if not self._has_started(name)}
         for name in sorted(unstarted.difference(before)):
             host.log(logging.INFO, f"waits for {name}, which has not started yet")
@@ -156,12 +182,22 @@ class FailureDetector:
             if is_namesake and prevails:
                 host.log(logging.WARNING, f"{name} has the same name: it is evicted")
                 host.perform(Suspected(name))
+        self._vote()
+
+    def _vote(self) -> None:
+        """Vote against the silent members that are due, and have no reprieve."""
+        host = self._host
+        now = asyncio.get_running_loop().time()
         voted = host.protocol.own_vote
-        wanted = {name for name in self.silent if self._wants_evicted(name)}
+        for name in self._voted - voted:  # the protocol has seen a sign of life, see `Votes.withdraw`
+            self._reprieves.grant(name, now)
+        self._reprieves.expire(self.silent, now)
+        wanted = {name for name in self.silent if name not in self._reprieves and self._wants_evicted(name)}
         if wanted != voted:
             for name in sorted(wanted.difference(voted)):
                 host.log(logging.WARNING, f"votes to evict {name}; without a majority, `causalcast evict` decides")
             host.perform(Voted(sorted(wanted)))
+        self._voted = host.protocol.own_vote
 
     def _wants_evicted(self, name: ProcessId) -> bool:
         """Return whether this member votes against the silent member `name`."""
