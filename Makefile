@@ -8,7 +8,7 @@ ifndef PARALLEL
 .NOTPARALLEL:
 endif
 TOGETHER := --no-print-directory --jobs=4 PARALLEL=1
-.PHONY: help compile test-pure demo demo-gossip demo-pubsub demo-store conformance chaos simulate simulate-planted simulate-mutants simulate-unreached fuzz test test-full test-selection test-all test-thorough test-quick test-beside test-outside test-oldest test-newest test-spark pins lint bench bench-audit docs dist java browser clean
+.PHONY: help compile test-pure demo demo-gossip demo-pubsub demo-store conformance chaos fleets simulate simulate-planted simulate-mutants simulate-unreached fuzz test test-full test-selection test-all test-thorough test-quick test-beside test-outside test-oldest test-newest test-spark pins lint bench bench-audit docs dist java browser clean
 
 VENV := .venv
 BIN := $(VENV)/bin
@@ -44,6 +44,9 @@ SECONDS := 600
 simulate: $(VENV)/.has-dev $(VENV)/.has-redis compile ## The five systems, and then whole sites, on fresh seeds under faults, on all cores, for SECONDS=600 in all
 	@$(BIN)/python -m chaos.groups --seconds $$(( ($(SECONDS) + 1) / 2 )); failed=$$?; \
 		$(BIN)/python -m chaos.sites --seconds $$(( ($(SECONDS) + 1) / 2 )) && exit $$failed
+
+fleets: $(VENV)/.has-dev ## A fleet's ordinary days on the five systems, with 24 members; SIZE=large has 100 to 500
+	@$(BIN)/python -m chaos.fleets $(if $(SIZE),--size $(SIZE))
 
 simulate-planted: $(VENV)/.has-dev $(VENV)/.has-redis compile ## Plant faults in a copy of the product, and see that the simulator finds each
 	@$(BIN)/python -m chaos.sites.planted

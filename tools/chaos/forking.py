@@ -41,7 +41,7 @@ def fix_hash_seed(module: str) -> None:
 
 
 def run_forked(
-    plans: Iterable[P], how: Callable[[P], R], workers: int, crashed: Callable[[P, str], R]
+    plans: Iterable[P], how: Callable[[P], R], workers: int, crashed: Callable[[P, str], R], cpu_s: float = CPU_S
 ) -> Generator[R, None, None]:
     """Run plans in child processes, `workers` at a time, and yield their results as they come.
 
@@ -58,26 +58,26 @@ def run_forked(
         while True:
             while len(running) < workers and (plan := next(waiting, None)) is not None:
                 receiver, sender = context.Pipe(duplex=False)
-                child = context.Process(target=_run_in_child, args=(how, plan, sender))
+                child = context.Process(target=_run_in_child, args=(how, plan, sender, cpu_s))
                 child.start()
                 sender.close()
                 running[receiver] = plan, child
             if not running:
                 return
             for ready in wait(list(running)):
-                yield _collect(ready, *running.pop(ready), crashed)
+                yield _collect(ready, *running.pop(ready), crashed, cpu_s)
     finally:
         for _, child in running.values():
             child.terminate()
             child.join()
 
 
-def _run_in_child(how: Callable[[P], object], plan: P, sender: Connection) -> None:
+def _run_in_child(how: Callable[[P], object], plan: P, sender: Connection, cpu_s: float) -> None:
     os.setpgid(0, 0)  # see `_collect`
     gc.set_threshold(GC_THRESHOLD)
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))  # so that the temporary files go
     signal.signal(signal.SIGVTALRM, _abort)
-    signal.setitimer(signal.ITIMER_VIRTUAL, CPU_S)
+    signal.setitimer(signal.ITIMER_VIRTUAL, cpu_s)
     sender.send(how(plan))
 
 
@@ -86,14 +86,14 @@ def _abort(*_: object) -> NoReturn:
     os._exit(1)
 
 
-def _collect(receiver: Any, plan: P, child: Any, crashed: Callable[[P, str], R]) -> R:
+def _collect(receiver: Any, plan: P, child: Any, crashed: Callable[[P, str], R], cpu_s: float) -> R:
     try:
         result: R = receiver.recv()
     except EOFError:
         # A Redis of the run would live on, and keep the pipes of whoever reads this program's output open.
         with contextlib.suppress(ProcessLookupError):
             os.killpg(child.pid, signal.SIGKILL)
-        result = crashed(plan, f"the run has crashed, or has taken {CPU_S} s of CPU; see the standard error")
+        result = crashed(plan, f"the run has crashed, or has taken {cpu_s} s of CPU; see the standard error")
     receiver.close()
     child.join()
     return result

@@ -73,8 +73,7 @@ def _report(result: Result, name: str) -> None:
         FOLDER.mkdir(parents=True, exist_ok=True)
         file = FOLDER / f"group-{name}.json"
         file.write_bytes(msgspec.json.format(msgspec.json.encode(plan), indent=1) + b"\n")
-        entries = sorted(result.timeline + result.log, key=lambda entry: entry[0])
-        file.with_suffix(".log").write_text("".join(f"{at:9.3f} {text}\n" for at, text in entries))
+        result.write_log(file.with_suffix(".log"))
         for kind, text in result.failures.items():
             print(f"  {kind}: {text}")
         print(f"  log: {file.with_suffix('.log')}; again: python -m chaos.groups {file}", flush=True)

@@ -8,7 +8,7 @@ import tempfile
 import time
 import traceback
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, NamedTuple, cast
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar, cast
 
 from msgspec.structs import replace
 
@@ -28,10 +28,12 @@ from chaos.sites.probes import HITS
 from harness.limits import set_limits_by_path
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Generator, Iterable, Iterator
+    from collections.abc import Callable, Coroutine, Generator, Iterable, Iterator
 
     from causalcast import Group
     from causalcast.testing.loop import VirtualLoop
+
+W = TypeVar("W", bound=World)
 
 TIME_OF_DAY: Final = 1_800_000_000
 HEALING_S: Final = 150.0
@@ -65,6 +67,11 @@ class Result(NamedTuple):
         """The kinds of its failures."""
         return set(self.failures)
 
+    def write_log(self, file: Path) -> None:
+        """Write the timeline and the members' log into `file`, in order of time."""
+        entries = sorted(self.timeline + self.log, key=lambda entry: entry[0])
+        file.write_text("".join(f"{at:9.3f} {text}\n" for at, text in entries))
+
 
 class _Log(logging.Handler):
     def __init__(self, now: Callable[[], float]) -> None:
@@ -78,7 +85,6 @@ class _Log(logging.Handler):
 
 def simulate(plan: Plan) -> Result:
     """Run a plan. This changes the limits of this process for good."""
-    began = time.process_time()
     set_limits_by_path(FIXED_LIMITS | plan.limits)
     if plan.kept_messages:
         object.__setattr__(DEFAULT_RETENTION, "messages", plan.kept_messages)
@@ -86,6 +92,17 @@ def simulate(plan: Plan) -> Result:
         # So that an overlay's writers are archived within a run, and its gaps and journals have many origins.
         object.__setattr__(DEFAULT_RETENTION, "forget_after", 1)
         set_limits_by_path({"protocols.dissemination.archiving_ledger.MANY_ORIGINS": 1})
+    return run_world(plan, World, _play, 10 * (plan.seconds + FORGETTING_S))
+
+
+def run_world(
+    plan: Plan,
+    kind: Callable[[Plan, VirtualLoop, Oracle, Path], W],
+    play: Callable[[W], Coroutine[Any, Any, None]],
+    seconds: float,
+) -> Result:
+    """Make a `kind` of world, and `play` in it for at most so many virtual `seconds`. Exceptions fail the run."""
+    began = time.process_time()
     with tempfile.TemporaryDirectory() as folder, Cluster(plan.seed, time_of_day=TIME_OF_DAY) as cluster:
         loop = cast("VirtualLoop", cluster.network.loop)
         oracle = Oracle(plan, loop.time)
@@ -96,7 +113,7 @@ def simulate(plan: Plan) -> Result:
         logger.propagate = False
         loop.set_exception_handler(lambda _, context: _uncaught(loop, oracle, context))
         try:
-            cluster.run(_play(World(plan, loop, oracle, Path(folder))), timeout=10 * (plan.seconds + FORGETTING_S))
+            cluster.run(play(kind(plan, loop, oracle, Path(folder))), timeout=seconds)
         except Exception as error:
             oracle.fail("exception", "".join(traceback.format_exception(error, limit=-6)))
         counts = {**oracle.counts, **HITS, "seconds": round(loop.time())}
@@ -181,13 +198,13 @@ def _is_left_to_a_vote(world: World, group: Group, identity: str) -> bool:
 async def _judge_recovery(world: World, workload: Workload) -> None:
     """Check each promise in turn. A step that fails ends the run, since the later ones would only repeat it."""
     oracle = world.oracle
-    if await _comes_true(world, "never in", lambda: checks.not_all_in(world), HEALING_S):
-        await _comes_true(world, "lost", lambda: oracle.lost(world.lives), HEALING_S)
+    if await comes_true(world, "never in", lambda: checks.not_all_in(world), HEALING_S):
+        await comes_true(world, "lost", lambda: oracle.lost(world.lives), HEALING_S)
         is_one_group = await _is_one_group(world, workload)
-        if is_one_group and await _comes_true(world, "status", lambda: checks.untrue_at_rest(world), FORGETTING_S):
-            await _comes_true(world, "memory", checks.MemoryCheck(world), FORGETTING_S)
+        if is_one_group and await comes_true(world, "status", lambda: checks.untrue_at_rest(world), FORGETTING_S):
+            await comes_true(world, "memory", checks.MemoryCheck(world), FORGETTING_S)
             if world.plan.system == "tcb-dynamic":
-                await _comes_true(world, "stable", lambda: tags.never_stable(oracle, world.lives), HEALING_S)
+                await comes_true(world, "stable", lambda: tags.never_stable(oracle, world.lives), HEALING_S)
             if world.plan.waits:
                 await _judge_waits(world, workload)
             oracle.counts["recoveries judged"] += 1
@@ -228,12 +245,12 @@ async def _is_one_group(world: World, workload: Workload) -> bool:
 
     # A member without a journal may have to learn of its eviction first, and parts of an overlay to find each other.
     await asyncio.sleep(OPERATOR_S * (2 if world.plan.system in OVERLAYS else 1 / 3))
-    return await _comes_true(world, "split", unsubscribed, HEALING_S) and await _comes_true(
+    return await comes_true(world, "split", unsubscribed, HEALING_S) and await comes_true(
         world, "split", unreached, HEALING_S
     )
 
 
-async def _comes_true(world: World, kind: str, check: Callable[[], str], seconds: float) -> bool:
+async def comes_true(world: World, kind: str, check: Callable[[], str], seconds: float) -> bool:
     """Wait until `check` finds nothing wrong, and return whether it does within `seconds`. Otherwise `kind` fails."""
     began = world.loop.time()
     while wrong := check():

@@ -1,0 +1,104 @@
+"""Play a fleet's ordinary days on the five systems, and check them strictly.
+
+The status is 1 if a day fails. The log of each failure is kept in build/fleets.
+"""
+
+from __future__ import annotations
+
+import argparse
+import os
+import shlex
+import signal
+import sys
+from collections import Counter
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+from chaos.fleets.days import DAYS
+from chaos.fleets.growth import COSTS
+from chaos.fleets.run import KNOWN_FAULTS, LARGE_SIZES, SIZE, Trial, play_each
+from chaos.forking import fix_hash_seed
+
+if TYPE_CHECKING:
+    from chaos.groups.run import Result
+
+FOLDER: Final = Path("build/fleets")
+SMALLEST_SIZE: Final = 12
+"""A third of the fleet must still have the seeds and a joiner."""
+
+
+def _size(text: str) -> int | None:
+    if text == "large":
+        return None
+    if not text.isdecimal() or int(text) < SMALLEST_SIZE:
+        raise argparse.ArgumentTypeError(f"{text!r} is neither 'large' nor a number from {SMALLEST_SIZE} on")
+    return int(text)
+
+
+def _parser() -> argparse.ArgumentParser:
+    parser = argparse.ArgumentParser(prog="python -m chaos.fleets", description=__doc__)
+    add = parser.add_argument
+    add("--size", type=_size, default=SIZE, help="the number of members, or 'large' for 100 to 500 by system")
+    add("--stack", action="append", choices=LARGE_SIZES, help="only this stack; repeatable")
+    add("--day", action="append", choices=DAYS, help="only this day; repeatable")
+    add("--seed", action="append", type=int, help="draws the delays and the senders; 1 by default; repeatable")
+    add("--workers", type=int, default=os.cpu_count(), help="days at a time")
+    return parser
+
+
+def _verdict(trial: Trial, result: Result) -> str:
+    known = KNOWN_FAULTS.get((trial.stack, trial.day))
+    if known is not None and not result.failures:
+        result.failures["mark"] = "the known fault does not show: remove it from KNOWN_FAULTS"
+    if not result.failures:
+        return "ok"
+    return "known" if known in result.failures else "FAILED"
+
+
+def _report(trial: Trial, result: Result, verdict: str) -> None:
+    counts = Counter(result.counts)
+    print(
+        f"{verdict:6} {trial.stack}, {trial.day}: {trial.size} members, {counts['starts']:,} starts within "
+        f"{counts['slowest start in ms'] / 1000:.1f} s, {counts['deliveries']:,} deliveries, {counts['seconds']:,} s, "
+        f"{result.cpu_s:.1f} s of CPU"
+    )
+    for cost in COSTS:
+        if control := counts[f"{cost} in the control"]:
+            print(f"         {cost:23}{counts[cost]:12,}, or {counts[cost] / control:.1f} times the control")
+    for kind, text in result.failures.items():
+        print(f"         {kind}: {text}")
+    if result.failures:
+        FOLDER.mkdir(parents=True, exist_ok=True)
+        file = FOLDER / f"{'-'.join(map(str, trial))}.log"
+        result.write_log(file)
+        again = shlex.join(f"--{name}={value}" for name, value in trial._asdict().items())
+        print(f"         log: {file}; again: python -m chaos.fleets {again}")
+    sys.stdout.flush()
+
+
+def main() -> int:
+    """Run the command, and return its exit status."""
+    parser = _parser()
+    options = parser.parse_args()
+    fix_hash_seed("chaos.fleets")
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))  # so that the days under way end too
+    asked = (
+        Trial(stack, day, options.size or LARGE_SIZES[stack], seed)
+        for stack in options.stack or LARGE_SIZES
+        for day in options.day or DAYS
+        for seed in options.seed or [1]
+    )
+    trials = [trial for trial in asked if trial.system in DAYS[trial.day].systems]
+    if not trials:
+        parser.error("none of these days applies to one of these stacks")
+    verdicts = Counter[str]()
+    for trial, result in play_each(trials, options.workers):
+        verdict = _verdict(trial, result)
+        verdicts[verdict] += 1
+        _report(trial, result, verdict)
+    print(f"of {len(trials)} days, {verdicts['FAILED']} have failed, and {verdicts['known']} show a known fault")
+    return int(bool(verdicts["FAILED"]))
+
+
+if __name__ == "__main__":
+    sys.exit(main())

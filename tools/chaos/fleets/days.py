@@ -1,0 +1,324 @@
+"""The days of a fleet. Each begins without members, and is followed by the strict check of `Fleet.judge`."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
+
+from causalcast.runtime.limits import GRACE_S
+from chaos.fleets.meter import counting_lines, measuring
+from chaos.fleets.world import HUB, ROOM_SIZE, ROOT, SEEDS
+from chaos.groups.members import links_between
+from chaos.groups.plan import OVERLAYS, SYSTEMS, parent
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable, Iterator
+
+    from causalcast import Group
+    from chaos.fleets.fleet import Fleet
+
+STEPS: Final = 24
+"""A rolling deploy has about so many steps. A fleet with more members restarts several in each."""
+OUTAGE_S: Final = GRACE_S + 15
+NOTICED_S: Final = 15.0
+"""How long it takes until a lost machine is noticed and replaced."""
+QUIET_TOPICS: Final = 2_000
+DAYS_OF_A_YEAR: Final = 365
+MOST_PAST_WRITERS: Final = 100_000
+MEASURED_MESSAGES: Final = 50
+MEASURED_ROOMS: Final = 4
+"""How many small topics a member of VCube-PS has when costs are measured."""
+AFTERMATH_S: Final = 8.0
+"""For so long after a start, the fleet's work counts as the cost of that start."""
+CALM_S: Final = 45.0
+"""The pause before a measurement, in which the links of the last operation close."""
+SHUFFLING_S: Final = 200.0
+"""How long a new overlay takes to spread its links evenly, and to close those of its start."""
+
+
+class Day(NamedTuple):
+    """A story, and the fleets that live through it."""
+
+    play: Callable[[Fleet], Awaitable[None]]
+    has_journals: bool = False
+    has_state: bool = False
+    """Whether an overlay has a state and `merge`. With journals it always has."""
+    systems: tuple[str, ...] = SYSTEMS
+
+
+# ---------------------------------------------------------------------- days
+
+
+async def start_at_once(fleet: Fleet) -> None:
+    """All members start at the same moment."""
+    if fleet.system == "vcube-ps":
+        fleet.world.deal_rooms(fleet.names, 1)
+    await fleet.start(fleet.names)
+    await fleet.wait(3)
+
+
+async def start_one_by_one(fleet: Fleet) -> None:
+    """Each member starts when the one before it is in. The seeds start together, since they wait for each other."""
+    if fleet.system == "vcube-ps":
+        fleet.world.deal_rooms(fleet.names, 1)
+    together = SEEDS if fleet.system in ("tcb-dynamic", *OVERLAYS) else 1
+    await fleet.start(fleet.names[:together])
+    for name in fleet.names[together:]:
+        await fleet.start([name])
+    await fleet.wait(3)
+
+
+async def deploy(fleet: Fleet) -> None:
+    """Every member is closed, and started again at a new address. Each step waits until the one before it is in."""
+    await start_at_once(fleet)
+    for names in _steps(fleet.names):
+        await fleet.stop(names)
+        for name in names:
+            fleet.world.members[name].move()
+        await fleet.start(names)
+        fleet.send(names[0])
+        await fleet.wait(0.5)
+
+
+def _steps(names: list[str]) -> Iterator[list[str]]:
+    """Yield the steps of a deploy. No step has two seeds, or a node and its parent."""
+    count = min(STEPS, len(names))
+    yield from ([name] for name in names[:SEEDS])
+    yield from filter(None, (names[SEEDS + step :: count] for step in range(count)))
+
+
+async def replace_a_third(fleet: Fleet) -> None:
+    """A zone is lost with its disks. New machines take its names within five seconds of each other."""
+    await start_at_once(fleet)
+    await fleet.switch_off(fleet.zone, for_good=True)
+    await fleet.wait(NOTICED_S)
+    await fleet.start(fleet.zone, over_s=5)
+    await fleet.wait(3)
+
+
+async def scale_out_and_in(fleet: Fleet) -> None:
+    """Two thirds of the fleet run. The last third joins at once, and later leaves at once."""
+    base = math.ceil(len(fleet.names) * 2 / 3)
+    further = fleet.names[base:]
+    await fleet.start(fleet.names[:base])
+    await fleet.wait(10)
+    await fleet.start(further)
+    await fleet.wait(5)
+    for name in further:
+        fleet.send(name)
+    await fleet.remove(further)
+    await fleet.wait(3)
+
+
+async def cut_a_zone_off(fleet: Fleet) -> None:
+    """A zone is cut off for longer than the grace period, and returns. Both sides send meanwhile.
+
+    Without journals, the majority of TCB evicts the zone, as it should. Such a zone sends nothing, and restarts once.
+    """
+    await start_at_once(fleet)
+    if fleet.system == "tcb-dynamic" and not fleet.world.journaled:
+        fleet.world.may_be_evicted.update(fleet.zone)
+        await fleet.mute(fleet.zone)
+    fleet.cut_off(fleet.zone)
+    await fleet.wait(OUTAGE_S)
+    fleet.cut_off([])
+    await fleet.wait(10)
+
+
+async def restart_with_journals(fleet: Fleet) -> None:
+    """All members are closed and started together, while one machine is switched off. Then that one returns."""
+    await start_at_once(fleet)
+    *others, away = fleet.names
+    await fleet.switch_off([away], for_good=False)
+    await fleet.wait(NOTICED_S)
+    await fleet.stop(others)
+    await fleet.start(others)
+    await fleet.wait(5)
+    await fleet.start([away])
+    await fleet.wait(3)
+
+
+async def restart_without_journals(fleet: Fleet) -> None:
+    """One machine is cut off and runs on, while all others are closed and begin a new group. Then the network heals.
+
+    That one member belongs to a group that has ended. It may be evicted or get gaps, and the operator restarts it in
+    the end. It must do no harm to the others.
+    """
+    await start_at_once(fleet)
+    *others, leftover = fleet.names
+    fleet.world.may_be_evicted.add(leftover)
+    fleet.world.may_miss.add(leftover)
+    await fleet.mute([leftover])
+    fleet.cut_off([leftover])
+    await fleet.wait(NOTICED_S)
+    await fleet.stop(others)
+    await fleet.start(others)
+    await fleet.wait(10)
+    fleet.cut_off([])
+    await fleet.wait(30)
+    await fleet.stop([leftover])
+    await fleet.start([leftover])
+
+
+# ---------------------------------------------------------------------- shapes
+
+
+async def spare_names(fleet: Fleet) -> None:
+    """A third of the listed names never start. One more of the spare names starts late."""
+    *running, late = fleet.names[: len(fleet.names) * 2 // 3]
+    await fleet.start(running)
+    await fleet.wait(20)
+    await fleet.start([late])
+    await fleet.wait(5)
+
+
+async def quiet_topics(fleet: Fleet) -> None:
+    """A few members subscribe to thousands of topics in which nothing is published."""
+
+    async def measure(operation: str) -> None:
+        await fleet.wait(CALM_S)
+        with measuring(fleet.world, operation), counting_lines(fleet.world, operation):
+            await _send_measured_messages(fleet)
+
+    async def subscribe(group: Group) -> None:
+        await asyncio.gather(*(group.topic(f"quiet-{number}").subscribe() for number in range(QUIET_TOPICS)))
+
+    fleet.has_load = False
+    await fleet.start(fleet.names)
+    await measure("messages")
+    for name in fleet.names[-ROOM_SIZE:]:
+        active = fleet.member(name).active
+        assert active is not None
+        run, group, _ = active
+        await run.do(subscribe(group))
+    await measure("messages beside quiet topics")
+
+
+async def sensors_behind_gateways(fleet: Fleet) -> None:
+    """No sensor can reach the hub. The fleet must come to rest all the same, and then a gateway is replaced."""
+    world = fleet.world
+    gateways = [name for name in fleet.names if parent(name) == HUB]
+    for name in fleet.names:
+        if parent(name) in gateways:
+            for link in links_between(fleet.member(name), fleet.member(HUB)):
+                world.loop.network.cut(*link)
+    await start_at_once(fleet)
+    await fleet.judge()
+    fleet.has_load = True
+    await _replace(fleet, gateways[0])
+
+
+async def sleeping_site(fleet: Fleet) -> None:
+    """The root and then the hub are replaced while one site is switched off. Then that site is started.
+
+    Both nodes above the site have lost their disks, which is more than f. So the site may be evicted, or get gaps.
+    """
+    await start_at_once(fleet)
+    site = [name for name in fleet.names if fleet.names[2] in (name, parent(name))]
+    await fleet.switch_off(site, for_good=False)
+    await _replace(fleet, ROOT)
+    await _replace(fleet, HUB)
+    fleet.world.may_be_evicted.update(site)
+    fleet.world.may_miss.update(site)
+    await fleet.start(site)
+    fleet.muted.update(site)
+    await fleet.wait(30)
+
+
+async def _replace(fleet: Fleet, name: str) -> None:
+    await fleet.switch_off([name], for_good=True)
+    await fleet.wait(NOTICED_S)
+    await fleet.start([name])
+    await fleet.wait(5)
+
+
+async def a_year_of_members(fleet: Fleet) -> None:
+    """A small group sees a year of members come, write and go. Then it grows, and its costs are measured.
+
+    One member is really replaced once for each day. An overlay also gets the counts of a daily deploy of the whole
+    fleet. These are written into its ledgers, since so many starts would take hours.
+    """
+    _prepare_costs(fleet)
+    *seeds, daily = fleet.names[: SEEDS + 1]
+    await fleet.start(seeds)
+    for _ in range(DAYS_OF_A_YEAR):
+        await fleet.start([daily])
+        fleet.send(daily)
+        await fleet.stop([daily])
+    planted = min(DAYS_OF_A_YEAR * len(fleet.names), MOST_PAST_WRITERS) if fleet.system in OVERLAYS else 0
+    if planted:
+        _plant_past_writers(fleet, planted)
+    fleet.world.oracle.counts["past members"] = DAYS_OF_A_YEAR + planted
+    await _measure_costs(fleet, fleet.names[SEEDS:])
+
+
+def _plant_past_writers(fleet: Fleet, count: int) -> None:
+    past = [(f"checkout-7d9c6b5f48-{number:05x}+{number * 40_503:08x}", 2_880) for number in range(count)]
+    for member in fleet.world.members.values():
+        if (active := member.active) is not None:
+            group: Any = active[1]
+            group._running.process.dissemination._ledger.take_over((), past)
+
+
+# ---------------------------------------------------------------------- costs
+
+
+async def costs(fleet: Fleet) -> None:
+    """A join, a message and a replacement are measured in a fleet that is otherwise idle."""
+    _prepare_costs(fleet)
+    await _measure_costs(fleet, fleet.names)
+
+
+def _prepare_costs(fleet: Fleet) -> None:
+    fleet.has_load = False
+    if fleet.system == "vcube-ps":
+        # Its promise is that only subscribers work for a topic, so no topic has all members.
+        fleet.world.topics = []
+        fleet.world.deal_rooms(fleet.names, MEASURED_ROOMS)
+
+
+async def _measure_costs(fleet: Fleet, unstarted: list[str]) -> None:
+    *others, last = unstarted
+    await fleet.start(others)
+    await fleet.wait(SHUFFLING_S if fleet.system in OVERLAYS else CALM_S)
+    with measuring(fleet.world, "a join"):
+        await fleet.start([last])
+        await fleet.wait(AFTERMATH_S)
+    await fleet.wait(CALM_S)
+    with measuring(fleet.world, "a message"):
+        await _send_measured_messages(fleet)
+    for unit in ("bytes", "calls"):
+        fleet.world.oracle.counts[f"{unit} of a message"] //= MEASURED_MESSAGES
+    await fleet.wait(CALM_S)
+    with measuring(fleet.world, "a replacement"):
+        await fleet.stop([last])
+        await fleet.start([last])
+        await fleet.wait(AFTERMATH_S)
+
+
+async def _send_measured_messages(fleet: Fleet) -> None:
+    for _ in range(MEASURED_MESSAGES):
+        fleet.send()
+        await asyncio.sleep(1 / MEASURED_MESSAGES)
+    await asyncio.sleep(1.5)
+
+
+DAYS: Final = {
+    "start-at-once": Day(start_at_once, has_journals=True),
+    "start-one-by-one": Day(start_one_by_one),
+    "deploy-with-journals": Day(deploy, has_journals=True),
+    "deploy-without-journals": Day(deploy),
+    "replace-a-third": Day(replace_a_third),
+    "scale-out-and-in": Day(scale_out_and_in),
+    "zone-with-journals": Day(cut_a_zone_off, has_journals=True),
+    "zone-without-journals": Day(cut_a_zone_off),
+    "restart-with-journals": Day(restart_with_journals, has_journals=True),
+    "restart-without-journals": Day(restart_without_journals),
+    "spare-names": Day(spare_names, systems=("vcube-ps",)),
+    "quiet-topics": Day(quiet_topics, systems=("vcube-ps", "locamu")),
+    "sensors-behind-gateways": Day(sensors_behind_gateways, has_journals=True, systems=("locamu",)),
+    "sleeping-site": Day(sleeping_site, has_journals=True, systems=("locamu",)),
+    "a-year-of-members": Day(a_year_of_members, has_state=True),
+    "costs": Day(costs, has_state=True),
+}
