@@ -62,6 +62,33 @@ def test_a_spare_name_is_owed_only_plain_broadcasts_and_its_start_repeats_no_sub
     play_in(tmp_path, scene, "abcd", spare="z")
 
 
+def test_a_spare_name_that_starts_with_a_suffix_causes_no_repair_among_the_others(tmp_path, monkeypatch):
+    async def scene(cube):
+        await cube.kill("b", wipe=True)
+        await cube.start("b")
+        await asyncio.sleep(20)
+        calls = record_calls(monkeypatch, PubSubHost, "send")
+        await cube.start("z")
+        await asyncio.sleep(20)
+        await cube.publish("a", [1])
+        assert cube["z"].identity != "z"
+        assert got(cube.events["z"]) == [1]
+        assert all("z" in (host.name, *peers) for host, peers, each in calls if type(each) is Since)
+
+    play_in(tmp_path, scene, "abcd", spare="z")
+
+
+def test_a_founder_that_starts_late_gets_a_broadcast_whose_forwarder_has_died(tmp_path):
+    async def scene(cube):
+        await cube["a"].broadcast(b"1")
+        await asyncio.sleep(1)
+        await cube.kill("c", wipe=True)
+        await cube.start("d")
+        await until(lambda: got(cube.events["d"]) == [1])
+
+    play_in(tmp_path, scene, "abc", spare="d")
+
+
 def test_spare_names_are_dialled_in_turn_and_a_far_one_is_found_at_once(tmp_path, monkeypatch):
     async def scene(cube):
         await asyncio.sleep(5)
