@@ -58,6 +58,22 @@ PLANTED: Final = (
         features=("homes",),
         drills="closing.return_beside_writers",
     ),
+    Planted(
+        "blocked-pipeline-is-closed-half-answered",
+        "store/server/clients/connection.py",
+        "elif self.block is not None and self.pipeline_wrote:",
+        "elif False:",
+        drills="closing.return_beside_writers",
+    ),
+    # WAIT
+    Planted(
+        "wait-covers-only-the-last-write",
+        "store/engine/places/session.py",
+        "    session.latest = write\n",
+        "    session.latest = write\n    session.writes.clear()\n",
+        features=("places",),
+        drills="places.stop_a_holder",
+    ),
     # The journal
     Planted(
         "journal-tail-is-not-synced",

@@ -58,6 +58,8 @@ class Client:
         self._known: defaultdict[str, dict[Write, None]] = defaultdict(dict)
         """By key, the writes that this session must find."""
         self._latest: deque[Write] = deque(maxlen=CAUSES)
+        self._written: list[Write] = []
+        """The acknowledged writes of the present connection. WAIT answers for all of them."""
 
     async def run(self, until: float) -> None:
         """Work until the time `until`."""
@@ -112,6 +114,7 @@ class Client:
         if not self._connection.is_open:
             self._known.clear()
             self._latest.clear()
+            self._written.clear()
             await self._connection.open()
 
     async def _send(self, *commands: Command) -> list[Any]:
@@ -162,9 +165,12 @@ class Client:
         if kind != "persisted":  # a site whose clock is ahead hides the key until PERSIST has arrived
             self._learn([write])
             self._latest.append(write)
+        self._written.append(write)
         if prefix in (ORDINARY, PLACED) and self._chance.random() < 0.15:
             (others,) = await self._send(("wait", 1, 200))
-            write.copies += others if isinstance(others, int) else 0
+            if isinstance(others, int):
+                for each in self._written:
+                    each.copies = max(each.copies, 1 + others)
 
     async def _move_large_key(self, prefix: str) -> None:
         await self._write(prefix, self._chance.choice(("renamed", "copied")))
@@ -200,6 +206,7 @@ class Client:
         """Take the session to another site with a token."""
         (token,) = await self._send(("causal", "token"))
         self._connection.close()
+        self._written.clear()
         if isinstance(token, Error):
             return
         self._connection = Connection(self._world, self._chance.choice(self._ledger.plan.sites))

@@ -42,7 +42,7 @@ def test_one_command_replaces_a_dead_site_in_all_lists(tmp_path):
     async def scenario(sites):
         await whole(sites)
         london, tokyo, berlin = [await sites.dial(name) for name in FOUR[1:]]
-        assert await london.pipeline("SET eu:1 kept", "WAIT 1 0", "RPUSH jobs a", "WAIT 3 0") == ["OK", 1, 1, 3]
+        assert await london.pipeline("RPUSH jobs a", "WAIT 3 0", "SET eu:1 kept", "WAIT 1 0") == [1, 3, "OK", 1]
         await sites.kill("london")
         await sites.connected()
         for refused, text in (

@@ -47,7 +47,7 @@ def test_any_site_answers_for_any_key_and_only_holders_keep_it(tmp_path):
             "OK",
             ["2", "x"],
         ]
-        assert await tokyo("WAIT 2 1000") == 2
+        assert await tokyo("WAIT 2 1000") == 1
         assert await tokyo.pipeline("HSET eu:h f v", "WAIT 2 1000") == [1, 1]
         assert await paris.pipeline("SET all y", "SET eu:b 1", "WAIT 2 1000") == ["OK", "OK", 1]
         assert await tokyo.pipeline("MULTI", "INCR eu:a", "GET all", "EXEC") == ["OK", "QUEUED", "QUEUED", [3, "y"]]

@@ -14,7 +14,8 @@ from chaos.sites.operator import eventually
 if TYPE_CHECKING:
     from chaos.sites.drills.stage import Stage
 
-PIPELINES: Final = 1, 3
+PIPELINES: Final = (1, ""), (3, ""), (1, "blpop {key}:jobs 1"), (1, "wait 99 1000")
+"""Each has so many increments, and then perhaps a command that waits."""
 LATENCY_S: Final = 0.05
 """With so much more delay, a client of a home or a place nearly always has a command under way."""
 THINKING_S: Final = 0.02
@@ -36,8 +37,8 @@ async def return_beside_writers(stage: Stage) -> None:
         await eventually(world, is_still_named, AGREEMENT_S)
         site = await master()
         slowed = [each for each in stage.sites if each != site and world.add_latency(site, each, LATENCY_S)]
-        sizes = {f"{prefix}:closed{size}": size for prefix in stage.prefixes for size in PIPELINES}
-        writers = {key: asyncio.create_task(_count(stage, site, key, size)) for key, size in sizes.items()}
+        shapes = {f"{prefix}:closed{n}": shape for prefix in stage.prefixes for n, shape in enumerate(PIPELINES)}
+        writers = {key: asyncio.create_task(_count(stage, site, key, *shape)) for key, shape in shapes.items()}
         await asyncio.sleep(PAUSE_S)
     await stage.operator.recover()
     _, kept = await asyncio.wait(writers.values(), timeout=AGREEMENT_S)
@@ -53,12 +54,15 @@ async def return_beside_writers(stage: Stage) -> None:
             await stage.require("closed before a reply", site, "incrby", key, 0, wanted=answered)
 
 
-async def _count(stage: Stage, site: str, key: str, size: int) -> int | None:
+async def _count(stage: Stage, site: str, key: str, size: int, last: str) -> int | None:
     """Send pipelines of increments until the site hangs up. Returns the successes, or `None` if one is in doubt."""
+    commands: list[tuple[str, ...]] = [("incr", key)] * size
+    if last:
+        commands.append(tuple(last.format(key=key).split()))
     answered = 0
     with stage.connect(site) as connection, contextlib.suppress(NoReplyError):
         while True:
-            replies = await connection.pipeline(*[("incr", key)] * size)
+            replies = (await connection.pipeline(*commands))[:size]
             if any("may have run" in str(each) for each in replies):
                 return None
             answered += sum(isinstance(each, int) for each in replies)

@@ -243,6 +243,8 @@ async def stop_a_holder(stage: Stage) -> None:
     replies = await stage.send(second, ("set", f"{STOPPED}:held", 1), wait)
     stage.expect("wrong WAIT", f"a write at the holder {second}", replies[-1], 1)
     replies = await stage.send(site, ("set", f"{STOPPED}:held", 2), ("set", f"{ORDINARY}:held", 1), wait)
+    stage.expect("wrong WAIT", f"a placed and an ordinary write at {site}", replies[-1], 1)
+    replies = await stage.send(site, ("set", f"{ORDINARY}:held", 2), wait)
     stage.expect("wrong WAIT", f"an ordinary write at {site}", replies[-1], len(stage.sites) - 1)
     hung = stage.chance.choice((first, second))
     with stage.operator.kept_down(hung):
@@ -258,6 +260,10 @@ async def stop_a_holder(stage: Stage) -> None:
             await stage.require("no progress: places", site, "rpush", key, "job", wanted=1)
             stage.expect("no progress: blocked pop", f"BLPOP at {site}", await worker.read(1), [[key, "job"]])
             await stage.require_refusal("ERR", second, "causal", "place", f"{STOPPED}:*", second)
+            for asked in (site, second):
+                writes = ("incr", f"{STOPPED}:held"), ("incr", f"{ORDINARY}:held")
+                replies = await stage.send(asked, *writes, ("wait", 1, int(1000 * PAUSE_S)))
+                stage.expect("wrong WAIT", f"an earlier write at {asked} that only {second} has", replies[-1], 0)
 
 
 async def evict_the_only_holder(stage: Stage) -> None:

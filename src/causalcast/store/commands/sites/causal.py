@@ -19,6 +19,7 @@ from causalcast.store.data.exchange.portable import digest_of_groups
 from causalcast.store.data.operations import Place, database_of, key_of
 from causalcast.store.engine.client import Client, Wait
 from causalcast.store.engine.homes.directory import replaced
+from causalcast.store.engine.places.confirming import WaitGoal
 from causalcast.store.errors import ReplyError, shown, wrong_arity
 from causalcast.store.numbers import integer
 from causalcast.store.resp import Encoded
@@ -69,28 +70,20 @@ def _after(client: Client, args: Arguments) -> Reply:
 
 @command("wait", 3, "@connection", NO_KEYS)
 def _wait(client: Client, args: Arguments) -> Reply:
-    here = Wait(partial(client.engine.sites.replicas, client, integer(args[1]), timeout_milliseconds(args[2])), 0)
-    return client.engine.places.forwarding.at_last_write(client, args, here)
+    goal = WaitGoal(integer(args[1]), timeout_milliseconds(args[2]), on_disk=False)
+    return client.engine.places.confirming.wait(client, goal)
 
 
 @command("waitaof", 4, "@connection", NO_KEYS)
 def _waitaof(client: Client, args: Arguments) -> Reply:
-    sites = client.engine.sites
-    journaled = client.engine.config.is_journaled
     local = integer(args[1])
     if local not in {0, 1}:
         raise ReplyError("ERR value is out of range, value must between 0 and 1")
     others = integer(args[2], "ERR value is out of range, must be positive", 0)
     seconds = timeout_milliseconds(args[3])
-    if local and not journaled:
+    if local and not client.engine.config.is_journaled:
         raise ReplyError("ERR WAITAOF cannot be used when numlocal is set but appendonly is disabled.")
-
-    async def counts() -> Reply:
-        other_disks = sites.replicas(client, others, seconds, on_disk=True)
-        here, elsewhere = await asyncio.gather(sites.reaches_disk(seconds), other_disks)
-        return [int(here and journaled), elsewhere]
-
-    return client.engine.places.forwarding.at_last_write(client, args, Wait(counts, [0, 0]))
+    return client.engine.places.confirming.wait(client, WaitGoal(others, seconds, on_disk=True))
 
 
 @command("causal|digest", -2, _ADMIN, NO_KEYS)

@@ -11,7 +11,7 @@ from causalcast.store.commands.common import choice
 from causalcast.store.commands.sites.homes import CHANGE_S, delete_all
 from causalcast.store.data.operations import Name, Place, key_of
 from causalcast.store.engine.client import Wait
-from causalcast.store.engine.places.session import asked_holders
+from causalcast.store.engine.places.session import PlacedWrite, asked_holders, note_write
 from causalcast.store.engine.places.table import check_sites
 from causalcast.store.errors import ReplyError, shown
 from causalcast.store.numbers import natural
@@ -127,6 +127,8 @@ async def _flush(client: Client, databases: list[Database]) -> Reply:
         reply = await delete_all(client, databases, lambda name: table.of_name(name) in asked)
     else:
         reply = await delete_all(client, databases, places.has)
+        for place in filter(places.holds, table.places):
+            note_write(client, PlacedWrite(place, client.engine.replica.identity))
         args = [b"flushall" if len(databases) > 1 else b"flushdb"]
         others = {each.holders: each for each in table.places if not places.holds(each) and places.present(each)}
         for place in others.values() if reply == "OK" else ():

@@ -100,8 +100,20 @@ class SiteGroup(Protocol):
         With `patient`, the reply is not lost with its connection.
         """
 
-    async def replicas(self, client: Client, wanted: int, timeout: float, *, on_disk: bool = False) -> int:
-        """Wait until so many other sites have the client's writes, in a journal if `on_disk`; returns how many do."""
+    async def replicas(
+        self, client: Client, holders: tuple[str, ...], wanted: int, timeout: float, *, on_disk: bool
+    ) -> int:
+        """Wait until so many other sites have the client's writes, in a journal if `on_disk`; returns how many do.
+
+        This covers the writes that this site has run for these `holders`. Without holders, it covers the writes to
+        keys without a place.
+        """
+
+    def is_stable(self, site: str, counter: int) -> bool:
+        """Return whether all recipients are known to have a site's batches up to `counter`. This needs a place."""
+
+    def disks(self) -> frozenset[str]:
+        """Return the names of the sites that have a journal."""
 
     async def reaches_disk(self, timeout: float) -> bool:
         """Wait until this site's writes so far are on its disk, if it has a journal; returns whether they are."""

@@ -171,7 +171,8 @@ class HomeAsking:
             run_ahead = None
             if answer is not None:
                 break
-        client.tag = self._pending.last_tag
+        if site != self._name:
+            client.home_tag = self._pending.last_tag
         # This site's own write or vote may count for the answer, which must then wait for its journal.
         is_voter = is_staged(request.home) and self._name in sites_of(request.home)
         client.wrote |= site == self._name or is_voter

@@ -12,23 +12,27 @@ import itertools
 import secrets
 import time
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
 from causalcast import CallError, member_name
-from causalcast.store.commands.types.streams import MAX_FOLLOWED_STREAMS, has_block_option
+from causalcast.store.commands.common import timeout_seconds
+from causalcast.store.commands.types.streams import MAX_FOLLOWED_STREAMS, ReadRequest, has_block_option
 from causalcast.store.data.operations import LACKS_SCRIPT, NEVER, Name, Place
-from causalcast.store.engine.client import Wait
-from causalcast.store.engine.places.session import PlaceSession, asked_holders, session_of
-from causalcast.store.engine.remote.calls import MOVED, Execute, Result, dump_followed, load_followed
+from causalcast.store.engine.client import Block, Wait
+from causalcast.store.engine.places.session import PlacedWrite, PlaceSession, asked_holders, note_write, session_of
+from causalcast.store.engine.remote.calls import CLIENT_GONE, MOVED, Execute, Result, dump_followed, load_followed
 from causalcast.store.engine.remote.pops import POPS, Popped, takes
 from causalcast.store.engine.remote.requests import Gathered, Way, keep_replies, send_with_scripts
 from causalcast.store.engine.transcripts import DeferredSettings, concerns_connection
 from causalcast.store.errors import ReplyError, shown
 from causalcast.store.resp import NULL_ARRAY, Encoded
+from causalcast.waiting import POLL_S
 
 if TYPE_CHECKING:
+    from collections.abc import Coroutine
+
     from causalcast.store.engine.client import Client
     from causalcast.store.engine.core import SiteCore
     from causalcast.store.engine.places.directory import PlaceDirectory
@@ -53,6 +57,20 @@ def _may_block(entry: Command, args: Arguments) -> bool:
     if entry.name in ("xread", "xreadgroup"):
         return has_block_option(args)
     return "blocking" in entry.flags
+
+
+def _timeout_of(client: Client, entry: Command, args: Arguments) -> float:
+    """Return the seconds for which a command blocks; 0 is for ever. Raises `ReplyError`."""
+    if entry.name in ("xread", "xreadgroup"):
+        return ReadRequest(client, args, entry.name == "xreadgroup").timeout or 0
+    return timeout_seconds(args[1] if entry.name.endswith("mpop") else args[-1])
+
+
+def _follow_streams(client: Client, result: Result) -> None:
+    """Keep the positions in streams that a holder has returned."""
+    client.followed_streams |= load_followed(result.followed)
+    while len(client.followed_streams) > MAX_FOLLOWED_STREAMS:
+        del client.followed_streams[next(iter(client.followed_streams))]
 
 
 def _popped(answer: tuple[str, Result]) -> Popped:
@@ -93,18 +111,22 @@ class PlaceForwarding:
             raise ReplyError(f"TRYAGAIN '{shown(place.pattern)}' has got a place meanwhile; nothing was written")
         if client.queued is not None and any(entry.local and not concerns_connection(entry) for entry, _ in steps):
             raise ReplyError(f"ERR a transaction that runs at {sites} cannot change the connection or the server")
-        blocks = client.queued is None and _may_block(*steps[0])
+        if client.queued is None and _may_block(*steps[0]):
+            dismissed = asyncio.Event()
+            return Wait(partial(self._forward, client, place, steps, dismissed), cut_short=dismissed.set)
         is_pop = client.queued is None and steps[0][1][0].lower() in POPS
         # A closed socket looks like a half-closed one, so the end of the input ends a pop.
-        return Wait(partial(self._forward, client, place, steps, blocks=blocks), finite=not (blocks or is_pop))
+        return Wait(partial(self._forward, client, place, steps, None), finite=not is_pop)
 
     async def _forward(
-        self, client: Client, place: Place, steps: list[tuple[Command, Arguments]], *, blocks: bool
+        self, client: Client, place: Place, steps: list[tuple[Command, Arguments]], dismissed: asyncio.Event | None
     ) -> Reply:
         """Have a holder run a request, with what may go along, and return the replies.
 
-        If the place has moved meanwhile, the request is routed anew.
+        If the place has moved meanwhile, the request is routed anew. A blocking command has the event `dismissed`.
+        Once that is set, the command is taken back from the holder, and gives a `Block` that nothing wakes.
         """
+        blocks = dismissed is not None
         session = session_of(client)
         sources = dict[bytes, bytes]()
         settings = DeferredSettings(steps)
@@ -132,23 +154,23 @@ class PlaceForwarding:
                 execute.ticket = next(self._tickets) if blocks else 0
                 withdraw = partial(self._withdraw, execute) if blocks else None
                 asking = self._taking.own(client, request, asking, _popped, withdraw)
-            site, result = await asking
+            site, result = await (self._until_dismissed(asking, execute, dismissed) if dismissed else asking)
         except ReplyError as error:
             if client.queued is not None:
                 self._runner.end_transaction(client)
             return self._requests.refuse_all(client, gathered, error)
         self._writer.begin()  # whoever hands out the reply ends the step
         replies = result.replies
+        if result.refusal == CLIENT_GONE:
+            return Block([], "", _timeout_of(client, *steps[0]))
         has_moved = not replies or (watches and self._places.place_of(steps) != place)
         if has_moved:
             return self._runner.execute(client, request_of(client, steps))
         if client.queued is not None:
             self._runner.end_transaction(client)
-        client.followed_streams |= load_followed(result.followed)
-        while len(client.followed_streams) > MAX_FOLLOWED_STREAMS:
-            del client.followed_streams[next(iter(client.followed_streams))]
+        _follow_streams(client, result)
         if writes:
-            session.wrote = place.holders, site
+            note_write(client, PlacedWrite(place, site, result.cut.get(site, 0)))
         if watches:
             self._watch(client, session, steps[0][1][1:], replies[1:])
             del replies[1:]
@@ -177,8 +199,8 @@ class PlaceForwarding:
     ) -> tuple[str, Result]:
         """Ask the holders in turn, and return the first that has not refused, with its replies. Raises `ReplyError`.
 
-        There are no replies if the place has moved. A request that `writes` goes to a further holder only if it
-        certainly has not run at the one before.
+        There are no replies if the place has moved, or the request was withdrawn. A request that `writes` goes to a
+        further holder only if it certainly has not run at the one before.
         """
         config = self._config
         limit = time.monotonic() + config.home_timeout / 1000
@@ -212,7 +234,7 @@ class PlaceForwarding:
                 if writes and (isinstance(error, TimeoutError) or error.delivered):
                     self._failed[site] = time.monotonic()
                     raise ReplyError(f"PLACEDOWN {name} has not answered; it may have run the command") from None
-            if result.refusal in {"", MOVED} or self._places.table.by_pattern.get(place.pattern) != place:
+            if result.refusal in {"", MOVED, CLIENT_GONE} or self._places.of_pattern(place.pattern) != place:
                 return site, result
             self._failed[site] = time.monotonic()
             reason = f"{name} was asked, but {result.refusal}"
@@ -234,6 +256,22 @@ class PlaceForwarding:
         finally:
             self._asked_holders.pop(execute.ticket, None)
 
+    async def _until_dismissed(
+        self, asking: Coroutine[Any, Any, tuple[str, Result]], execute: Execute, dismissed: asyncio.Event
+    ) -> tuple[str, Result]:
+        """Return the answer to a blocking command, or the refusal `CLIENT_GONE` if `dismissed` is set before it."""
+        answer = asyncio.create_task(asking)
+        dismissal = asyncio.create_task(dismissed.wait())
+        try:
+            await asyncio.wait([answer, dismissal], return_when=asyncio.FIRST_COMPLETED)
+            while execute.ticket and not answer.done():  # the pop may go on to another holder meanwhile
+                await self._withdraw(execute, answer)
+                await asyncio.wait([answer], timeout=POLL_S)
+            return answer.result() if answer.done() and not answer.cancelled() else ("", Result(CLIENT_GONE))
+        finally:
+            answer.cancel()
+            dismissal.cancel()
+
     async def _withdraw(self, execute: Execute, asking: asyncio.Task[tuple[str, Result]]) -> None:
         """Have a holder end a blocking pop. Cancelling the call instead could drop a reply that has an element."""
         if (site := self._asked_holders.get(execute.ticket)) is None:
@@ -245,19 +283,14 @@ class PlaceForwarding:
                 await asyncio.wait([asking], timeout=self._config.failover_timeout / 1000)
                 asking.cancel()
 
-    def at_last_write(self, client: Client, args: Arguments, here: Wait) -> Wait:
-        """Return the wait for a command about a client's last write: at the site where that has run."""
-        wrote = client.placed and client.placed.wrote
-        if not wrote or wrote[1] == self._replica.identity:
-            return here
-        return here._replace(start=partial(self.ask_only, client, wrote[1], wrote[0], [args]))
-
     async def ask_about(self, client: Client, place: Place, args: Arguments) -> Encoded:
         """Return a holder's reply to a command about a whole place, however long it takes. Raises `ReplyError`."""
         if asked_holders(client) is None:
             execute = Execute(self._requests.build(client, "", [args], None), place.holders)
-            _, result = await self._ask(client, place, execute, {}, writes=True, blocks=True)
+            site, result = await self._ask(client, place, execute, {}, writes=True, blocks=True)
             if result.replies:
+                if self._runner.command(args).writes:
+                    note_write(client, PlacedWrite(place, site, result.cut.get(site, 0)))
                 return Encoded(result.replies[0])
         raise ReplyError(f"TRYAGAIN '{shown(place.pattern)}' has moved meanwhile")
 
@@ -268,7 +301,7 @@ class PlaceForwarding:
         holders: tuple[str, ...],
         commands: list[Arguments],
         watched: dict[Name, bytes] | None = None,
-    ) -> Reply:
+    ) -> Encoded:
         """Return the reply of one holder, for which no other can stand in, however long it takes."""
         request = self._requests.build(client, "", commands, watched)
         request.not_after_ms = NEVER

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from causalcast.store.engine.places.confirming import Confirming
 from causalcast.store.engine.places.custody import Custody
 from causalcast.store.engine.places.duties import PlaceDuties
 from causalcast.store.engine.places.forwarding import PlaceForwarding
@@ -40,5 +41,6 @@ class Places:
         self.duties = PlaceDuties(core, directory, self.custody)
         self.serving = PlaceServing(core, runner, remote)
         self.forwarding = PlaceForwarding(core, runner, directory, remote)
+        self.confirming = Confirming(core, directory, self.forwarding)
         self.router = PlaceRouter(core, runner, directory, self.serving, self.forwarding)
         self.moving = Moving(core, directory, remote.calls, self.custody, self.router, runner.configure, home_patterns)

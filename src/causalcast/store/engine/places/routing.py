@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 from causalcast.store.engine.client import Wait
 from causalcast.store.engine.places.forwarding import PlaceForwarding, request_of
 from causalcast.store.engine.places.serving import Guest, PlaceServing, turn_away
-from causalcast.store.engine.places.session import session_of
+from causalcast.store.engine.places.session import PlacedWrite, note_write
 from causalcast.waiting import QUICK_POLL_S, poll_until
 
 if TYPE_CHECKING:
@@ -59,7 +59,7 @@ class PlaceRouter:
         if place is not None and not self._places.holds(place):
             return turn_away() if isinstance(client, Guest) else self._place_forwarding.begin(client, place, steps)
         if (place or client.placed) and any(entry.replicates for entry, _ in steps):
-            session_of(client).wrote = (place.holders, self._replica.identity) if place else None
+            note_write(client, PlacedWrite(place, self._replica.identity) if place else None)
         return None
 
     async def _after_thaw(self, client: Client, steps: list[tuple[Command, Arguments]]) -> Reply:

@@ -11,7 +11,7 @@ from causalcast.store.engine.client import Block, Wait
 from causalcast.store.engine.group import patience
 from causalcast.store.engine.places.session import PlaceSession
 from causalcast.store.engine.remote import calls
-from causalcast.store.engine.remote.calls import MOVED, Execute, Result
+from causalcast.store.engine.remote.calls import CLIENT_GONE, MOVED, Execute, Result
 from causalcast.store.engine.remote.execution import RemoteClient, load_scripts
 from causalcast.store.engine.remote.requests import MAX_REQUEST_BYTES
 from causalcast.store.errors import ReplyError
@@ -27,7 +27,6 @@ if TYPE_CHECKING:
 
 TURN_S: Final = 0.01
 """After so long, the rest of a request waits for the site's other clients."""
-_CLIENT_GONE: Final = "the client has gone"
 _STOPPING: Final = "it is stopping"
 
 
@@ -56,7 +55,7 @@ class Guest(RemoteClient):
         self._writer = core.writer
         self.id = next(runner.client_ids)
         self.followed_streams = calls.load_followed(execute.followed)
-        self.placed = PlaceSession(wrote=(execute.holders, self.db.replica.identity), guest_of=execute.holders)
+        self.placed = PlaceSession(guest_of=execute.holders)
         self._args: Arguments = []
         self._woken: asyncio.Future[Reply] | None = None
 
@@ -85,7 +84,7 @@ class Guest(RemoteClient):
         if self._draining.begun:
             raise _TurnedAwayError(_STOPPING)
         if self.has_gone:
-            raise _TurnedAwayError(_CLIENT_GONE)
+            raise _TurnedAwayError(CLIENT_GONE)
         woken = asyncio.get_running_loop().create_future()
         self._woken = woken
         self._waiting.block(self, block)
@@ -147,7 +146,7 @@ class PlaceServing:
         if (guest := self._by_ticket.get(ticket)) is not None:
             guest.has_gone = True
             if guest.block is not None:
-                guest.resume(turn_away(_CLIENT_GONE))
+                guest.resume(turn_away(CLIENT_GONE))
 
     async def _serve(self, guest: Guest, cut: calls.Cut, request: Forward) -> Result:
         try:

@@ -3,19 +3,42 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 if TYPE_CHECKING:
-    from causalcast.store.data.operations import Name
+    from causalcast.store.data.operations import Name, Place
     from causalcast.store.engine.client import Client
+
+
+class Copies(NamedTuple):
+    """How many sites have a write, as WAITAOF gives it."""
+
+    local: int
+    """1 if the site at which the write ran counts, and else 0."""
+    others: int
+
+
+@dataclass(slots=True)
+class PlacedWrite:
+    """A connection's last write to one place at one holder. A holder that has it has the earlier ones too."""
+
+    place: Place
+    site: str
+    """The identity of the holder at which the write ran."""
+    counter: int | None = None
+    """The number of that site's batch with the write, or of a later one. It is unknown until the write has run."""
+    confirmed: dict[bool, Copies] = field(default_factory=dict)
+    """The last result of WAIT (under `False`) and of WAITAOF (under `True`)."""
 
 
 @dataclass(slots=True)
 class PlaceSession:
     """What a connection keeps about places."""
 
-    wrote: tuple[tuple[str, ...], str] | None = None
-    """If the client's last write had a place: the holders, and the holder at which the write ran. WAIT goes there."""
+    writes: dict[tuple[bytes, str], PlacedWrite] = field(default_factory=dict)
+    """The writes that WAIT must cover, by pattern and holder."""
+    latest: PlacedWrite | None = None
+    """The last of these writes. Only it may lack its `counter`."""
     digests: dict[Name, bytes] = field(default_factory=dict)
     """The digests of the keys that the client watches at other sites."""
     guest_of: tuple[str, ...] | None = None
@@ -32,3 +55,34 @@ def session_of(client: Client) -> PlaceSession:
 def asked_holders(client: Client) -> tuple[str, ...] | None:
     """Return the holders for which another site has sent a client's request; `None` for a client of this site."""
     return client.placed.guest_of if client.placed else None
+
+
+def note_write(client: Client, write: PlacedWrite | None) -> None:
+    """Record a client's next write for WAIT. `None` stands for a write to keys without a place."""
+    session = session_of(client)
+    _number_latest(client, session)
+    session.latest = write
+    if write is not None:
+        session.writes[write.place.pattern, write.site] = write
+
+
+def placed_writes(client: Client) -> list[PlacedWrite]:
+    """Return a client's last write to each place at each holder, with its `counter`."""
+    if client.placed is None:
+        return []
+    _number_latest(client, client.placed)
+    return list(client.placed.writes.values())
+
+
+def _number_latest(client: Client, session: PlaceSession) -> None:
+    """Give the last write its `counter`, if it ran at this site."""
+    write = session.latest
+    if write is None or write.counter is not None:
+        return
+    replica = client.db.replica
+    if client.tag is not None and not client.wrote:
+        write.counter = client.tag.counter
+    elif replica.context is not None:
+        write.counter = replica.context.counter
+    else:
+        write.counter = replica.timeline.seen.get(write.site, 0)

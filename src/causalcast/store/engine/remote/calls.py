@@ -33,6 +33,8 @@ MOVING_BYTES: Final = 16 * 1024
 """A link that carries more between two looks of a time-out is taken to carry a large request or reply."""
 MOVED: Final = "it holds these keys no more"
 """The refusal of a site that has a newer table of places."""
+CLIENT_GONE: Final = "the client has gone"
+"""The refusal of a blocking pop that its caller has dismissed. Other sites compare this text."""
 
 
 class Execute(msgspec.Struct, array_like=True, tag=0):

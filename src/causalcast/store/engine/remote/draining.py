@@ -14,13 +14,17 @@ from typing import TYPE_CHECKING, Final
 from causalcast.waiting import QUICK_POLL_S, poll_until
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
+    from collections.abc import Callable, Iterator, Mapping
+
+    from causalcast.store.engine.client import Client
 
 
 QUIET_S: Final = 0.25
 """A worker that has sent no request for so long is taken to have recorded the job that it has popped."""
-PHASE_S: Final = 2.0
-"""The bound on each of the two waits of `Draining.run`."""
+WORKERS_S: Final = 2.0
+"""How long an ending site waits for its workers to become quiet."""
+LAST_ANSWERS_S: Final = 4.0
+"""How long it then waits for the last pipelines of its clients, and for the last answers of other sites."""
 
 
 class Draining:
@@ -43,16 +47,25 @@ class Draining:
             self._under_way -= 1
             self._last_answer = time.monotonic()
 
-    async def run(self, dismiss_guests: Callable[[], None], pause_writes: Callable[[], None]) -> None:
-        """Let workers finish without giving them new jobs; then pause all writes, and wait for the last answers."""
+    async def run(
+        self, clients: Mapping[int, Client], dismiss_guests: Callable[[], None], pause_writes: Callable[[], None]
+    ) -> None:
+        """Let workers finish without giving them new jobs, dismiss all clients, and wait for the last answers.
+
+        Writes are paused only when the clients have gone, since a pause would stop a pipeline in its middle.
+        """
         self.begun = True
         dismiss_guests()
-        await self._until_quiet(QUIET_S)
+        await self._until_quiet(QUIET_S, time.monotonic() + WORKERS_S)
+        for client in list(clients.values()):
+            client.dismiss(within_s=LAST_ANSWERS_S - QUIET_S)
+        deadline = time.monotonic() + LAST_ANSWERS_S
+        await poll_until(lambda: not clients, every_s=QUICK_POLL_S, deadline=deadline)
         pause_writes()
-        await self._until_quiet(0)
+        await self._until_quiet(0, deadline)
 
-    async def _until_quiet(self, seconds: float) -> None:
+    async def _until_quiet(self, seconds: float, deadline: float) -> None:
         def is_quiet() -> bool:
             return not self._under_way and time.monotonic() >= self._last_answer + seconds
 
-        await poll_until(is_quiet, every_s=QUICK_POLL_S, deadline=time.monotonic() + PHASE_S)
+        await poll_until(is_quiet, every_s=QUICK_POLL_S, deadline=deadline)

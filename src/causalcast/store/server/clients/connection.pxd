@@ -9,11 +9,12 @@ from causalcast.store.resp cimport RequestParser, encode_into
 
 @cython.locals(engine=Engine, batch=bytearray, touched=list, due=list, short_cuts=dict, ends=double, args=list,
                batch_bytes=Py_ssize_t, unread_bytes=Py_ssize_t, _=Py_ssize_t)
-cdef tuple _answer(Client client, requests, bytearray output)
+cdef tuple _answer(ClientConnection client, requests, bytearray output)
 
 @cython.final
 cdef class ClientConnection(Client):
     cdef public Py_ssize_t deferred_bytes
+    cdef public bint pipeline_wrote
     cdef object _site, _replies, _loop, _task, _timer, _waits_in
     cdef public object _transport, _requests
     cdef object _config, _users, _clients, _waiting, _writer
@@ -21,7 +22,7 @@ cdef class ClientConnection(Client):
     cdef Statistics _statistics
     cdef RequestParser _parser
     cdef bytearray _input, _output
-    cdef object _dismissal
+    cdef object _cut_short, _dismissal
     cdef bint _closing, _congested, _ended, _finite, _paused, _scheduled, _timed_out
     @cython.locals(statistics=Statistics, waiting=Py_ssize_t, is_behind=bint)
     cpdef data_received(self, bytes data)

@@ -28,6 +28,8 @@ from causalcast.store.server.clients.loading import Loading
 from causalcast.waiting import QUICK_POLL_S, poll_until
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from causalcast.store.server.site import LocalSite
 
 logger = logging.getLogger("causalcast")
@@ -49,9 +51,13 @@ LAST_PIPELINE_S: Final = 2.0
 LAST_REPLY_S: Final = 5.0
 """A dismissed client is closed after `home-timeout` and this time, even if a command still waits."""
 _QUEUED: Final = b"+QUEUED\r\n"
+# Libraries repeat a pipeline after LOADING or TRYAGAIN, so these errors must have other codes.
+_UNBLOCKED: Final = "UNBLOCKED this site is closing the connection; send the blocking command again"
+_NOT_RUN: Final = "ERR this site is closing the connection; nothing was written by this command, so send it again"
+_UNFINISHED: Final = "ERR this site is closing the connection, and cannot wait any longer; it may have run the command"
 
 
-def _answer(client: Client, requests: deque[Arguments], output: bytearray) -> tuple[Arguments, Reply] | None:
+def _answer(client: ClientConnection, requests: deque[Arguments], output: bytearray) -> tuple[Arguments, Reply] | None:
     """Answer requests for one turn. A request that must wait ends the turn, and is returned with its `Block` or `Wait`.
 
     Together with `ClientConnection._run`, this is a step of the `SiteWriter`, inlined: it follows each request up only
@@ -78,6 +84,8 @@ def _answer(client: Client, requests: deque[Arguments], output: bytearray) -> tu
                 client.muted -= 1
             else:
                 encode_into(output, reply, client.resp3)
+        if client.wrote:
+            client.pipeline_wrote = True
         if touched or due or len(batch) > batch_bytes or engine.tracks:
             engine.writer.follow_up()
     return None
@@ -108,8 +116,8 @@ class _Dismissal:
     """The state of a connection after `Client.dismiss`."""
 
     timers: list[asyncio.TimerHandle]
-    is_urgent: bool = False
     runs_pipeline: bool = True
+    """`LAST_PIPELINE_S` is not over."""
     has_dropped_input: bool = False
     has_sent_eof: bool = False
 
@@ -126,9 +134,10 @@ class ClientConnection(Client):
 
     # CPython is slower at all attributes of an object that has 30 or more outside slots.
     __slots__ = (
-        "_clients", "_closing", "_config", "_congested", "_dismissal", "_ended", "_finite", "_input", "_loop",
-        "_output", "_parser", "_paused", "_replica", "_replies", "_requests", "_scheduled", "_site", "_statistics",
-        "_task", "_timed_out", "_timer", "_transport", "_users", "_waiting", "_waits_in", "_writer", "deferred_bytes",
+        "_clients", "_closing", "_config", "_congested", "_cut_short", "_dismissal", "_ended", "_finite", "_input",
+        "_loop", "_output", "_parser", "_paused", "_replica", "_replies", "_requests", "_scheduled", "_site",
+        "_statistics", "_task", "_timed_out", "_timer", "_transport", "_users", "_waiting", "_waits_in", "_writer",
+        "deferred_bytes", "pipeline_wrote",
     )  # fmt: skip
 
     def __init__(self, site: LocalSite) -> None:
@@ -137,6 +146,8 @@ class ClientConnection(Client):
         Client.__init__(self, engine, self._users.default)
         self.deferred_bytes = 0
         """The bytes of replies that wait for the journal."""
+        self.pipeline_wrote = False
+        """A command may have written since the client last had all its replies."""
         self._site = site
         self._replica = engine.replica
         self._config = engine.config
@@ -157,6 +168,8 @@ class ClientConnection(Client):
         """The present wait ends by itself, so it outlasts the end of the client's input."""
         self._task: asyncio.Task[None] | None = None
         """The task of the present `Wait`."""
+        self._cut_short: Callable[[], None] | None = None
+        """That of the present `Wait`, until it is called."""
         self._timer: asyncio.TimerHandle | None = None
         """The timeout of the present blocking command."""
         self._timed_out = False
@@ -223,6 +236,8 @@ class ClientConnection(Client):
         if self._closing:
             return
         is_behind = self._requests or self._input or self._parser.error
+        if self.pipeline_wrote and not (is_behind or self._parser.buffered or self._output or self.deferred_bytes):
+            self.pipeline_wrote = self._waits_in is not None
         if is_behind or len(data) > BYTES_PER_TURN:
             self._input += data
             self._pace_reading()
@@ -298,6 +313,7 @@ class ClientConnection(Client):
         if self._dismissal is not None:
             self._close_if_answered()
         if self.early_replies:
+            self.pipeline_wrote = True
             waiting = _answer_beside_early_replies(self, self._requests, self._output)
         else:
             waiting = _answer(self, self._requests, self._output)
@@ -321,6 +337,7 @@ class ClientConnection(Client):
     def _take(self, reply: Reply) -> None:
         """Go on with the result of a command that waits or has waited."""
         self._finite = isinstance(reply, Wait) and reply.finite
+        self._cut_short = reply.cut_short if isinstance(reply, Wait) else None
         if isinstance(reply, Wait):
             self._waiting.unblock(self)
             self._task = self._loop.create_task(self._await(reply))
@@ -368,12 +385,17 @@ class ClientConnection(Client):
     def resume(self, reply: Reply) -> None:
         self._stop_waiting()
         self.active = self._replica.now
+        if self.last is not None and self.last.replicates:
+            self.pipeline_wrote = True
+        self._add_reply(reply)
+        self._run_soon()
+
+    def _add_reply(self, reply: Reply) -> None:
         if self.muted:
             self.muted -= 1
         else:
             self._output += encode(reply, self.resp3)
         self._replies.answer_soon(self)
-        self._run_soon()
 
     def _stop_waiting(self) -> None:
         self._waiting.unblock(self)
@@ -383,6 +405,7 @@ class ClientConnection(Client):
         self._waits_in = None
         self._timer = None
         self._task = None
+        self._cut_short = None
         self._timed_out = False
         self.is_last_attempt = False
 
@@ -461,16 +484,14 @@ class ClientConnection(Client):
         is_under_way = self._waits_in is not None or self._scheduled or self.deferred_bytes > 0
         return is_under_way and not self._transport.get_write_buffer_size()
 
-    def dismiss(self, *, is_urgent: bool = False) -> None:
+    def dismiss(self, *, within_s: float | None = None) -> None:
         if self._closing:
             return
         if self._dismissal is None:
-            last_command = self._loop.call_later(LAST_PIPELINE_S, self._end_pipeline)
-            last_reply = self._loop.call_later(self._config.home_timeout / 1000 + LAST_REPLY_S, self.close)
-            self._dismissal = _Dismissal([last_command, last_reply])
-        if is_urgent:
-            self._dismissal.is_urgent = True
-            self._dismissal.runs_pipeline = False
+            self._dismissal = _Dismissal([self._loop.call_later(LAST_PIPELINE_S, self._end_pipeline)])
+        if within_s is None:
+            within_s = self._config.home_timeout / 1000 + LAST_REPLY_S
+        self._dismissal.timers.append(self._loop.call_later(within_s, self._give_up))
         self._close_if_answered()
 
     def _end_pipeline(self) -> None:
@@ -478,23 +499,56 @@ class ClientConnection(Client):
         self._dismissal.runs_pipeline = False
         self._close_if_answered()
 
+    def _give_up(self) -> None:
+        """End the session of a dismissed client whose time is over. A pipeline that has written gets its replies."""
+        if self.pipeline_wrote:
+            if self._waits_in is not None:
+                self.resume(ReplyError(_UNFINISHED))
+            if self._parser.error is None:
+                self._requests += self._parser.feed(bytes(self._input))
+            # The requests behind the one that waited may have gone to another site with it.
+            self._refuse_requests(_UNFINISHED)
+        self.close()
+
+    def _refuse_requests(self, text: str) -> None:
+        """Answer all parsed requests with an error, except those that have a reply already."""
+        error = ReplyError(text)
+        while self._requests:
+            early = self.early_replies.pop(id(self._requests.popleft()), None)
+            self._add_reply(error if early is None else early.reply)
+
     def _is_within_pipeline(self) -> bool:
-        """Return whether the next bytes of a dismissed client may belong to the pipeline that has begun."""
+        """Return whether the next bytes of a dismissed client may belong to a pipeline that is owed its replies."""
         assert self._dismissal is not None
-        is_open = self._dismissal.runs_pipeline and not self._dismissal.has_dropped_input
-        return is_open and bool(self._input or self._parser.buffered)
+        is_owed = self._dismissal.runs_pipeline or self.pipeline_wrote
+        return is_owed and not self._dismissal.has_dropped_input and bool(self._input or self._parser.buffered)
 
     def _close_if_answered(self) -> None:
-        """End the session of a dismissed client, unless a reply is still owed."""
+        """Shorten the wait of a dismissed client, and end its session unless a reply is still owed."""
         dismissal = self._dismissal
         assert dismissal is not None
+        self._shorten_wait()
         if self._waits_in is not None:
-            is_owed = self.block is None and (self._finite or not dismissal.is_urgent)
+            is_owed = self.block is None
+        elif self.early_replies or (self._requests and dismissal.runs_pipeline):
+            is_owed = True
         else:
-            has_pipeline = dismissal.runs_pipeline and bool(self._requests or self._is_within_pipeline())
-            is_owed = has_pipeline or bool(self.early_replies)
+            if self.pipeline_wrote:
+                self._refuse_requests(_NOT_RUN)
+            is_owed = self._is_within_pipeline()
         if not (is_owed or self._closing):
             self.close()
+
+    def _shorten_wait(self) -> None:
+        """Make the present `Wait` end soon, and end a blocked command that follows a write."""
+        if self._cut_short is not None:
+            self._cut_short()
+            self._cut_short = None
+        elif self.block is not None and self.pipeline_wrote:
+            if self.block.timeout:
+                self._time_out()
+            else:
+                self.resume(ReplyError(_UNBLOCKED))  # a caller that gave no timeout expects no null reply
 
     def close(self) -> None:
         self._forget()

@@ -208,7 +208,7 @@ class Restore:
                 report.record(title_of(library), f"is left behind: {error}")
         if report.problems and not self._partial:
             raise StoreError(f"{self._source.title} cannot be kept whole; give --partial to restore what can be kept")
-        await site.replicas(client, 0, 0)  # as WAIT 0, which waits for the disk
+        await site.reaches_disk(0)
         if self._marker:
             self._marker.unlink()
         logger.info("%s has restored %s keys from %s", engine.name, f"{count:,}", self._source.title)

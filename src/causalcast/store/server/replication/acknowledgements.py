@@ -29,20 +29,34 @@ class Acknowledgements:
         self._membership = membership
         self._places = places
 
-    async def replicas(self, client: Client, wanted: int, timeout: float, *, on_disk: bool = False) -> int:
-        """Wait until `wanted` other sites have a client's writes, and return how many do.
+    async def replicas(
+        self, client: Client, holders: tuple[str, ...], wanted: int, timeout: float, *, on_disk: bool
+    ) -> int:
+        """Do what `SiteGroup.replicas` says.
 
-        With `on_disk` only a site's journal counts. A site that has a batch has all earlier ones, so only the last
-        batch is looked at.
+        A site that has a batch has all earlier ones of that origin that were sent to it. So only the last batch of this
+        site is looked at, and the last that a home has sent for the client.
         """
         self._sender.flush()
-        tag = self._sender.last if client.wrote else client.tag or self._sender.last
-        audience = client.placed.wrote[0] if client.placed and client.placed.wrote else ()
-        if self._places.active:
-            tag = self._sender.last_for.get(audience)
-        if tag is None:
-            sites = [each for each in self._membership.connected() if not audience or each in audience]
-            return len(self._group.disks().intersection(map(member_name, sites))) if on_disk else len(sites)
+        tags = [self._sender.last_for.get(holders)] if holders else [self._own_tag(client), client.home_tag]
+        if counts := [self._others(tag, wanted, timeout, on_disk=on_disk) for tag in tags if tag is not None]:
+            return min(await asyncio.gather(*counts)) if len(counts) > 1 else await counts[0]
+        disks = self._group.disks()
+        if holders and self._group.name in disks and (later := self._sender.last_for.get(())) is not None:
+            # This site may have run a guest's write before a restart. Any later message to all sites follows it.
+            names = disks.intersection(map(member_name, holders))
+            return await self._other_disks(later, min(wanted, len(names) - 1), timeout, names)
+        sites = [each for each in self._membership.connected() if not holders or each in holders]
+        return len(disks.intersection(map(member_name, sites))) if on_disk else len(sites)
+
+    def _own_tag(self, client: Client) -> Tag | None:
+        """Return the tag of a message to all sites that has or follows a client's writes here without a place."""
+        if client.wrote or client.tag is None or client.placed or self._places.active:
+            return self._sender.last_for.get(())
+        return client.tag
+
+    async def _others(self, tag: Tag, wanted: int, timeout: float, *, on_disk: bool) -> int:
+        """Wait until so many other sites have a batch, and return how many do."""
         if on_disk:
             return await self._other_disks(tag, wanted, timeout)
         # What another site has is on this one's disk; `WAIT 0` asks for that alone.
@@ -51,12 +65,15 @@ class Acknowledgements:
                 await asyncio.wait_for(self._group.replicated(tag, wanted + 1), timeout or None)
         return max(self._group.holders(tag) - 1, 0)
 
-    async def _other_disks(self, tag: Tag, wanted: int, timeout: float) -> int:
-        """Wait until the journals of so many other sites have a batch, and return how many do."""
-        here = {self._group.name}
+    async def _other_disks(self, tag: Tag, wanted: int, timeout: float, among: frozenset[str] | None = None) -> int:
+        """Wait until the journals of so many other sites (`among` these) have a batch, and return how many do."""
+
+        def count(disks: frozenset[str]) -> int:
+            return len((disks if among is None else disks & among) - {self._group.name})
+
         with contextlib.suppress(TimeoutError, JournalError):
-            await asyncio.wait_for(self._group.stored(tag, lambda disks: len(disks - here) >= wanted), timeout or None)
-        return len(self._group.disks(tag) - here)
+            await asyncio.wait_for(self._group.stored(tag, lambda disks: count(disks) >= wanted), timeout or None)
+        return count(self._group.disks(tag))
 
     async def reaches_disk(self, timeout: float) -> bool:
         """Wait until this site's journal, if it has one, has all batches so far. Returns whether it does."""

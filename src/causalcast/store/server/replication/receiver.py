@@ -63,6 +63,7 @@ class BatchReceiver:
         self._homes = homes
         self._witnesses = homes.witnesses
         self._moving = places.moving
+        self._places = places.directory
         self._lag = lag
         self._probes = probes
         self._readiness = readiness
@@ -73,6 +74,8 @@ class BatchReceiver:
         """The size of all batches that have been applied."""
         self.voided = 0
         """How many batches were lost because all sites that had them are gone."""
+        self.stable: dict[str, int] = {}
+        """By origin, the counter up to which all recipients have its batches. It is kept once there is a place."""
         self._arrived = asyncio.Event()
 
     def causal_fields(self) -> dict[str, int]:
@@ -138,8 +141,13 @@ class BatchReceiver:
         """Take an event of the group about a batch: the batch is stable, or will never come."""
         if isinstance(event, Stable):
             self._replica.stable(event.tag)
-            if event.tag.origin == self._replica.identity:
+            origin = event.tag.origin
+            is_own = origin == self._replica.identity
+            if is_own:
                 self._lag.stable(event.tag.counter)
+            # A batch that was lost with its origin becomes stable too, so only an origin that is still here counts.
+            if (self._places.active or self.stable) and (is_own or origin in self._group.connected()):
+                self.stable[origin] = event.tag.counter
         elif isinstance(event, Skipped | Voided):
             self._replica.skip(event.tag)
             if isinstance(event, Voided):
