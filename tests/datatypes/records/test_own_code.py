@@ -130,6 +130,24 @@ def test_totals_follow_items_that_were_moved_or_copied(cluster, kind):
     assert [each.total for each in orders["1"].lines] == [24, 22]
 
 
+@each_kind
+def test_sorting_and_defaults_hide_no_lost_value(cluster, kind):
+    account = with_code(kind, lambda self: setattr(self, "balance", self.opening), opening=int, balance=(int, int))
+    bank = with_code(kind, lambda self: self.accounts.sort(key=lambda each: each.opening), accounts=list[account])
+    banks = cluster.replica("paris").records("banks", bank)
+    banks["1"] = bank(accounts=[account(opening=5), account(opening=9)])
+
+    def set_balances(new, *balances):
+        with banks.edit("1") as edited:
+            edited.accounts += new
+            for each, balance in zip(edited.accounts, balances, strict=True):
+                each.balance = balance
+
+    for balances in ((5, 9, 0), (5, 9, 5), (9, 5, 1), (5, 1, 1), (9, 5)):
+        with pytest.raises(RecordError, match="balance"):
+            set_balances([account(opening=1) for _ in balances[2:]], *balances)
+
+
 @dataclasses.dataclass
 class Line:
     count: int

@@ -5,6 +5,7 @@ That code runs at each read, so that derived fields follow merges. Where it chan
 | The value | Example | The write |
 |---|---|---|
 | is as it was read | `area`, after `width` was set | stores the derived value |
+| is a new item's default | a `position` that the list's owner assigns | stores the derived value |
 | was set, and the result depends on it | "ADA" becomes "ada" | stores the converted value |
 | was set, and the result does not | `self.balance = self.opening` | is refused |
 | was set to zero or emptied, and is filled | `self.balance = self.balance or 100` | is refused |
@@ -12,21 +13,25 @@ That code runs at each read, so that derived fields follow merges. Where it chan
 Keeping such a value is no option: a reader could not tell it from a total that a merge has outdated.
 
 The class shows that its result depends on a value by giving another result for a nearby one. That takes a few reads of
-the record for each changed field. The items of a list count as one field.
+the record for each changed field. The items of a list count as one field, and an item that the class has only moved is
+unchanged.
 """
 
 from __future__ import annotations
 
+import copy
 import sys
 from collections import defaultdict
 from contextlib import suppress
 from datetime import date, timedelta
 from decimal import Decimal
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
+from functools import cached_property
+from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple, TypeAlias
 
-from causalcast.datatypes.records.dumping import Dumped
+from causalcast.datatypes.records.dumping import Dumped, dump
 from causalcast.datatypes.records.equality import difference
 from causalcast.datatypes.records.models import ABSENT, FieldError
+from causalcast.datatypes.records.pairing import in_order_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -71,12 +76,12 @@ def check_not_overwritten(given: Dumped, old: object, read_back: Callable[[Dumpe
     converted: set[_Path] = set()
     changes = [each for each in _changes(given, old, read_back(given)) if each.was_set]
     for change in _without_references(changes, given, old) if changes else ():
-        value = change.value
         field = tuple(key for key in change.path if not isinstance(key, int))
-        is_filled = value in (0, [], {}) and bool(change.found) and not isinstance(change.path[-1], int)
-        if is_filled or not (field in converted or _affects_result(change, given, read_back)):
+        trials = _Trials(change, given, read_back)
+        if not trials.is_filled() and (field in converted or trials.is_converted()):
+            converted.add(field)
+        elif not trials.has_only_moved():
             raise FieldError(_dotted(change.path), _OVERWRITTEN)
-        converted.add(field)
 
 
 def _changes(given: Dumped, old: object, found: Dumped) -> Iterator[_ChangedValue]:
@@ -85,18 +90,28 @@ def _changes(given: Dumped, old: object, found: Dumped) -> Iterator[_ChangedValu
     An instance is compared with its own earlier state, wherever it has moved. A new one may be a copy of any instance
     of its class that is gone. An unchanged one in a field is compared with what that field held.
     """
-    as_read = {id(each.instance): each for _, each in _instances(old)}
+    as_read = {id(each.instance): each for _, each in _walk(old) if isinstance(each, Dumped)}
+    present = {id(each.instance) for _, each in _instances(given)}
     gone = defaultdict[object, list[Dumped]](list)
-    for identity in as_read.keys() - {id(each.instance) for _, each in _instances(given)}:
-        gone[as_read[identity].model].append(as_read[identity])
+    kept = defaultdict[object, list[Dumped]](list)
+    for identity, each in as_read.items():
+        (kept if identity in present else gone)[each.model].append(each)
     pending: list[tuple[_Path, Any, Any, list[Any]]] = [((), given, found, [])]
     while pending:
         path, container, results, earlier = pending.pop()
-        if isinstance(container, Dumped) and container.model:
+        if isinstance(container, list):
+            is_undone = any(difference(each, results) is None for each in earlier)
+            results = results if is_undone else in_order_of(container, results)
+        elif container.model:
             own = as_read.get(id(container.instance))
             is_only_assigned = path and isinstance(path[-1], str) and difference(own, container) is None
-            if not is_only_assigned:
-                earlier = [*(gone[container.model] if own is None else [own]), _unset_defaults(container)]
+            if own is None:
+                left = _left_to_owner(container, kept[container.model]) if path else {}
+                earlier = [*gone[container.model], _unset_defaults(container), left]
+            elif not is_only_assigned:
+                earlier = [own, _unset_defaults(container)]
+        elif isinstance(path[-1], int) and id(container.instance) in as_read:
+            earlier = [*earlier, as_read[id(container.instance)]]
         for key, value in _entries(container):
             result = _part(results, key)
             if result is ABSENT or difference(value, result) is None:  # a dict may name a model's field by its alias
@@ -143,30 +158,84 @@ def _unset_defaults(dumped: Dumped) -> dict[str, Any]:
     }
 
 
-def _affects_result(change: _ChangedValue, given: Dumped, read_back: Callable[[Dumped], Dumped]) -> bool:
-    """Return whether another value in the place of a changed one gives another record."""
-    key = change.path[-1]
-    value = change.container[key]
+def _left_to_owner(item: Dumped, others: list[Dumped]) -> dict[str, Any]:
+    """Return the fields of a new item that have their defaults, or may be copied from `others` of its class.
 
-    def result_of(trial: object) -> set[tuple[_Path, str]]:
-        change.container[key] = trial
+    The class that holds the item may complete these fields. A field that the item's own class changes is not among
+    them: the constructor has run that code already, so the program has changed the item since.
+    """
+    model = item.model
+    assert model is not None
+    try:
+        alone = dump(model.validated(copy.deepcopy(model.values_of(item.instance))))
+    except Exception:  # the class may refuse a trial by any error
+        return {}
+
+    def is_left(name: str) -> bool:
+        field = model.fields[name]
+        is_default = (
+            not item[name] if field.has_factory else not difference(getattr(item.instance, name), field.default)
+        )
+        return is_default or any(not difference(item[name], each.get(name, ABSENT)) for each in others)
+
+    unchanged = (name for name in item.keys() & model.fields.keys() if not difference(item[name], alone.get(name)))
+    return {name: item[name] for name in unchanged if is_left(name)}
+
+
+class _Trials:
+    """Finds out what a class does with a changed value, by reading the record with other values in its place."""
+
+    def __init__(self, change: _ChangedValue, given: Dumped, read_back: Callable[[Dumped], Dumped]) -> None:
+        self._change = change
+        self._given = given
+        self._read_back = read_back
+
+    def is_filled(self) -> bool:
+        """Return whether a zero or an empty value is replaced, as by `n or 100`. `max(n, 1)` only converts it."""
+        change = self._change
+        if change.value not in (0, [], {}) or not change.found or isinstance(change.path[-1], int):
+            return False
+        is_number = type(change.found) in (int, float, Decimal)
+        return not (is_number and all(self._effect_of(each) == "none" for each in (-1, min(1, change.found))))
+
+    def is_converted(self) -> bool:
+        """Return whether the result depends on the value."""
+        change = self._change
+        is_choice = False
+        for trial in (*change.earlier[:1], *_nearby(change.found), *_nearby(change.value)):
+            effect = self._effect_of(trial)
+            if effect == "changed":
+                return True
+            is_choice |= effect == "refused"
+        return is_choice and _text(change.value) == _text(change.found)
+
+    def has_only_moved(self) -> bool:
+        """Return whether `found` belongs to another item. If it had replaced the value, it would give the same."""
+        is_in_list = any(isinstance(key, int) for key in self._change.path)
+        return is_in_list and self._effect_of(self._change.found) == "changed"
+
+    def _effect_of(self, trial: object) -> Literal["none", "changed", "refused"]:
+        first = self._first_result
         try:
-            parts = _walk(read_back(given))
+            missing = first - self._result_of(trial)
+        except Exception:  # the class may refuse a trial by any error
+            return "refused"
+        # What a second read of the same value lacks too is only a clock or a random value.
+        return "changed" if missing and missing & self._result_of(self._change.value) else "none"
+
+    @cached_property
+    def _first_result(self) -> set[tuple[_Path, str]]:
+        return self._result_of(self._change.value)
+
+    def _result_of(self, trial: object) -> set[tuple[_Path, str]]:
+        change = self._change
+        value = change.value
+        change.container[change.path[-1]] = trial
+        try:
+            parts = _walk(self._read_back(self._given))
             return {(path, repr(len(each) if isinstance(each, dict | list) else each)) for path, each in parts}
         finally:
-            change.container[key] = value
-
-    first = result_of(value)
-    is_choice = False
-    for trial in (*change.earlier[:1], *_nearby(change.found), *_nearby(value)):
-        try:
-            missing = first - result_of(trial)
-        except Exception:  # the class may refuse a trial by any error
-            is_choice = True
-            continue
-        if missing and missing & result_of(value):  # else only a clock or a random value has changed
-            return True
-    return is_choice and _text(value) == _text(change.found)
+            change.container[change.path[-1]] = value
 
 
 def _nearby(value: Any) -> Iterator[Any]:
