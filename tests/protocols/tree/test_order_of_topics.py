@@ -48,13 +48,12 @@ def test_a_fence_of_the_last_release_stands_until_its_greeting_is_answered():
     assert run.faults() == set()
 
 
-@pytest.mark.parametrize(
-    ("entry", "status"), [("locamu", 1), ("locamu(routed=true, f=0)", 1), ("locamu(routed=true)", 0)]
-)
-def test_the_audit_holds_a_tree_to_the_order_that_it_promises(entry, status, tmp_path):
+@pytest.mark.parametrize("entry", ["locamu", "locamu(routed=true, f=0)"])
+@pytest.mark.parametrize(("flags", "status"), [((), 0), (("--across-topics",), 1), (("--no-across-topics",), 0)])
+def test_the_audit_holds_a_tree_to_one_order_only_on_request(entry, flags, status, tmp_path):
     writer = JsonLinesWriter(tmp_path / "all.jsonl")
     for process, event, topics in (("r", "broadcast", "tu"), ("r.a", "deliver", "ut")):
         for number, topic in enumerate(topics, 1):
             writer.write(TraceEvent(process, number, event, "r", 1, topic))
     writer.close()
-    assert run_command("audit", str(tmp_path), "--engine=local", f"--stack={entry}").returncode == status
+    assert run_command("audit", str(tmp_path), "--engine=local", f"--stack={entry}", *flags).returncode == status

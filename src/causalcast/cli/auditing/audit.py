@@ -188,7 +188,8 @@ def audit(  # noqa: PLR0913, PLR0917 - the options of the command
 
         wanted |= stack(stack_name).promises - UNTRACED
         if across_topics is None:
-            across_topics = stack(stack_name).orders_plain_topics
+            # A tree's order across topics holds only for a reader of the group's events, which a trace does not show.
+            across_topics = stack(stack_name).one_order or stack(stack_name).across_topics
     try:
         with showing_progress(stderr_console()) as progress:
             result = run_audit(
