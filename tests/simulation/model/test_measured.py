@@ -149,7 +149,34 @@ def test_unused_rows_cause_a_warning_until_a_placement_is_chosen(saved, placemen
 )
 def test_weights_do_not_become_links(saved, text):
     with pytest.raises(InvalidModelError, match=r"weighted edge list.*first two columns"):
-        read_overlay(saved(text))
+        read_overlay(saved(text), nodes=len({word for line in text.splitlines() for word in line.split()[:2]}))
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "7400 7401 7402\n7401 7403 7404",
+        "1 11 12\n11 111 112\n12 121 122",
+        "1 1.1 1.2\n1.1 2.1 2.2",
+        "hub 1 2 3",
+        "0 1 2\n0 3 4",
+        "0 1\n0 2 3",
+    ],
+)
+def test_the_number_of_nodes_tells_a_typed_tree_from_weighted_edges(saved, text):
+    nodes = len(set(text.split()))
+    graph = read_overlay(file := saved(text), nodes=nodes)
+    assert (len(graph.views), sum(map(len, graph.views))) == (nodes, nodes - 1)
+    with pytest.warns(UserWarning, match=f"adjacency list of {nodes} nodes"):
+        assert read_overlay(file) == graph
+    done = invoke("simulate", "--stack=flood", f"--nodes={nodes}", "--messages=1", f"--overlay={file}")
+    assert done.returncode == 0
+
+
+@pytest.mark.parametrize("title", ["2026,3", "2026 03 02", "3;4", "1.5\t2"])
+@pytest.mark.parametrize("table", ["from,a,b\na,1,40\nb,45,2", ";1;2\n1;1;40\n2;45;2"])
+def test_a_title_may_consist_of_numbers(saved, title, table):
+    assert read_regions(saved(f"{title}\n{table}")) == read_regions(saved(table))
 
 
 def test_adjacency_lists_are_not_taken_for_weighted_edges(saved):

@@ -162,7 +162,7 @@ def simulate(  # noqa: PLR0913, PLR0917 - the options of the command
         modelled,
         tuple(scenario.faults_of(faults, nodes, seed)),
         until_ns=None if until is None else round(until * 1e9),
-        overlay=None if overlay is None else parse_overlay(overlay),
+        overlay=None if overlay is None else parse_overlay(overlay, nodes=nodes),
     )
     _refuse_mistakes(described, seed, save_overlay)
     started = time.perf_counter()

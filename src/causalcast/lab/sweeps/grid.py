@@ -244,7 +244,7 @@ def _with_files(run: dict[str, Any], folder: Path, names: Sequence[str]) -> dict
     if isinstance(run.get("stack"), str):
         run["stack"] = rooted_stack(run["stack"], folder)
     if isinstance(run.get("overlay"), str):
-        run["overlay"] = parse_overlay(run["overlay"], folder)
+        run["overlay"] = parse_overlay(run["overlay"], folder, nodes=len(names) or None)
     if isinstance(run.get("faults"), list):
         run["faults"] = [read_churn(folder / each) if isinstance(each, str) else each for each in run["faults"]]
     if isinstance(network := run.get("network"), dict):

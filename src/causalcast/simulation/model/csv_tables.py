@@ -9,6 +9,7 @@ from __future__ import annotations
 import codecs
 import csv
 import re
+from contextlib import suppress
 from decimal import Decimal
 from itertools import takewhile
 from pathlib import Path
@@ -41,8 +42,17 @@ def read_square(path: str | os.PathLike[str]) -> dict[str, list[Decimal]]:
     `site1`, ... Raises `InvalidModelError`, which names the line.
     """
     lines = read_lines(path)
-    if _separator_of_numbers(*lines[0]) is not None:
+    if _separator_of_numbers(*lines[0]) is None:
+        return _square_with_names(path, lines)
+    try:
         return _square_without_names(path)
+    except InvalidModelError:
+        with suppress(InvalidModelError):  # the numbers may be a title, such as a date
+            return _square_with_names(path, lines)
+        raise
+
+
+def _square_with_names(path: str | os.PathLike[str], lines: list[tuple[str, str]]) -> dict[str, list[Decimal]]:
     separator, (corner, *names), rows = _table(_with_header(path, lines), _names_regions)
     if _NUMBER.fullmatch(corner):  # a symmetric table repeats its first row in its first column, as names would
         raise InvalidModelError(
