@@ -367,6 +367,8 @@ class QueueReport:
     scenes: tuple[QueueScene, ...] = ()
     """Where and when each incident was, and each doubt about a stretch of time."""
     flows: tuple[GroupFlow, ...] = ()
+    silent_logs: tuple[str, ...] = ()
+    """The processes whose logs have given no event, such as a broker or a consumer that never connected."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -21,6 +21,7 @@ FORMS = {
         {"patterns": QUEUE, "fields": {"process": "{$folder}/{$file}", "group": "$folder"}},
     ),
     "field of events": ("{pod}.log", {"patterns": QUEUE, "fields": {"group": "consumer"}}),
+    "fallback": ("{pod}.log", {"patterns": QUEUE, "fields": {"group": ["of-{consumer}", "$service"]}}),
     "one file": ("all.log", {"patterns": QUEUE, "fields": {"process": "pod", "group": "app"}}),
     "broadcast": ("{pod}.log", {"patterns": BROADCAST}),
 }
@@ -43,7 +44,7 @@ def audited(folder, form, got, *, has_banner=True, **promise):
     return run_audit(folder, mapping=mapping | {"options": options} | ({"promise": promise} if promise else {}))
 
 
-@pytest.mark.parametrize("form", FORMS)
+@pytest.mark.parametrize("form", [name for name in FORMS if name != "field of events"])
 @given(st.permutations(ALL), st.integers(0, len(ALL) - 1), st.sets(st.sampled_from(ALL)), st.booleans())
 @example(ALL, 1, set(), True)
 @example(ALL, 1, set(), False)
@@ -66,8 +67,28 @@ def test_whole_logs_pass_also_with_idle_pods_of_a_queue(tmp_path, form, has_bann
     assert audited(tmp_path, form, {"billing-1": ALL, "mail-1": ALL} | idle, has_banner=has_banner).verdict == "pass"
 
 
-def test_an_idle_publisher_is_no_group(tmp_path):
-    assert audited(tmp_path, "service", {"api-2": [], "mail-1": ALL}).verdict == "pass"
+@pytest.mark.parametrize("form", QUEUES)
+def test_an_idle_publisher_is_no_group(tmp_path, form):
+    assert audited(tmp_path, form, {"api-2": [], "mail-1": ALL}).verdict == "pass"
+
+
+def test_a_log_of_which_the_mapping_makes_no_group_is_only_named(tmp_path):
+    result = audited(tmp_path, "field of events", {"billing-1": ALL, "rabbitmq-1": []})
+    assert (result.verdict, result.queue.silent_logs) == ("pass", ("rabbitmq-1",))
+
+
+@pytest.mark.parametrize("text", ["", "2026-03-02 09:00:00 ERROR Connection refused\n"])
+@pytest.mark.parametrize("name", ["orders-s3.log", "orders-2.log", "mail-b.log", "mail2.log", "archive"])
+def test_a_group_of_the_mapping_counts_whatever_its_name(tmp_path, name, text):
+    mapping = {"patterns": QUEUE, "fields": {"group": "$file"}, "options": {"grace": 0}}
+    for log, word in ("orders.log", "Sent"), ("mail.log", "Got"):
+        (tmp_path / log).write_text("".join(f"2026-03-02 09:00:1{n} INFO {word} m{n}\n" for n in ALL))
+    (tmp_path / "README").write_text("The logs of Monday.\n")
+    assert run_audit(tmp_path, mapping=mapping).verdict == "pass"
+    (tmp_path / name).write_text(text)
+    result = run_audit(tmp_path, mapping=mapping)
+    assert result.verdict == "inconclusive"
+    assert name.removesuffix(".log") in result.doubts[0]
 
 
 @pytest.mark.parametrize(
@@ -93,10 +114,14 @@ def test_a_guess_that_passes_disorder_says_how_to_have_order_judged(tmp_path, ca
     assert "Checking the order" not in said
 
 
-@pytest.mark.parametrize(("silent", "status"), [("mail-1", 4), ("billing-2", 0)])
-def test_a_guess_of_one_group_passes_only_if_the_silent_log_is_a_replicas(tmp_path, silent, status):
-    for name, word, milliseconds in ("api", "Sent", 100), ("billing-1", "Processed", 200):
+@pytest.mark.parametrize("consumers", [["billing"], ["billing", "mail"]])
+def test_a_guess_passes_beside_logs_without_events_and_names_them_in_its_verdict(tmp_path, capsys, consumers):
+    for name, word, milliseconds in ("api", "Sent", 100), *((each, "Processed", 200) for each in consumers):
         lines = [f"2026-03-02 09:00:{n:02},{milliseconds} INFO {word} message order-{1000 + n}\n" for n in range(60)]
-        (tmp_path / f"{name}.log").write_text("".join(lines))
-    (tmp_path / f"{silent}.log").write_text("2026-03-02 09:00:00,000 INFO Starting\n")
-    assert run_command(["audit", str(tmp_path), "--engine", "local", "--guess", "--grace", "0"]) == status
+        for pod in range(2):
+            (tmp_path / f"{name}-{pod}.log").write_text("".join(lines[pod::2]))
+    (tmp_path / "rabbitmq.log").write_text("2026-03-02 09:00:00,000 INFO Starting\n")
+    (tmp_path / "error.log").touch()
+    assert run_command(["audit", str(tmp_path), "--engine", "local", "--guess", "--grace", "0"]) == 0
+    verdicts = [line for line in capsys.readouterr().out.splitlines() if line.lower().startswith("pass:")]
+    assert [line.rpartition(". ")[2] for line in verdicts] == ["Logs without events: error, rabbitmq."] * 2

@@ -18,8 +18,9 @@ def audit(folder, preset: str, change=str, **tables):
 
 
 @pytest.mark.parametrize("preset", ["celery", "rq", "dramatiq", "sidekiq"])
-def test_of_all_that_jobs_do_only_the_kill_is_a_finding(tmp_path, preset: str) -> None:
-    result = audit(tmp_path, preset)
+@pytest.mark.parametrize("space", [" ", "\N{NO-BREAK SPACE}"])
+def test_of_all_that_jobs_do_only_the_kill_is_a_finding(tmp_path, preset: str, space: str) -> None:
+    result = audit(tmp_path, preset, lambda log: log.replace(" ", space))
 
     (group,) = result.queue.groups
     assert (result.counts, result.queue.doubts, group.handled) == ({"lost": 1}, (), 14)

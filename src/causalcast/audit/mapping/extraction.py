@@ -97,6 +97,8 @@ class SpanTally:
     """The processes that skipped lines name. A line that names none adds nothing, not even the name of its file."""
     skipped_groups: set[tuple[str, str]] = field(default_factory=set)
     """The process and the consumer group of the skipped lines that have both."""
+    event_groups: set[tuple[str, str]] = field(default_factory=set)
+    """The same for the events, including publications."""
     present: set[str] = field(default_factory=set)
     """The optional fields that any event has."""
     periods: dict[str, tuple[int, int] | None] = field(default_factory=dict)
@@ -491,6 +493,9 @@ class Extractor:
         tally.present.update(name for name in table.column_names if table[name].null_count < table.num_rows)
         on_links = np.isin(np.asarray(table["event"]), (SEND, RECEIVE))
         tally.facts.peers.update(table["peer"].filter(pa.array(on_links)).unique().drop_null().to_pylist())
+        if "group" in self.mapping.fields and len(tally.event_groups) < MOST_WORDS:
+            pairs = table.group_by(["process", "group"], use_threads=False).aggregate([]).drop_null()
+            tally.event_groups.update((each["process"], each["group"]) for each in pairs.to_pylist())
         process, names = codes_of(table["process"])
         for name in names.to_pylist():
             tally.periods.setdefault(name, None)

@@ -99,9 +99,14 @@ def service_of(process: str) -> str:
     return "/".join(parts)
 
 
+def with_plain_spaces(line: str) -> str:
+    """Return a line without the no-break spaces that it gets when it is copied from a web page."""
+    return line.replace("\N{NO-BREAK SPACE}", " ")
+
+
 def searched_lines(lines: Sequence[str]) -> pa.Array:
     """Return lines as patterns see them: their first `SEARCHED` characters, without colour codes."""
-    starts = (line[:SEARCHED].replace("\N{NO-BREAK SPACE}", " ") for line in lines)  # as copied from a web page
+    starts = (with_plain_spaces(line[:SEARCHED]) for line in lines)
     plain = [COLOUR.sub("", line) if "\x1b" in line else line for line in starts]
     try:
         return pa.array(plain, pa.string())

@@ -24,7 +24,7 @@ import re
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from causalcast.audit.mapping.patterns import EVENT, SEARCHED, TIME, TIMESTAMP
+from causalcast.audit.mapping.patterns import EVENT, SEARCHED, TIME, TIMESTAMP, with_plain_spaces
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -86,7 +86,7 @@ class TaskHolder(NamedTuple):
 
 def may_be_about_a_job(text: str) -> bool:
     """Return whether a line that cannot be parsed may be the worker's, and not something that a job has printed."""
-    return _ABOUT_A_JOB.search(text) is not None
+    return _ABOUT_A_JOB.search(with_plain_spaces(text)) is not None
 
 
 class WorkerLines:
@@ -106,6 +106,7 @@ class WorkerLines:
         """Return the fields of a line without colour codes, with `EVENT` if the line is one."""
         if len(line) > SEARCHED:
             line = line[: SEARCHED - _TAIL] + line[-_TAIL:]
+        line = with_plain_spaces(line)
         prefix = self._prefix.match(line)
         if prefix is None and self._preset not in _WITH_ANY_FORMAT:
             return {}

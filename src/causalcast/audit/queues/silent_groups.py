@@ -1,17 +1,19 @@
 """Consumer groups that may have got nothing.
 
-Unless the promise lists the groups, a group is known by its events, so one without any would be owed nothing. A
-process whose log has no event is therefore a doubt, unless it is an idle pod: its lines or its path name a group that
-works, or they name none and it is a replica of a service that works.
+Unless the promise lists the groups, a group is known by its events, so one without any would be owed nothing. A log
+without events is therefore a doubt if the mapping makes a group of its lines or its path, and gives that name to no
+process with events. Nothing else is concluded from a name: with `group = "$file"`, a silent `orders-s3.log` is a group
+of its own, and with `group = "$service"` it is an idle pod of `orders`.
+
+A guessed mapping raises no such doubt, since it cannot tell a dead consumer from a broker. Its verdict names the logs.
 """
 
 from __future__ import annotations
 
-from collections import defaultdict
 from typing import TYPE_CHECKING
 
 from causalcast.audit.broadcasts.findings.notes import listed
-from causalcast.audit.mapping.patterns import service_of
+from causalcast.audit.mapping.extraction import Extractor
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
@@ -22,30 +24,27 @@ if TYPE_CHECKING:
     from causalcast.audit.reading.sources import Unread
 
 
+def silent_logs(account: MappingAccount, unread: Sequence[Unread]) -> tuple[str, ...]:
+    """Return the names of the processes, or else of the files, whose logs have given no event."""
+    files = [each.path for each in unread if each.may_be_log]
+    return tuple(sorted({process for process, _ in account.groups_of_silent(files)}))
+
+
 def doubts_on_groups(
     database: SqlDatabase, account: MappingAccount, terms: CheckTerms, unread: Sequence[Unread]
 ) -> Iterator[str]:
-    """Yield a sentence if a process without events may be all that the logs show of a consumer group."""
+    """Yield a sentence if a log without events, or one that was not read, is all that shows of a consumer group."""
     mapping = account.mapping
     may_show_loss = terms.has_publisher and terms.promise.delivery != "at-most-once"
-    may_have_groups = "group" in mapping.fields or mapping.guessed_text is not None  # a guess sees only those that work
-    if not (may_show_loss and may_have_groups) or terms.promise.groups is not None:
+    has_groups = "group" in mapping.fields and mapping.guessed_text is None
+    if not (may_show_loss and has_groups) or terms.promise.groups is not None:
         return
-    by_service = defaultdict[str, set[str]](set)
-    for row in database.rows("SELECT DISTINCT process, grp FROM writers"):
-        by_service[service_of(row["process"])].update(filter(None, [row["grp"]]))
-    working = set[str]().union(*by_service.values())
-    has_fallback = len(mapping.fields.get("group", ())) > 1  # a skipped line may then get another group than an event
-    silent: set[str] = set()
-    for process, groups in account.groups_of_silent([each.path for each in unread if each.is_empty and each.suspect]):
-        of_replicas = by_service.get(service_of(process))
-        is_publisher = of_replicas == set()
-        is_idle = bool(groups & working or (of_replicas and (has_fallback or not groups)))
-        is_unrelated = mapping.preset == "opentelemetry" and not groups  # traces have every service of a system
-        if not (is_publisher or is_idle or is_unrelated):
-            silent |= groups or {process}
+    active = account.groups_of_active() | {row["grp"] for row in database.rows("SELECT DISTINCT grp FROM writers")}
+    empty = [each.path for each in unread if each.may_be_log and each.is_empty]
+    silent = {name for _, groups in account.groups_of_silent(empty) if groups.isdisjoint(active) for name in groups}
+    advice = "name the groups that are owed the messages, with groups in [promise]"
     if silent:
-        yield (
-            f"{listed(sorted(silent))} logged no event, and may have missed every message: "
-            "name the groups that are owed the messages, with groups in [promise]"
-        )
+        yield f"{listed(sorted(silent))} logged no event, and may have missed every message: {advice}"
+    skipped = [each.path for each in unread if each.may_be_log and not each.is_empty]
+    if files := [path for path in skipped if Extractor(mapping, path).group_of_file() not in {None, *active}]:
+        yield f"the mapping makes a group of {listed(files)}, which was not read: give it as a source, or {advice}"

@@ -22,7 +22,7 @@ from causalcast.audit.queues.edges import BLIND
 from causalcast.audit.queues.incidents import IncidentTeller
 from causalcast.audit.queues.merged_pods import doubts_on_processes
 from causalcast.audit.queues.quoting import quoted, with_own_lines
-from causalcast.audit.queues.silent_groups import doubts_on_groups
+from causalcast.audit.queues.silent_groups import doubts_on_groups, silent_logs
 from causalcast.audit.reading.quarantine import bad_rows
 from causalcast.audit.report.words import count, plural, quantity
 from causalcast.audit.result import QUEUE_LOSS, AuditResult, LoggedPeriod, ProcessSummary, QueueFinding, QueueReport
@@ -167,6 +167,7 @@ def judge(
         scenes=tuple(scenes),
         flows=teller.flows(scenes, [each.group for each in totals]),
         logs=logged[:MOST_LOGS],
+        silent_logs=silent_logs(account, logs.unread)[:MOST_LOGS],
         delivery=terms.promise.delivery,
         order=terms.promise.order,
         groups=findings.with_lag(database, totals, extent),

@@ -63,6 +63,8 @@ class Unread:
     detail: str
     suspect: bool
     is_empty: bool = False
+    may_be_log: bool = False
+    """It may be the whole log of a process: it is empty, or has times and a name without an extension."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -314,17 +316,20 @@ def _otherwise_named(entry: ListedFile, name: str, *, read: bool) -> Sniffed | U
     if sniffed is not None and read and fits_a_trace:
         return sniffed
     events = sniffed is not None and sniffed.events
-    may_be_a_log = sniffed is not None and sniffed.resembles and _LOG_NAME.search(name)
-    if not events and may_be_a_log:
+    resembles_a_trace = sniffed is not None and sniffed.resembles and _LOG_NAME.search(name)
+    if not events and resembles_a_trace:
         return _unread(path, "it seems to hold events in another format; convert it or move it away", suspect=True)
     why = "it holds events under no name of a trace; name it as a source too" if events else "it has no name of a trace"
-    return _unread(path, why, suspect=events)
+    may_be_log = sniffed is not None and (sniffed.is_timed or sniffed.empty) and "." not in name and name[0] != "_"
+    return replace(_unread(path, why, suspect=events), may_be_log=may_be_log)
 
 
 def _empty(path: str, *, alone: bool) -> Unread:
     # A log that was just rotated is empty, and so is a part of a data set that got no row.
     lost = alone and not re.match(r"part[-.]\d", os.path.basename(path))
-    return Unread(path, f"{path} is empty{': a log may be missing' if lost else ''}", lost, is_empty=True)
+    return Unread(
+        path, f"{path} is empty{': a log may be missing' if lost else ''}", lost, is_empty=True, may_be_log=lost
+    )
 
 
 def _unread(path: str, why: str, *, suspect: bool = False) -> Unread:

@@ -49,7 +49,13 @@ def sentence(result: AuditResult, queue: QueueReport) -> str:
     order = "" if queue.order == "none" else f", in order by {queue.order}"
     scope = f"{plural(result.messages, 'message')} and {plural(queue.group_count, 'group')}"
     said = f"{scope}, promised {queue.delivery.replace('-', ' ')}{order}. Findings: {_kinds(result.counts) or 'none'}."
-    return f"{said} Undecided: {_kinds(queue.undecided_counts)}." if queue.undecided_counts else said
+    undecided = f" Undecided: {_kinds(queue.undecided_counts)}." if queue.undecided_counts else ""
+    return f"{said}{undecided}{_of_silent_logs(queue)}"
+
+
+def _of_silent_logs(queue: QueueReport) -> str:
+    """Return a sentence to append to the verdict, if there are logs of which only the reader knows what they are."""
+    return f" Logs without events: {clip(', '.join(queue.silent_logs))}." if queue.silent_logs else ""
 
 
 def headlines(result: AuditResult, queue: QueueReport) -> list[str]:
@@ -65,7 +71,8 @@ def headlines(result: AuditResult, queue: QueueReport) -> list[str]:
     loss = 0 if result.loss_undecided else compared["loss"]
     checks = (("order", "order"), ("one_at_a_time", "one at a time"))
     more = "".join(f", and {count(compared[name])} for {words}" for name, words in checks if name in compared)
-    return [f"Pass: {count(loss)} of {count(compared['deliveries'])} deliveries were judged for loss{more}."]
+    judged = f"{count(loss)} of {count(compared['deliveries'])} deliveries were judged for loss{more}"
+    return [f"Pass: {judged}.{_of_silent_logs(queue)}"]
 
 
 def scenes_of(queue: QueueReport, group: str) -> dict[int, QueueScene]:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import difflib
 import itertools
-from collections import Counter
+from collections import Counter, defaultdict
 from dataclasses import dataclass, replace
 from functools import cached_property
 from typing import TYPE_CHECKING, Final
@@ -14,6 +14,8 @@ from causalcast.audit.broadcasts.logs.faults import LogFinding
 from causalcast.audit.errors import InputUnusable
 from causalcast.audit.mapping.envelopes.responses import missing_pages
 from causalcast.audit.mapping.extraction import EXPECTED_TIME, Extractor
+from causalcast.audit.mapping.file import SERVICE
+from causalcast.audit.mapping.patterns import service_of
 from causalcast.audit.mapping.presets import LEVELS
 from causalcast.audit.mapping.workers import TaskHolder
 from causalcast.audit.reading import rotation
@@ -173,6 +175,28 @@ class MappingAccount:
                 if (log, process) in groups:
                     groups[log, process].add(group)
         return ((process, named) for (_, process), named in groups.items())
+
+    def groups_of_active(self) -> set[str]:
+        """Return the values of the field `group` that stand for a process with events, such as a publisher.
+
+        An idle pod of that process has such a value too. It is the one value of all the events of the process, or the
+        one that the mapping makes of its name or its path. A publisher whose events have several values names the
+        groups that it sends to.
+        """
+        of_events = defaultdict[str, set[str]](set)
+        of_other_lines = defaultdict[str, set[str]](set)
+        for tally in self._tallies:
+            for process, group in tally.event_groups:
+                of_events[process].add(group)
+            for process, group in tally.skipped_groups:
+                of_other_lines[process].add(group)
+        found = {name for groups in of_events.values() if len(groups) == 1 for name in groups}
+        if len(self.mapping.fields["group"]) > 1:  # a line without an event may then get its group from another field
+            found.update(*(of_other_lines[process] for process in of_events))
+        if SERVICE in self.mapping.fields["group"]:
+            found.update(map(service_of, of_events))
+        paths = {self.paths[file] for file, _, tally in self.spans if tally.facts.rows}
+        return found.union(filter(None, (Extractor(self.mapping, path).group_of_file() for path in paths)))
 
     def restarts(self, odd: Iterable[Odd]) -> Iterator[str]:
         """Yield a doubt if a publisher seems to have begun its ids anew. Its new messages would count as retries."""
