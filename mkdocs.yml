@@ -1,5 +1,5 @@
 site_name: causalcast
-site_description: Causal broadcast for Python, reliable, tagged, and provable.
+site_description: Causal broadcast for Python, reliable, tagged, and model-checked on small cases.
 docs_dir: docs
 site_dir: site
 strict: true

@@ -1,4 +1,4 @@
-"""Causal broadcast for Python: reliable, tagged, and provable.
+"""Causal broadcast for Python: reliable, tagged, and model-checked on small cases.
 
 The first example::
 
