@@ -2,12 +2,18 @@
 
 from __future__ import annotations
 
+import asyncio
 import re
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
 
+import causalcast
 from harness.ports import free_ports
+from harness.processes import running
+from tests.waiting import PATIENCE_S
 
 DOCS = Path(__file__).resolve().parents[2] / "docs"
 
@@ -35,3 +41,27 @@ def test_the_program_with_a_state_counts_its_own_message(capsys):
     program = re.findall(r"```python\n(.*?)```", text, re.DOTALL)[1]
     exec(program.replace("7401", "0"), {})
     assert "b'1'" in capsys.readouterr().out.splitlines()
+
+
+def test_the_service_of_tcbs_page_leaves_its_group_on_sigterm():
+    text = (DOCS / "systems/tcb.md").read_text(encoding="utf-8")
+    program = re.findall(r"```python\n(.*?)```", text, re.DOTALL)[1]
+
+    async def change(group, field):
+        async for event in group:
+            if isinstance(event, causalcast.MembershipChanged) and "b" in getattr(event, field):
+                return
+
+    async def main():
+        async with asyncio.timeout(PATIENCE_S), causalcast.open("a", listen="127.0.0.1:0") as group:
+            line = [sys.executable, "-c", program, "b", "127.0.0.1:0", group.address]
+            with running(line, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as service:
+                await change(group, "joined")
+                await group.broadcast(b"hello")
+                assert await asyncio.to_thread(service.stdout.readline) == "b'hello'\n"
+                service.terminate()
+                await change(group, "left")
+                assert await asyncio.to_thread(service.wait) == 0
+                assert service.stderr.read() == ""
+
+    asyncio.run(main())

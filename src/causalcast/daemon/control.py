@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable
     from pathlib import Path
 
-    from causalcast.runtime import Group
+    from causalcast.runtime import Group, Status
 
 ANSWER_SECONDS: Final = 5.0
 """How long a question may take, and how long the node waits for one."""
@@ -51,6 +51,8 @@ class ControlAnswer(msgspec.Struct, frozen=True, omit_defaults=True):
     error: str | None = None
     moved: bool | None = None
     """Whether the node was isolated at a new address until now."""
+    evictions: dict[str, bool] | None = None
+    """For each silent member, whether its eviction is decided already."""
 
 
 @contextlib.asynccontextmanager
@@ -136,6 +138,8 @@ async def _answer(group: Group, leave: asyncio.Event, question: str) -> ControlA
         meant = {each for each in group.members if name in (each, member_name(each))} - {group.identity}
         group.evict(name)
         return ControlAnswer(evicted=await _soon(lambda: meant.isdisjoint(group.members)))
+    if question == "evict-silent":
+        return await _evict_silent(group)
     if word == "resync" and name:
         await group.resync(name)
         return ControlAnswer()
@@ -154,6 +158,24 @@ async def _answer(group: Group, leave: asyncio.Event, question: str) -> ControlA
         leave.set()
         return ControlAnswer(leaves=True)
     return ControlAnswer(error=f"{question[:80]!r} is no question; ask status, found, evict NAME, resync NAME or leave")
+
+
+async def _evict_silent(group: Group) -> ControlAnswer:
+    """Begin all evictions before waiting, since none is decided while another dead member still owes its report."""
+    status = group.status()
+    if not can_evict_silent(status):
+        return ControlAnswer(error=f"--silent is for 'tcb-dynamic'; on {status.stack!r}, evict each member by name")
+    silent = sorted(status.silent.keys() & group.members)
+    for identity in silent:
+        if identity in group.members:
+            group.evict(identity)
+    await _soon(lambda: set(silent).isdisjoint(group.members))
+    return ControlAnswer(evictions={identity: identity not in group.members for identity in silent})
+
+
+def can_evict_silent(status: Status) -> bool:
+    """Return whether a node offers `evict --silent`. Only on TCB does silence mean that no neighbour hears a member."""
+    return status.stack.partition("(")[0] == "tcb-dynamic"
 
 
 async def _soon(condition: Callable[[], bool]) -> bool:
@@ -182,6 +204,14 @@ def ask_to_evict(path: Path, name: str) -> bool:
     Raises `ControlError`.
     """
     return bool(_ask(path, f"evict {name}").evicted)
+
+
+def ask_to_evict_silent(path: Path) -> dict[str, bool]:
+    """Have the node at the control socket `path` evict all silent members. Raises `ControlError`.
+
+    Returns their identities, each with whether the other members have agreed already.
+    """
+    return _ask(path, "evict-silent").evictions or {}
 
 
 def ask_to_resync(path: Path, name: str) -> None:

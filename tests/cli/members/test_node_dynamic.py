@@ -119,6 +119,30 @@ def test_one_of_four_is_killed_and_evicted_one_leaves_and_another_joins(tmp_path
     assert sum(row["event"] == "broadcast" for row in logs["e"]) == 40
 
 
+def test_status_names_the_command_that_evicts_a_dead_majority(tmp_path):
+    with group(tmp_path, "") as nodes:
+        for name in "abcde":
+            nodes.start(name, "--grace-period", "4")
+        nodes.at_rest()
+        control = nodes.control("a")
+        done = run("evict", "--silent", "--control", control)
+        assert (done.stdout, done.stderr) == ("no member is silent\n", "")
+        for name in "cde":
+            nodes.nodes.pop(name).kill()
+        nodes.say(5)
+        wait_until(lambda: len(nodes.ask("a")["silent"]) == 3)
+        assert nodes.ask("a")["unstable"] > 0
+        assert "causalcast evict --silent PATH" in run("status", control).stdout
+        for unclear in (("c", "--silent", control), ("c", "--silent", "--control", control), ("--control", control)):
+            assert run("evict", *unclear).returncode == 2
+        done = run("evict", "--silent", control)
+        assert (done.returncode, done.stdout) == (0, "c is evicted\nd is evicted\ne is evicted\n")
+        nodes.at_rest()
+        assert nodes.ask("b")["members"] == ["a", "b"]
+        assert "--silent" not in run("status", control).stdout
+        nodes.end()
+
+
 def test_one_that_is_evicted_while_it_is_stopped_says_so_and_ends_with_status_4(tmp_path: Path) -> None:
     with group(tmp_path, "abc") as nodes:
         nodes.say(5)

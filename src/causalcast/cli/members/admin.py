@@ -11,7 +11,15 @@ import typer
 from causalcast.cli.common.console import stdout_console
 from causalcast.cli.common.errors import CommandError
 from causalcast.cli.members.control_socket import SocketArgument, SocketOption, socket_path
-from causalcast.daemon.control import ask_status, ask_to_evict, ask_to_found, ask_to_leave, ask_to_resync, confirm_move
+from causalcast.daemon.control import (
+    ask_status,
+    ask_to_evict,
+    ask_to_evict_silent,
+    ask_to_found,
+    ask_to_leave,
+    ask_to_resync,
+    confirm_move,
+)
 from causalcast.printable import printable
 from causalcast.runtime import PeerStatus, Status
 from causalcast.runtime.hosts.peers import DOWN
@@ -79,25 +87,42 @@ def found(path: SocketArgument = None, control: SocketOption = None) -> None:
 
 
 def evict(
-    name: Annotated[str, typer.Argument(metavar="NAME", help="The member that has crashed.")],
+    name: Annotated[str | None, typer.Argument(metavar="NAME", help="The member that has crashed.")] = None,
     path: SocketArgument = None,
     control: SocketOption = None,
+    *,
+    silent: Annotated[
+        bool, typer.Option("--silent", help="In place of NAME: evict all members that a node of TCB reports as silent.")
+    ] = False,
 ) -> None:
-    """Remove a member that has crashed from its group, on `tcb-dynamic` and `locamu`.
+    """Remove a member that has crashed from its group, on `tcb-dynamic`, `vcube-ps` and `locamu`.
 
     Each of its messages that any other member has received reaches all of them. Then nobody waits for it any more, and
     messages become stable again. If the member is still running, it ends with status 4.
+
+    Use `--silent` when so many members have died that no majority is left to evict them. First make sure that they are
+    dead: if they are only cut off, their side of the partition loses what it has sent since.
 
     Exits with 2 if no node answers there, or it knows no such member.
 
     Examples:
 
     - `causalcast evict london --control /run/paris.sock`
+
+    - `causalcast evict --silent /run/paris.sock`
     """
-    if ask_to_evict(socket_path(path, control), name):
-        print(f"{name} is evicted")
+    if silent and [name, path, control].count(None) >= 2:
+        # Without a name, the first argument is the socket.
+        outcomes = ask_to_evict_silent(socket_path(name, control))
+    elif name is not None and not silent:
+        outcomes = {name: ask_to_evict(socket_path(path, control), name)}
     else:
-        print(f"{name} is being evicted: the other members have not all agreed yet")
+        raise CommandError("give either the NAME of a member or --silent, and one control socket", 2)
+    if not outcomes:
+        print("no member is silent")
+    for member, is_decided in outcomes.items():
+        state = "evicted" if is_decided else "being evicted: the other members have not all agreed yet"
+        print(f"{printable(member)} is {state}")
 
 
 def moved(

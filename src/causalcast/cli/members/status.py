@@ -19,7 +19,7 @@ from causalcast.cli.common.errors import EXIT_FAILED, EXIT_NO_NODE, CommandError
 from causalcast.cli.members.admin import AsJson, read_status
 from causalcast.cli.members.control_socket import SocketOption, is_address, named_node
 from causalcast.cli.members.credentials import SecretFile, TlsAuthority, TlsCertificate, TlsKey, tls_from
-from causalcast.daemon.control import ask_status
+from causalcast.daemon.control import ask_status, can_evict_silent
 from causalcast.daemon.errors import ControlError
 from causalcast.daemon.health import why_not_ready
 from causalcast.printable import printable
@@ -38,6 +38,7 @@ if TYPE_CHECKING:
     from causalcast.runtime.transport.address import Address
 
 REFRESH_S: Final = 2.0
+_RECOVERY: Final = "start the silent members; if all are gone for good, run `causalcast evict --silent PATH`"
 _COUNTS: Final = ("broadcasts", "deliveries", "stable", "untaken", "pending", "unstable")
 _ANSWER: Final = msgspec.msgpack.Decoder(dict[str, Any])
 
@@ -169,6 +170,7 @@ def _show(state: Status, *, tables: bool) -> None:
         ("lagging", ", ".join(state.lagging)),
         *(("pacing", f"the link to {name}, at {rate:,} bytes a second") for name, rate in state.pacing.items()),
         *(("silent", f"{name} for {seconds:,.0f} s") for name, seconds in state.silent.items()),
+        ("to recover", _RECOVERY if state.silent and can_evict_silent(state) else ""),
         *(("table", f"{table} {size:,}") for table, size in state.tables.items() if tables),
     ]
     for label, value in lines:
