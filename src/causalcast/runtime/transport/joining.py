@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from causalcast.runtime.transport.join_list import JoinList
 
 NOT_IN_YET: Final = " is not in the tree yet"
-"""Follows the name in the refusal of a node that is joining."""
+"""Follows the name in the refusal of a node that is joining. Released peers parse it, so never reword it."""
 JOINING_PARENT_S: Final = 0.4
 """The longest mean pause before a node asks a joining contact again. In a tree that starts, each level adds one."""
 
