@@ -534,7 +534,10 @@ class TreeHost(DurableHost):
             await self.change()
 
     def is_leave_heard(self, *, has_finished: bool) -> bool:
-        told = [link for peer, link in self._links.items() if self._has_reported(peer)]
+        # Two leavers that are cut off together must not confirm each other. The smaller name needs a third node.
+        # That is the ancestor, if one is.
+        dependants = {peer for peer in self._tree.fellow_leavers if member_name(peer) > member_name(self.name)}
+        told = [link for peer, link in self._links.items() if self._has_reported(peer) and peer not in dependants]
         return self.left and (self._is_let_go or not told or any(not link.unacknowledged for link in told))
 
     async def finish(self) -> None:

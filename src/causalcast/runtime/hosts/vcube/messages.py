@@ -39,6 +39,10 @@ class Receipt(WireMessage, frozen=True, array_like=True, gc=False, tag=197):
 
     nonce: int
     topics: list[str]
+    has_left: bool = False
+    """Whether the sender's own leave is final."""
+    has_backlog: bool = False
+    """If it has left: whether it still has publications for other members."""
 
 
 WIRE_TYPES: Final = (Holders, FramesLost, AskReceipt, Receipt)
