@@ -3,6 +3,7 @@
 import json
 from unittest.mock import patch
 
+from causalcast import Gap, MembershipChanged
 from causalcast.protocols.dissemination.ledger import Ledger
 from causalcast.runtime.hosts.base import BaseHost
 from causalcast.runtime.hosts.durable import DurableHost
@@ -29,6 +30,12 @@ def deliver_twice(host, message):
 def drop(host, message):
     if message.tag.counter != 3:
         deliver(host, message)
+
+
+def report_a_gap_too(host, message):
+    deliver(host, message)
+    if message.tag.counter == 3:
+        host.announce(MembershipChanged(missed=(Gap(message.tag.origin, 3, 3),)))
 
 
 def swap(host, message):
@@ -61,6 +68,7 @@ PLANTED = {
     "nothing": (OVERLAY, lambda: None),
     "twice": (OVERLAY, patch.object(BaseHost, "deliver", deliver_twice).start),
     "lost": (OVERLAY, patch.object(BaseHost, "deliver", drop).start),
+    "false gap": (OVERLAY, patch.object(BaseHost, "deliver", report_a_gap_too).start),
     "order": (OVERLAY, patch.object(BaseHost, "deliver", swap).start),
     "order of topics": (Plan(1, "locamu", ("r", "r.1")), patch.object(BaseHost, "deliver", delay_a_topic).start),
     "memory": (OVERLAY, patch.object(Ledger, "age", lambda *_: False).start),

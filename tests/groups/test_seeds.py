@@ -9,11 +9,26 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from chaos.groups.plan import FAULTS, SYSTEMS, Plan, draw
+from chaos.groups.plan import DEPARTURES, FAULTS, SYSTEMS, Plan, draw
 from tests.effort import examples
 from tests.sites.simulator import simulating
 
-SEEDS = sorted({*range(examples(gate=15, full=200)), 32, 279, 710, 1849, 73088, 73108, 73158})
+SEEDS = sorted(
+    {
+        *range(examples(gate=15, full=200)),
+        32,
+        *range(50, 55),
+        *range(60, 65),
+        143,
+        233,
+        279,
+        710,
+        1849,
+        73088,
+        73108,
+        73158,
+    }
+)
 """The further seeds have the saved state and the kinds of fault that the first ones lack."""
 PLANS = sorted(Path(__file__).with_name("plans").glob("*.json"))
 
@@ -41,7 +56,7 @@ def check(name, outcome):
 def test_the_gates_runs_have_every_system_and_every_fault():
     plans = [draw(seed) for seed in SEEDS] + [read(file) for file in PLANS]
     assert {plan.system for plan in plans} == set(SYSTEMS)
-    assert {fault.kind for plan in plans for fault in plan.faults} == {*FAULTS, "catch-up"}
+    assert {fault.kind for plan in plans for fault in plan.faults} == {*FAULTS, *DEPARTURES, "catch-up"}
 
 
 @pytest.mark.parametrize("seed", SEEDS, ids=lambda seed: f"{seed}-{SYSTEMS[seed % len(SYSTEMS)]}")

@@ -111,6 +111,14 @@ async def scale_out_and_in(fleet: Fleet) -> None:
     await fleet.wait(3)
 
 
+async def scale_to_zero(fleet: Fleet) -> None:
+    """All members leave at the same moment, just after a last message. None of them may get an error."""
+    await start_at_once(fleet)
+    await fleet.judge()
+    fleet.send()
+    await fleet.remove(fleet.names)
+
+
 async def cut_a_zone_off(fleet: Fleet) -> None:
     """A zone is cut off for longer than the grace period, and returns. Both sides send meanwhile.
 
@@ -311,6 +319,7 @@ DAYS: Final = {
     "deploy-without-journals": Day(deploy),
     "replace-a-third": Day(replace_a_third),
     "scale-out-and-in": Day(scale_out_and_in),
+    "scale-to-zero": Day(scale_to_zero),
     "zone-with-journals": Day(cut_a_zone_off, has_journals=True),
     "zone-without-journals": Day(cut_a_zone_off),
     "restart-with-journals": Day(restart_with_journals, has_journals=True),

@@ -13,7 +13,7 @@ from causalcast.testing.disk import MEAN_SYNC_S
 from causalcast.testing.network import Wire
 from chaos.groups import catching_up
 from chaos.groups.members import Member, links_between
-from chaos.groups.plan import DISK_FAULTS, FAST_LINE
+from chaos.groups.plan import DEPARTURES, DISK_FAULTS, FAST_LINE
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
@@ -47,6 +47,7 @@ class Faults:
             **dict.fromkeys(("blackhole", "one-way", "reset"), self._cut),
             **dict.fromkeys(("slow-line", "catch-up"), self._limit_line),
             **dict.fromkeys(DISK_FAULTS, self._trouble_disk),
+            **dict.fromkeys(DEPARTURES, self._depart),
             "deploy": self._deploy,
             "partition": self._partition,
             "freeze": self._freeze,
@@ -249,6 +250,33 @@ class Faults:
             self._network.mend(*link)
         world.evictions.look()
         await self._end_job(job)
+
+    async def _depart(self, fault: Fault) -> None:
+        """Have members that are cut off try to leave with their messages. Those that have left then join again."""
+        world = self._world
+        leavers = [world.members[name] for name in fault.names]
+        inside, outside = self._sides(fault)
+        links = [*itertools.product(inside, outside), *itertools.product(outside, inside)]
+        unheard = self._workload.send(leavers[0], world.topics[0])
+        for link in links:
+            self._network.cut(*link)
+        await asyncio.sleep(fault.seconds)
+        if fault.kind == "leave-together":
+            outcomes = await asyncio.gather(*(member.leave() for member in leavers))
+        else:
+            outcomes = [await member.leave() for member in leavers]
+        # Of two that leave at the same moment, each learns of the other's leave only when its own is final.
+        refusals = {"stayed", "closed"} if fault.kind == "leave-together" else {"stayed"}
+        if unheard and refusals.isdisjoint(outcomes):
+            what = world.oracle.describe(unheard)
+            world.oracle.fail("leave", f"{fault.kind}: {fault.names} have ended as {outcomes}, and alone had {what}")
+        for link in links:
+            self._network.mend(*link)
+        world.evictions.look()
+        await asyncio.sleep(START_S)
+        for member, outcome in zip(leavers, outcomes, strict=True):
+            if outcome != "stayed":
+                member.wipe()
 
     def _separate(self, leaver: Member, other: Member) -> None:
         for link in links_between(leaver, other) if other is not leaver else ():

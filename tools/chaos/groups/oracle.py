@@ -242,6 +242,8 @@ class Oracle:
                 for gap in event.missed:
                     self.counts["gaps"] += 1
                     named = self._within(gap)
+                    if got := named & life.delivered & ~life.doubtful:
+                        self.fail("false gap", f"{life.identity} has got {self.describe(got)}, which {gap} names")
                     self.gaps.judge(life, named & self.lacks(life, gap.topic))
                     life.missed |= named
 
