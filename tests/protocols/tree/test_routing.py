@@ -28,6 +28,11 @@ class ChecksRecipients(RoutedLoCaMu):
             assert all(link is self.log.links[peer] for peer, link, _ in remembered)
         return super()._take(copy)
 
+    def _carriers(self, row):
+        carriers = super()._carriers(row)
+        assert sorted(carriers) == sorted(peer for peer in self.log.links if self._carries(peer, row))
+        return carriers
+
 
 @pytest.mark.sampled(2)
 @pytest.mark.parametrize("moving", ["", "leaves", "inner", "root"])
