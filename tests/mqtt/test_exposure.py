@@ -76,7 +76,7 @@ def test_client_certificates_guard_only_the_listeners_with_tls():
 
 
 def test_each_limit_has_a_clear_refusal(tmp_path, limits):
-    limits(bounds, CONNECTIONS=3, SESSIONS=3, SUBSCRIPTIONS=4)
+    limits(bounds, CONNECTIONS=3, SUBSCRIPTIONS=4)
 
     async def scene(start):
         node = await start(retained_bytes=1_000)
@@ -92,7 +92,6 @@ def test_each_limit_has_a_clear_refusal(tmp_path, limits):
         assert (await node.client("third")).connack == b"\1\0"
         assert await third.read() is None
         assert await old.ask(publish(b"s", bytes(600), retain=True)) is None
-        assert b"3 sessions, which is the limit" in (await node.client("fourth", properties=b"")).connack
         first, body = await new.ask(b"\x30\xff\xff\x7f")
         assert (first, body[0]) == (0xE0, 0x95)
 

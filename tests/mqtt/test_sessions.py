@@ -281,7 +281,7 @@ def test_sessions_wills_and_messages_of_mqtt_5_keep_their_times_across_a_crash(t
         assert await reader.is_idle()
         monkeypatch.setattr(time, "time", lambda: began + 40)
         assert await reader.payloads(1) == [b"will"]
-        assert "brief" in node.server.broker.sessions
+        assert node.server.broker.sessions.find(None, "brief")
         monkeypatch.setattr(time, "time", lambda: began + 70)
         assert (await node.client("brief")).connack == NEW
 

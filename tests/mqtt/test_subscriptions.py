@@ -5,8 +5,12 @@ from __future__ import annotations
 import asyncio
 import itertools
 
+import pytest
+
+from causalcast.mqtt import filters
 from causalcast.mqtt.filters import FilterTree, TopicIndex, is_filter
 from causalcast.mqtt.messages import ALL, HERE, UP
+from causalcast.mqtt.reaches import ReachRules
 from causalcast.mqtt.storage import MqttStorage
 from harness.mqtt_packets import framed, publish, subscribe, unsubscribe
 from tests.mqtt.nodes import play
@@ -79,7 +83,27 @@ def test_the_window_the_packet_size_and_the_widest_reach_are_as_set(tmp_path):
     play(scene, tmp_path)
 
 
-def test_the_index_finds_every_topic_of_a_filter_and_none_with_another_level():
+@pytest.mark.parametrize(
+    ("local", "up", "everywhere", "reaches"),
+    [
+        ("camera/#", "#", "", {"camera": HERE, "camera/door": HERE, "tele": UP}),
+        ("camera/#", "#", "+/alarm", {"camera/door": HERE, "camera/alarm": ALL}),
+        ("a/b/#", "a/#", "# a/b/c", {"x": ALL, "a/x": UP, "a/b/x": HERE, "a/b/c": ALL}),
+        ("# a/b", "#", "", {"x": UP, "a/b": HERE}),
+        ("+/#", "#", "", {"x": UP}),
+        ("a/+ b/#", "+/+", "", {"a/x": HERE, "b/x": UP}),
+        ("a +/key", "a/#", "", {"a": HERE, "a/key": UP}),
+    ],
+)
+def test_a_filter_inside_a_farther_reaching_one_is_an_exception(local, up, everywhere, reaches):
+    given = {HERE: local, UP: up, ALL: everywhere}
+    rules = ReachRules([(each.encode(), reach) for reach, text in given.items() for each in text.split()])
+    assert {topic: rules.reach_of(topic.encode()) for topic in reaches} == reaches
+
+
+def test_the_index_finds_every_topic_of_a_filter_and_none_with_another_level(limits):
+    limits(filters, INDEX_BUCKETS=7)
+
     def names(*levels):
         return [b"/".join(each) for size in (1, 2, 3) for each in itertools.product(levels, repeat=size)]
 
@@ -87,9 +111,11 @@ def test_the_index_finds_every_topic_of_a_filter_and_none_with_another_level():
     index = TopicIndex()
     for topic in topics:
         index.add(topic)
-    for topic in topics[1::4]:
+    for topic in topics[1::3]:
         index.remove(topic)
         topics.remove(topic)
+    index.add(topic)
+    topics.append(topic)
     for pattern in filter(is_filter, [*names(b"a", b"", b"+", b"#"), b"a/" * 20]):
         tree = FilterTree()
         tree.add(pattern, None, None)

@@ -101,9 +101,9 @@ def run(data: bytes) -> None:
         broker.tick()
         broker.send_wills()
     broker.missed("the input has ended")
-    for name in [*broker.sessions]:
-        node.client().data_received(connect(name, clean=True) + framed(0xE0))
-    assert (broker.ledger.size, broker.subscriptions, broker.sessions) == (0, 0, {})
+    for session in [*broker.sessions]:
+        node.client().data_received(connect(session.name, clean=True) + framed(0xE0))
+    assert (broker.ledger.size, broker.subscriptions, len(broker.sessions)) == (0, 0, 0)
 
 
 def seeds() -> list[bytes]:

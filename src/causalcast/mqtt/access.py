@@ -101,10 +101,6 @@ class MqttAccess:
     def _hash_of(self, user: str | None) -> PasswordHash | None:
         return self._passwords.get(user or "") if isinstance(self._passwords, dict) else None
 
-    def has_user(self, user: str | None) -> bool:
-        """Return whether `user` is a name under which a client can still connect."""
-        return bool(self._hash_of(user) if isinstance(self._passwords, dict) else user)
-
     def is_slow(self) -> bool:
         """Return whether `refresh` and `verify` must come before `user_of`."""
         return isinstance(self._passwords, dict) or self._has_changed()

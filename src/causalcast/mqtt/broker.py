@@ -18,11 +18,13 @@ from msgspec.structs import replace
 from causalcast.mqtt.acl import WRITE
 from causalcast.mqtt.copier import RetainedCopier
 from causalcast.mqtt.filters import FILTER_RULE, FilterTree, is_filter
-from causalcast.mqtt.limits import BACKLOG_BYTES, RETAINED_BYTES, SESSION_BYTES, SESSIONS, SUBSCRIPTIONS
-from causalcast.mqtt.messages import ALL, HERE, REACHES, MqttPublication, RetainedCopied
+from causalcast.mqtt.limits import ABSENT_SHARE, BACKLOG_BYTES, RETAINED_BYTES, SESSION_BYTES, SESSIONS, SUBSCRIPTIONS
+from causalcast.mqtt.messages import HERE, MqttPublication, RetainedCopied
 from causalcast.mqtt.packets import ALWAYS, IF_NEW, NEVER, NOT_AT_ALL, PacketError, Reason, SubscriptionOptions
+from causalcast.mqtt.reaches import ReachRules
 from causalcast.mqtt.records import BrokerRecords, SavedNode
 from causalcast.mqtt.retained import RetainedMessages, deletion_of, rank
+from causalcast.mqtt.session_table import SessionTable
 from causalcast.mqtt.sessions import MqttSession, SessionLedger, SharedMessage
 
 if TYPE_CHECKING:
@@ -48,14 +50,12 @@ class MqttBroker:
         self.settings = settings
         self.node = SavedNode()
         self.ledger = SessionLedger()
-        self.sessions: dict[str, MqttSession] = {}
+        self.sessions = SessionTable()
         self.retained = RetainedMessages(settings.retained_bytes)
         self.copier = RetainedCopier(self.retained, tree, self.node)
         self.subscriptions = 0
         self._filters = FilterTree[MqttSession, SubscriptionOptions]()
-        self._reaches = FilterTree[str, None]()
-        for pattern, reach in settings.reaches:
-            self._reaches.add(pattern, reach, None)
+        self._reaches = ReachRules(settings.reaches)
         self._acl: TopicAcl | None = None
         # A session must be able to take all retained messages at once, also with QoS 0.
         more = 2 * max(settings.retained_bytes - RETAINED_BYTES, 0)
@@ -71,11 +71,12 @@ class MqttBroker:
         """Fill a new broker with what was saved."""
         self.node = records.node
         self.copier = RetainedCopier(self.retained, self.tree, self.node)
-        for publication in filter(None, records.retained.values()):
-            self.retained.put(publication)
-        self.retained.take_changes()
+        self.retained.restore(records.retained)
         sessions = self.ledger.restore(records)
-        self.sessions = {session.name: session for session in sessions.values()}
+        for session in sorted(sessions.values(), key=lambda each: each.left_at or 0):
+            self.sessions.add(session)
+            if session.left_at is not None:
+                self.sessions.absent[session] = None
         for (row, pattern), options in records.subscriptions.items():
             assert options is not None
             self._add_subscription(sessions[row], pattern, options)
@@ -90,7 +91,7 @@ class MqttBroker:
     def enforce(self, acl: TopicAcl | None, revoked: Collection[str] = ()) -> None:
         """Apply `acl` from now on, also to wills and queued messages, and disconnect the `revoked` users."""
         self._acl = acl
-        for session in [*self.sessions.values()]:
+        for session in [*self.sessions]:
             session.rights = None if acl is None else acl.rights(session.user or "", session.name)
             if session.client is not None and session.user in revoked:
                 session.client.refuse(PacketError(Reason.NOT_AUTHORIZED, "the user's password holds no longer"))
@@ -98,47 +99,50 @@ class MqttBroker:
     # ------------------------------------------------------------------ sessions
 
     def connect(self, client: SessionClient, request: ConnectRequest, user: str | None) -> tuple[MqttSession, bool]:
-        """Return the session for a new connection, and whether it existed. Raises `PacketError`."""
+        """Return the session for a new connection, and whether it existed."""
         name = request.client or f"auto-{secrets.token_hex(12)}"  # [3.1.3-6]
-        if (former := self.sessions.get(name)) is not None:
+        if (former := self.sessions.find(user, name)) is not None:
             if former.client is not None:  # [3.1.4-3]
                 former.client.refuse(PacketError(Reason.TAKEN_OVER, "another connection has the same client id"))
             self._follow_clock(former, time.time())
-            has_other_owner = user is not None and former.user not in (None, user)
-            if (request.is_clean or has_other_owner) and name in self.sessions:  # [3.1.2-4]
+            if request.is_clean and former in self.sessions:  # [3.1.2-4]
                 self._end(former)
-        session = self.sessions.get(name)
-        is_present = session is not None  # [3.2.2-2, -3]
-        if session is None:
-            if len(self.sessions) >= SESSIONS:
-                raise PacketError(Reason.QUOTA_EXCEEDED, f"the node has {SESSIONS:,} sessions, which is the limit")
+        if former is not None and former in self.sessions:
+            session = former
+            self.sessions.remove(session)  # it is absent no longer, and may get its first owner
+        else:
             session = MqttSession(name, self.ledger)
-            self.sessions[name] = session
+        if len(self.sessions) >= SESSIONS:
+            # There are fewer connections than sessions, so some client is absent.
+            self._displace(next(iter(self.sessions.absent)), f"{SESSIONS:,} sessions")
         self._timed.pop(session, None)
         session.client = client
         session.left_at = None
         session.expiry_s = request.expiry_s
         session.user = user
+        self.sessions.add(session)
         session.rights = None if self._acl is None else self._acl.rights(user or "", name)
         session.will = None  # one that is still delayed is not sent [3.1.3-9]
         if request.will is not None:
             session.will = request.will._replace(version=self.retained.next_version(request.will.topic))
         session.touch(urgent=True)
-        return session, is_present
+        return session, session is former  # [3.2.2-2, -3]
 
     def disconnected(self, session: MqttSession) -> None:
         """Go on without the client of `session`, whose will is due unless the client has withdrawn it."""
         now = time.time()
         session.detach(now)
+        self.sessions.absent[session] = None
         self._timed[session] = None
         self._follow_clock(session, now)
 
     def resume(self) -> None:
         """After a restart and the repetition of its broadcasts: the connections of the last run have ended."""
-        for session in self.sessions.values():
+        for session in self.sessions:
             if session.left_at is None:
                 session.assume_sent(self.node.window)
                 session.detach(time.time())
+                self.sessions.absent[session] = None
             self._timed[session] = None
         self.node.window = max(self.node.window, self.settings.window)
 
@@ -167,7 +171,7 @@ class MqttBroker:
 
     def _end(self, session: MqttSession) -> None:
         """Forget a session that has no client."""
-        del self.sessions[session.name]
+        self.sessions.remove(session)
         self._timed.pop(session, None)
         self.unsubscribe(session, [*session.subscriptions])
         session.clear()
@@ -175,21 +179,38 @@ class MqttBroker:
 
     def _give_up(self, session: MqttSession, why: str) -> None:
         """End a session that cannot be complete any more. Its client learns that from the next CONNACK."""
-        if self.sessions.get(session.name) is not session:
+        if session not in self.sessions:
             return
-        self.tree.report("sessions_ended", f"ends the session of {session.name!r}: {why}")
+        owner = f" (user {session.user[:80]!r})" if session.user else ""
+        self.tree.report("sessions_ended", f"ends the session of {session.name!r}{owner}: {why}")
         if session.client is None:
             self._end(session)
         else:
             session.expiry_s = 0
             session.client.refuse(PacketError(Reason.QUOTA_EXCEEDED, f"the session has ended: {why}"))
 
+    def _displace(self, session: MqttSession, limit: str) -> None:
+        self._give_up(session, f"the node is at its limit of {limit}, and this client has been absent longest")
+
+    def _shrink_backlog(self) -> None:
+        """End sessions until the unacknowledged messages fit their limit, absent ones first. See `ABSENT_SHARE`."""
+        absent = [each for each in self.sessions.absent if each.size]
+        held = sum(each.size for each in absent)
+        for session in absent:
+            if self.ledger.size <= self._backlog_bytes or held <= ABSENT_SHARE * self._backlog_bytes:
+                break
+            held -= session.size
+            self._displace(session, f"{self._backlog_bytes:,} bytes of unacknowledged messages")
+        while self.ledger.size > self._backlog_bytes and self.sessions:
+            largest = max(self.sessions, key=lambda each: each.size)
+            self._give_up(largest, f"more than {self._backlog_bytes:,} bytes wait for clients, and most for this one")
+
     def missed(self, why: str, *, is_file_wrong: bool = False) -> None:
         """React to broadcasts that this node will never get. Nobody knows their topics, so every subscriber is told.
 
         With a wrong file the other sessions end too: they may have subscribed since, or used an identifier again.
         """
-        for session in [each for each in self.sessions.values() if each.subscriptions or is_file_wrong]:
+        for session in [each for each in self.sessions if each.subscriptions or is_file_wrong]:
             self._give_up(session, why)
         self.copier.begin()
         self.copier.owe_ancestors()  # a request for them may be among the missed
@@ -202,7 +223,11 @@ class MqttBroker:
         with_retained = {}
         for pattern, options in filters:
             is_new = pattern not in session.subscriptions
-            if (refusal := self._refusal(pattern, is_new=is_new)) is not None:
+            try:
+                _check_filter(pattern)
+                if is_new:
+                    self._make_room_for_subscription()
+            except PacketError as refusal:
                 self.tree.report("refusals", f"refuses {session.name!r} the filter {pattern[:80]!r}: {refusal}")
                 codes.append(int(refusal.reason))
                 continue
@@ -219,17 +244,18 @@ class MqttBroker:
             wanted.add(pattern, None, options)
         for publication in self.retained.candidates(with_retained):
             if session.client is not None and (found := [each[None] for each in wanted.matches(publication.topic)]):
-                self._deliver(publication, {session: reduce(SubscriptionOptions.merge, found)}, is_stored=True)
+                message = self.ledger.share_retained(publication)
+                self._queue(message, {session: reduce(SubscriptionOptions.merge, found)}, is_stored=True)
         return codes
 
-    def _refusal(self, pattern: bytes, *, is_new: bool) -> PacketError | None:
-        if not is_filter(pattern):
-            return PacketError(Reason.FILTER_INVALID, FILTER_RULE)
-        if pattern.startswith(b"$share/"):
-            return PacketError(Reason.NO_SHARED_SUBSCRIPTIONS, "this server has no shared subscriptions")
-        if is_new and self.subscriptions >= SUBSCRIPTIONS:
-            return PacketError(Reason.QUOTA_EXCEEDED, f"a node has at most {SUBSCRIPTIONS:,} subscriptions")
-        return None
+    def _make_room_for_subscription(self) -> None:
+        """Raises `PacketError` if connected clients hold all the subscriptions that a node may have."""
+        if self.subscriptions < SUBSCRIPTIONS:
+            return
+        oldest = next((each for each in self.sessions.absent if each.subscriptions), None)
+        if oldest is None:
+            raise PacketError(Reason.QUOTA_EXCEEDED, f"a node has at most {SUBSCRIPTIONS:,} subscriptions")
+        self._displace(oldest, f"{SUBSCRIPTIONS:,} subscriptions")
 
     def _add_subscription(self, session: MqttSession, pattern: bytes, options: SubscriptionOptions) -> None:
         """Add or replace a subscription whose filter is valid [3.8.4-3]."""
@@ -255,8 +281,8 @@ class MqttBroker:
     # ------------------------------------------------------------------ publications
 
     def reach_of(self, topic: bytes) -> str:
-        """Return how far this node sends a topic. The widest matching rule counts, and without one it goes to all."""
-        return min((reach for each in self._reaches.matches(topic) for reach in each), key=REACHES.index, default=ALL)
+        """Return how far this node sends a topic."""
+        return self._reaches.reach_of(topic)
 
     def publish(self, session: MqttSession, publication: MqttPublication, *, retain: bool) -> bool:
         """Broadcast and deliver a publication. Returns false if it must be tried again. Raises `PacketError`."""
@@ -360,7 +386,7 @@ class MqttBroker:
             self._deliver(copied, willing, is_stored=True)
 
     def _apply(self, publication: MqttPublication, *, is_own: bool) -> None:
-        publisher = self.sessions.get(publication.client) if is_own and publication.client else None
+        publisher = self.sessions.find(publication.user, publication.client) if is_own and publication.client else None
         if publisher is not None and publication.packet_id:
             publisher.received.add(publication.packet_id)
             publisher.touch()
@@ -403,11 +429,14 @@ class MqttBroker:
         return merged
 
     def _deliver(self, publication: MqttPublication, subscribers: Subscribers, *, is_stored: bool = False) -> None:
-        """Queue `publication` for all `subscribers` [4.5.0-1], and then end the sessions that have become too large.
+        self._queue(SharedMessage(publication, publication.memory, self.ledger.round), subscribers, is_stored=is_stored)
+
+    def _queue(self, message: SharedMessage, subscribers: Subscribers, *, is_stored: bool) -> None:
+        """Queue `message` for all `subscribers` [4.5.0-1], and then end the sessions that have become too large.
 
         A value that `is_stored` has the retain flag [v3 3.3.1-8]. A live one has it only on request [3.3.1-12, -13].
         """
-        message = SharedMessage(publication, publication.memory, self.ledger.round)
+        publication = message.publication
         is_retained = publication.version > 0
         too_large = []
         for session, options in subscribers.items():
@@ -421,6 +450,13 @@ class MqttBroker:
                 self.tree.report("dropped", f"drops a message with QoS 0 for {session.name!r}, which is too slow")
         for session in too_large:
             self._give_up(session, f"more than {self._session_bytes:,} bytes wait for it")
-        while self.ledger.size > self._backlog_bytes and self.sessions:
-            largest = max(self.sessions.values(), key=lambda each: each.size)
-            self._give_up(largest, f"more than {self._backlog_bytes:,} bytes wait for clients, and most for this one")
+        if self.ledger.size > self._backlog_bytes:
+            self._shrink_backlog()
+
+
+def _check_filter(pattern: bytes) -> None:
+    """Raise `PacketError` unless a client can subscribe to `pattern`."""
+    if not is_filter(pattern):
+        raise PacketError(Reason.FILTER_INVALID, FILTER_RULE)
+    if pattern.startswith(b"$share/"):
+        raise PacketError(Reason.NO_SHARED_SUBSCRIPTIONS, "this server has no shared subscriptions")

@@ -98,7 +98,7 @@ class MqttConnection(asyncio.Protocol):
         self._woken_for = 0
         """The latest round that was asked to make its output."""
         self._quiet_until = 0
-        """The round that sends the latest CONNACK or PUBREL, which no delivery may pass [3.2.0-1]."""
+        """The round that sends the latest CONNACK, SUBACK or PUBREL, which no delivery may pass [3.2.0-1]."""
         self._silent_s = 0
         self._patience_s = float(HANDSHAKE_S)
         """The connection ends after so many ticks of silence, unless this is 0."""
@@ -326,7 +326,7 @@ class MqttConnection(asyncio.Protocol):
         return True
 
     def accept(self, request: ConnectRequest, user: str | None) -> None:
-        """Give an admitted client its session, and answer its CONNECT [3.1.4-5]. Raises `PacketError`."""
+        """Give an admitted client its session, and answer its CONNECT [3.1.4-5]."""
         session, is_present = self._broker.connect(self, request, user)
         self.state = OPEN
         self.window = min(self.window, request.receive_maximum)
@@ -363,6 +363,7 @@ class MqttConnection(asyncio.Protocol):
             publication.expires_at = time.time() + numbers[packets.MESSAGE_EXPIRY]
         if qos == 2 or session.has_no_local:
             publication.client = session.name
+            publication.user = session.user
         if qos == 2:
             if packet_id in session.received:  # [4.3.3-10]
                 self._replies += packets.acknowledgement(PUBREC, packet_id)
@@ -421,6 +422,8 @@ class MqttConnection(asyncio.Protocol):
             filters = [(each, replace(options, no_local=True, retain_as_published=True)) for each, options in filters]
         if kind == packets.SUBSCRIBE:
             codes = self._broker.subscribe(session, filters)
+            # A shared retained message may be on the disk already, but its place in this session is not.
+            self._quiet_until = self._broker.ledger.round
         else:
             codes = self._broker.unsubscribe(session, [pattern for pattern, _ in filters])
         if self.version == V5:

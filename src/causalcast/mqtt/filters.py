@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from itertools import filterfalse
 from typing import Final, Generic, TypeVar
 
 from causalcast.mqtt.limits import FILTER_LEVELS, TOPIC_BYTES
@@ -12,6 +13,8 @@ V = TypeVar("V")
 FILTER_RULE: Final = f"a filter has at most {FILTER_LEVELS} levels and {TOPIC_BYTES:,} bytes; + is a level, # the last"
 INDEXED_LEVELS: Final = 8
 """Only so many levels of a topic are indexed, which bounds the memory of a topic with hundreds."""
+INDEX_BUCKETS: Final = 2**13
+"""The index has at most so many lists of topics, however many different levels there are."""
 
 
 def is_filter(pattern: bytes) -> bool:
@@ -87,30 +90,56 @@ class TopicIndex:
     """An inverted index of topics: by each level with its position, and by the number of levels.
 
     A filter costs as much as there are topics with its rarest level. A trie would visit every device for `+/command`.
+
+    Keys are hashed into a fixed number of lists, so a topic costs 8 bytes for each level. A set for each key would take
+    more memory than the messages, since many levels name a device and occur only once.
     """
 
     def __init__(self) -> None:
-        self._topics: dict[object, set[bytes]] = {}
+        self._buckets: dict[int, list[bytes]] = {}
+        self._listed = 0
+        """How many topics the lists have, the removed ones included."""
+        self._removed: set[bytes] = set()
+        """Topics that are still listed. They are purged together, so a removal takes amortized constant time."""
 
     def add(self, topic: bytes) -> None:
-        """Add a topic."""
-        for key in _keys(topic):
-            self._topics.setdefault(key, set()).add(topic)
+        """Add a topic that is not there."""
+        if topic in self._removed:
+            self._removed.remove(topic)
+            return
+        self._listed += 1
+        for bucket in _buckets_of(topic.split(b"/")):
+            self._buckets.setdefault(bucket, []).append(topic)
 
     def remove(self, topic: bytes) -> None:
         """Remove a topic that was added."""
-        for key in _keys(topic):
-            self._topics[key].remove(topic)
-            if not self._topics[key]:
-                del self._topics[key]
+        self._removed.add(topic)
+        if 4 * len(self._removed) < self._listed:
+            return
+        for topics in self._buckets.values():
+            topics[:] = filterfalse(self._removed.__contains__, topics)
+        self._buckets = {bucket: topics for bucket, topics in self._buckets.items() if topics}
+        self._listed -= len(self._removed)
+        self._removed.clear()
 
     def candidates(self, pattern: bytes) -> set[bytes]:
-        """Return the topics that `pattern` matches, and perhaps more: those with `$`, or of another depth."""
-        return set.intersection(*sorted((self._topics.get(key, set()) for key in _keys(pattern)), key=len))
+        """Return the topics that `pattern` matches, and perhaps more: those with `$`, or with too few levels."""
+        levels = pattern.split(b"/")
+        lists = [self._buckets.get(bucket, []) for bucket in _buckets_of(levels)]
+        if not lists:
+            return set().union(*self._buckets.values()) - self._removed
+        topics = min(lists, key=len)
+        for at, level in enumerate(levels):
+            if level not in (b"+", b"#"):
+                topics = [each for each in topics if each.split(b"/", at + 1)[at : at + 1] == [level]]
+        if levels[-1] != b"#":
+            topics = [each for each in topics if each.count(b"/") == len(levels) - 1]
+        return set(topics) - self._removed
 
 
-def _keys(name: bytes) -> list[object]:
-    """Return the keys of a topic, or those that all topics of a filter have. Every topic has the key `None`."""
-    levels = name.split(b"/")
-    keys = [(at, level) for at, level in enumerate(levels[:INDEXED_LEVELS]) if level not in (b"+", b"#")]
-    return [None, *keys] if levels[-1] == b"#" else [None, len(levels), *keys]
+def _buckets_of(levels: list[bytes]) -> set[int]:
+    """Return the buckets of a topic, or those that all topics of a filter are in."""
+    keys: list[object] = [(at, level) for at, level in enumerate(levels[:INDEXED_LEVELS]) if level not in (b"+", b"#")]
+    if levels[-1] != b"#":
+        keys.append(len(levels))
+    return {hash(key) % INDEX_BUCKETS for key in keys}

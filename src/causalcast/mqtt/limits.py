@@ -22,14 +22,17 @@ HANDSHAKE_S: Final = 10
 HASH_ITERATIONS: Final = 2_000_000
 """The most iterations of a password's hash, which must be computed within the handshake."""
 SESSIONS: Final = 20_000
-"""The most sessions, those of absent clients included."""
+"""The most sessions, those of absent clients included. It must be above `CONNECTIONS`."""
 SUBSCRIPTIONS: Final = 100_000
 """The most subscriptions of all sessions together."""
 
 SESSION_BYTES: Final = 64 * 2**20
 """The memory of the messages that one client has not acknowledged. Beyond half of it, those with QoS 0 are dropped."""
 BACKLOG_BYTES: Final = 256 * 2**20
-"""The same for all sessions together, where a message that several wait for counts once. The largest session ends."""
+"""The same for all sessions together, where a message that several wait for counts once."""
+ABSENT_SHARE: Final = 1 / 16
+"""At `BACKLOG_BYTES` the sessions of absent clients end first, until they hold only this share of it. Then the largest
+session ends. Otherwise five connected clients that have stopped reading would cost every sleeping device its queue."""
 MESSAGE_OVERHEAD: Final = 256
 """The memory of a message beside its topic, properties and payload, about."""
 DELIVERY_OVERHEAD: Final = 96

@@ -149,9 +149,7 @@ class MqttListener:
 
     def _decide(self, connection: MqttConnection, request: ConnectRequest, *, is_verified: bool) -> None:
         user = self._access.user_of(request, is_verified=is_verified)
-        former = self.broker.sessions.get(request.client)
-        if former is not None and user not in (None, former.user) and self._access.has_user(former.user):
-            raise PacketError(Reason.NOT_AUTHORIZED, f"the session {request.client[:80]!r} belongs to another user")
+        former = self.broker.sessions.find(user, request.client)
         # A client must be able to replace its own dead connection.
         if len(self.clients) >= self._most_clients + (former is not None and former.client is not None):
             raise PacketError(Reason.BUSY, f"the node has {self._most_clients:,} clients, which is its limit")

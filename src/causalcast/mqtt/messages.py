@@ -39,6 +39,8 @@ class MqttPublication(msgspec.Struct, array_like=True, omit_defaults=True, gc=Fa
     reach: str = ALL
     born_at: str = ""
     """For a birth message, which a client retains on the topic of its own will: the node of that client."""
+    user: str | None = None
+    """The user of `client`. Up to 0.6.0 it was not recorded, and a client id had only one session."""
 
     @property
     def has_expired(self) -> bool:

@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from causalcast.mqtt.server import MqttServer
 
 _INCIDENTS: Final = {
-    "sessions_ended": "Sessions that the node has ended, after a gap or an overflow.",
+    "sessions_ended": "Sessions that the node has ended, after a gap or at a limit.",
     "dropped": "Messages that a client, the tree or the retained values had no room for, without ending a session.",
     "expired": "Messages that had expired when they came from another node.",
     "refusals": "Connections, subscriptions and publications that were refused.",

@@ -51,6 +51,14 @@ class RetainedMessages:
         self._arrivals = count()
         self._index = TopicIndex()
 
+    def restore(self, saved: dict[bytes, MqttPublication | None]) -> None:
+        """Take the values and deletions out of `saved`, whose memory then serves for the tables here."""
+        publications = [*filter(None, saved.values())]
+        saved.clear()
+        for publication in publications:
+            self.put(publication)
+            self._changed.clear()
+
     def topics(self, reach: str) -> list[bytes]:
         """Return the topics whose value or deletion has this reach, in causal order."""
         return [topic for topic, publication in self._by_topic.items() if publication.reach == reach]
@@ -86,7 +94,9 @@ class RetainedMessages:
         self.size += self._growth(publication)
         for table in (self._by_topic, self._changed, self._deleted):
             table.pop(topic, None)
-        self._by_topic[topic] = replace(publication, client="", packet_id=0)
+        if publication.client:
+            publication = replace(publication, client="", packet_id=0, user=None)
+        self._by_topic[topic] = publication
         self._changed[topic] = None
         if publication.payload:
             if topic not in self._arrival:
@@ -110,7 +120,10 @@ class RetainedMessages:
         """Return the values that the filters may match, in causal order. See `TopicIndex`."""
         topics: set[bytes] = set()
         for pattern in patterns:
-            topics |= self._index.candidates(pattern)
+            if b"+" in pattern or b"#" in pattern:
+                topics |= self._index.candidates(pattern)
+            elif pattern in self._arrival:
+                topics.add(pattern)
         return [self._by_topic[topic] for topic in sorted(topics, key=self._arrival.__getitem__)]
 
     def take_changes(self) -> dict[bytes, MqttPublication | None]:

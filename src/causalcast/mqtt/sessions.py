@@ -1,4 +1,4 @@
-"""A session is what a node keeps for one client id: subscriptions, and the deliveries that are not acknowledged.
+"""A session is what a node keeps for one client id of one user: subscriptions, and unacknowledged deliveries.
 
 A session has one queue for all topics and all QoS, so its client gets messages in the node's causal order [4.6.0-5].
 
@@ -23,6 +23,7 @@ from causalcast.mqtt.limits import DELIVERY_OVERHEAD, PACKET_IDS, WRITE_BYTES
 from causalcast.mqtt.messages import MqttPublication
 from causalcast.mqtt.packets import PUBACK, PUBREC, PUBREL, V5
 from causalcast.mqtt.records import SavedDelivery, SavedSession
+from causalcast.mqtt.retained import rank
 
 if TYPE_CHECKING:
     from causalcast.mqtt.acl import TopicRights
@@ -94,6 +95,29 @@ class SessionLedger:
         """Whether a reply has been made that must not leave before the next save."""
         self.rows = count(1)
         """Makes the keys of sessions and messages."""
+        self._retained: dict[bytes, SharedMessage] = {}
+        """By topic, the latest retained message that some delivery has."""
+
+    def share_retained(self, value: MqttPublication) -> SharedMessage:
+        """Return the message of a retained value for a new subscriber. It is counted and saved once for all of them."""
+        message = self._retained.get(value.topic)
+        if message is not None and rank(message.publication) == rank(value):
+            return message
+        return SharedMessage(value, value.memory, self.round)
+
+    def hold(self, message: SharedMessage) -> None:
+        """Count a message that gets its first delivery."""
+        self.size += message.memory
+        if message.publication.version:
+            self._retained[message.publication.topic] = message
+
+    def release(self, message: SharedMessage) -> None:
+        """Forget a message whose last delivery is finished."""
+        self.size -= message.memory
+        if message.row:
+            self.freed_rows.append(message.row)
+        if self._retained.get(message.publication.topic) is message:
+            del self._retained[message.publication.topic]
 
     def restore(self, records: BrokerRecords) -> dict[int, MqttSession]:
         """Return the saved sessions by key, with their deliveries but without their subscriptions."""
@@ -211,16 +235,18 @@ class MqttSession:
         message = delivery.message
         self.queue.append(delivery)
         self.size += message.memory
-        self._ledger.size += DELIVERY_OVERHEAD if message.users else DELIVERY_OVERHEAD + message.memory
+        self._ledger.size += DELIVERY_OVERHEAD
+        if not message.users:
+            self._ledger.hold(message)
         message.users += 1
 
     def _finish(self, delivery: MqttDelivery) -> None:
         message = delivery.message
         message.users -= 1
         self.size -= message.memory
-        self._ledger.size -= DELIVERY_OVERHEAD if message.users else DELIVERY_OVERHEAD + message.memory
-        if message.row and not message.users:
-            self._ledger.freed_rows.append(message.row)
+        self._ledger.size -= DELIVERY_OVERHEAD
+        if not message.users:
+            self._ledger.release(message)
         if delivery.position <= self.saved_to:
             self._advance(delivery, FINISHED)
 

@@ -149,8 +149,9 @@ def _read(database: sqlite3.Connection) -> BrokerRecords:
         records.deliveries[row, position] = SavedDelivery(*delivery)
     for row, data in database.execute("SELECT * FROM messages"):
         records.messages[row] = _decode_publication(data)
-    for topic, data in database.execute("SELECT * FROM retained ORDER BY rowid"):
-        records.retained[topic] = _decode_publication(data)
+    for (data,) in database.execute("SELECT publication FROM retained ORDER BY rowid"):
+        publication = _decode_publication(data)
+        records.retained[publication.topic] = publication
     return records
 
 
