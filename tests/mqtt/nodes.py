@@ -7,6 +7,8 @@ import contextlib
 import shutil
 from typing import NamedTuple
 
+from websockets.frames import Frame, Opcode
+
 import causalcast
 from causalcast.mqtt.access import MqttAccess
 from causalcast.mqtt.server import MqttServer
@@ -16,6 +18,14 @@ from harness.ports import HOST, free_port
 from tests.runtime.cluster import run
 
 PUBACK, PUBREC, PUBREL, PUBCOMP = (0x40, 0x50, 0x62, 0x70)
+REQUEST = (
+    b"GET /mqtt HTTP/1.1\r\nHost: localhost\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n"
+    b"Sec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\nSec-WebSocket-Version: 13\r\nSec-WebSocket-Protocol: mqtt\r\n\r\n"
+)
+
+
+def frame(data, opcode=Opcode.BINARY):
+    return Frame(opcode, data).serialize(mask=True)
 
 
 class Got(NamedTuple):
@@ -35,6 +45,11 @@ def parse_publish(first, body):
     end = 2 + int.from_bytes(body[:2])
     start = end + 2 * bool(qos)
     return Got(body[2:end], body[start:], qos, int.from_bytes(body[end:start]), bool(first & 1), bool(first & 8))
+
+
+def login(user):
+    """The options of a client whose password is its user's name."""
+    return {"user": user.encode(), "password": user.encode()}
 
 
 class RawClient:

@@ -1,15 +1,20 @@
-"""Many devices at one node: they share retained messages, and absent ones give way to present ones."""
+"""Many devices at one node: they share messages, log in as a crowd, and give way when they are absent."""
 
 from __future__ import annotations
 
 import asyncio
 import random
+import threading
 
 import pytest
 
 from causalcast.mqtt import limits as bounds
-from harness.mqtt_packets import framed
-from tests.mqtt.nodes import play
+from causalcast.mqtt.access import MqttAccess
+from causalcast.mqtt.passwords import PasswordHash
+from harness.mqtt import password_line
+from harness.mqtt_packets import connect, framed, publish
+from tests.mqtt.edits import replace
+from tests.mqtt.nodes import login, play
 
 
 async def visit(node, name, *patterns):
@@ -81,5 +86,77 @@ def test_a_connected_client_that_fills_the_backlog_costs_a_sleeping_device_nothi
         await writer.publish(b"t", bytes(50_000))
         assert (await node.client("stalled")).connack == b"\0\0"
         assert await (await node.client("sleeper")).payloads(1) == [b"wake"]
+
+    play(scene, tmp_path)
+
+
+def test_a_slow_client_holds_no_copy_of_a_large_message_and_gets_its_replies_behind_it(tmp_path):
+    firmware = random.randbytes(8_000_000)
+
+    async def scene(start):
+        node = await start(packet_bytes=2**23)
+        slow = await node.client("slow", b"firmware")
+        [connection] = node.server.listener.clients
+        await (await node.client("office")).publish(b"firmware", firmware)
+        slow.send(framed(0xC0))
+        await asyncio.sleep(1)
+        assert 0 < connection.transport.get_write_buffer_size() < 200_000
+        assert await slow.payloads(1) == [firmware]
+        assert await slow.read() == (0xD0, b"")
+
+    play(scene, tmp_path)
+
+
+def test_a_client_that_has_left_with_waiting_packets_gives_way_at_the_limit_of_connections(tmp_path, limits):
+    limits(bounds, CONNECTIONS=1)
+
+    async def scene(start):
+        node = await start()
+        gone = await node.client("gone")
+        node.server.has_room = lambda _: False
+        gone.send(publish(b"t", b"x"))
+        assert (await node.client("new")).connack == b"\0\3"
+        gone.writer.close()
+        await asyncio.sleep(1)
+        assert (await node.client("new")).connack == b"\0\0"
+        assert node.server.incidents["dropped"] == 1
+
+    play(scene, tmp_path)
+
+
+def test_no_client_is_dropped_for_waiting_on_hashes_and_none_is_hashed_after_it_has_left(tmp_path, limits, monkeypatch):
+    limits(bounds, HANDSHAKES=8)
+    replace(tmp_path / "users", password_line("ann"))
+    released = threading.Event()
+    hashed = []
+    monkeypatch.setattr(PasswordHash, "matches", lambda *_: hashed.append(1) or released.wait(30))
+
+    async def scene(start):
+        node = await start(access=MqttAccess(tmp_path / "users"))
+        crowd = [await node.dial() for _ in range(8)]
+        for number, client in enumerate(crowd):
+            client.send(connect(str(number), **login("ann")))
+        assert await (await node.dial()).reader.read() == b""
+        for _ in range(2 * bounds.HANDSHAKE_S):
+            node.server.listener.tick()
+        crowd[-1].writer.write_eof()
+        assert await crowd.pop().read() is None
+        released.set()
+        assert [await each.read() for each in crowd] == [(0x20, b"\0\0")] * 7
+        assert len(hashed) == 7
+
+    play(scene, tmp_path)
+
+
+def test_the_input_of_all_unfinished_handshakes_is_bounded(tmp_path, limits):
+    limits(bounds, HANDSHAKE_BYTES=50_000)
+    hello = connect("c", will=(b"t", bytes(40_000)))
+
+    async def scene(start):
+        node = await start()
+        small, large = await node.dial(), await node.dial()
+        small.send(hello[:20_000])
+        assert await large.ask(hello[:-1]) is None
+        assert await small.ask(hello[20_000:]) == (0x20, b"\0\0")
 
     play(scene, tmp_path)

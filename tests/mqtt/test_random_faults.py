@@ -1,4 +1,7 @@
-"""A tree under kills, restarts, cuts, stalls and replacements, in virtual time. Only what clients see is judged."""
+"""A tree under kills, restarts, cuts, stalls, replacements and edits of its users and rules, in virtual time.
+
+Only what clients see is judged.
+"""
 
 from __future__ import annotations
 
@@ -6,24 +9,36 @@ import asyncio
 import contextlib
 import itertools
 import random
+import sys
 from typing import NamedTuple
 
 import pytest
 
-from causalcast.mqtt import broker
+from causalcast.mqtt import broker, edited_file
+from causalcast.mqtt import limits as bounds
+from causalcast.mqtt.access import MqttAccess
 from causalcast.mqtt.broker import MqttBroker
 from causalcast.mqtt.copier import RetainedCopier
 from causalcast.mqtt.retained import RetainedMessages
-from causalcast.mqtt.sessions import MqttSession
+from causalcast.mqtt.sessions import MqttSession, SessionLedger, SharedMessage
+from harness.mqtt import password_line
 from harness.mqtt_packets import framed, publish, subscribe
 from tests.effort import examples
-from tests.mqtt.nodes import PUBACK, PUBCOMP, PUBREC, PUBREL, parse_publish
+from tests.mqtt import edits
+from tests.mqtt.nodes import PUBACK, PUBCOMP, PUBREC, PUBREL, login, parse_publish
 from tests.mqtt.virtual import simulate
 
 NAMES = ("hq", "hq.hub", "hq.hub.a", "hq.hub.b", "hq.hub.a.x", "hq.side")
 LEAVES = ("hq.hub.b", "hq.hub.a.x")
 FAULTS = 12
 KEEP_ALIVE_S = 8
+USERS = ("reader", "cart", "lamp")
+RULES = "user reader\ntopic #\ntopic deny firmware\nuser cart\ntopic write all/+\nuser lamp\ntopic firmware\n"
+FIRMWARE = random.Random(0).randbytes(200_000)
+WAYS = [each for each in edits.WAYS if sys.platform == "linux" or each is not edits.recreate]
+LAMPS = 12
+BACKLOG_BYTES = 10 * len(FIRMWARE)
+"""Enough for the day's traffic, but not for a copy of the firmware for each lamp."""
 
 
 class Device:
@@ -38,6 +53,7 @@ class Device:
         self.seen = []
         """The payloads of the events that it has published or received."""
         self.sessions = 0
+        self.refusals = 0
         self.is_subscribed = False
         self.unacknowledged = {}
         self.unreleased = set()
@@ -73,7 +89,9 @@ class Device:
         while True:
             with contextlib.suppress(OSError):
                 will = self.status and (self.status, b"offline")
-                self.client = await self.node.client(self.name, will=will, keep_alive=KEEP_ALIVE_S)
+                user = login("cart" if self.status else "reader")
+                self.client = await self.node.client(self.name, will=will, keep_alive=KEEP_ALIVE_S, **user)
+                self.refusals += self.client.connack[1] != 0
                 self.pause_s = 0
                 self.sessions += not self.client.connack[0]
                 self.send(b"".join(self.unacknowledged.values()))
@@ -134,6 +152,11 @@ class Day:
         self.carts = [Device(f"cart{number}", nodes[number], b"all/cart%d" % number) for number in range(3)]
         self.events = {}
         self.replacements = 0
+        self.lamps = {node: [] for node in nodes}
+        """The clients that have subscribed to the retained firmware, and have not acknowledged it."""
+        self.found = []
+        self.editing = asyncio.Lock()
+        """No node starts during an edit, since it would know no earlier version of the file."""
         self.has_wrong_clocks = seed % 4 == 3
         if self.has_wrong_clocks:
             for node in nodes:
@@ -162,18 +185,67 @@ class Day:
             elif draw > 0.97:
                 writer.go_away(chance.uniform(0, 8))
 
+    async def start(self, node):
+        async with self.editing:
+            await node.start()
+
+    async def administer(self):
+        """Keep writing both files anew. Each time one guest replaces the last, and all others keep their rights."""
+        users, acl = self.nodes[0].files
+        for number in itertools.count():
+            await asyncio.sleep(self.chance.uniform(2, 14))
+            node = self.chance.choice(self.nodes)
+            guest = f"guest{number}"
+            async with self.editing:
+                witness = None
+                with contextlib.suppress(OSError):
+                    witness = await node.client("witness", clean=True, properties=b"", **login("lamp"))
+                await self.chance.choice(WAYS)(acl, f"user {guest}\ntopic guest\n{RULES}", 1.5)
+                await self.chance.choice(WAYS)(users, "".join(map(password_line, (guest, *USERS))), 1.5)
+            if node.process is None or witness is None:
+                continue
+            expected = {guest: 0}
+            if self.chance.random() < 0.5:
+                node.process.context().run(node.server.reload)
+                expected[f"guest{number - 1}"] = 5
+            with contextlib.suppress(OSError):
+                for user, code in expected.items():
+                    if (await node.client("guest", clean=True, **login(user))).connack[1] != code:
+                        self.found.append(("guest", (node.name, user)))
+                await asyncio.sleep(1)
+                answer = await witness.ask(framed(0xC0))
+                if answer is not None and answer[1].startswith(b"\x87"):
+                    self.found.append(("revoked", node.name))
+
+    async def add_lamps(self, node):
+        lamps = self.lamps[node]
+        for _ in range(LAMPS):
+            lamps.append(f"lamp{len(lamps)}")
+            lamp = await node.client(lamps[-1], **login("lamp"))
+            await lamp.ask(subscribe(b"firmware", options=1))
+            lamp.writer.close()
+
+    async def judge_lamps(self):
+        for node, names in self.lamps.items():
+            for name in names:
+                lamp = await node.client(name, **login("lamp"))
+                if not lamp.connack[0] or await lamp.payloads(1) != [FIRMWARE]:
+                    self.found.append(("firmware", (node.name, name)))
+
     async def heal(self):
         self.network.divide({})
         for node in self.nodes:
             if node.process is None:
-                await node.start()
+                await self.start(node)
 
     async def fault(self):
         chance = self.chance
         node = chance.choice(self.nodes)
         kind = chance.choice(("kill", "kill", "stop", "cut", "cut", "stall", "heal", "replace"))
+        if node.process is not None and chance.random() < 0.3:
+            await self.add_lamps(node)
         if node.process is None:
-            await node.start()
+            await self.start(node)
         elif kind in ("kill", "stop"):
             # The node ends with a queue for its client, or in the middle of their exchanges.
             is_away = chance.random() < 0.5
@@ -184,7 +256,7 @@ class Day:
             await asyncio.sleep(chance.uniform(0, 2 if is_away else 0.03))
             await node.stop(kill=kind == "kill")
             if chance.random() < 0.5:
-                await node.start()
+                await self.start(node)
         elif kind == "cut":
             self.network.divide(dict.fromkeys(chance.sample(NAMES, chance.randint(1, 3)), 1))
         elif kind == "stall":
@@ -195,7 +267,9 @@ class Day:
             await self.heal()
             await asyncio.sleep(10)  # a join needs the near nodes
             self.readers[node].fall_silent()
-            await node.replace()
+            async with self.editing:
+                await node.replace()
+            self.lamps[node].clear()
             self.readers[node] = Device("reader", node)
             self.replacements += 1
         cart = self.carts.pop(0)
@@ -203,19 +277,24 @@ class Day:
         self.carts.append(Device(cart.name, chance.choice(self.nodes), cart.status))
 
     async def play(self):
+        await (await self.nodes[0].client("maker", **login("lamp"))).publish(b"firmware", FIRMWARE, retain=True)
         working = asyncio.create_task(self.work())
+        administering = asyncio.create_task(self.administer())
         for _ in range(FAULTS):
             await asyncio.sleep(self.chance.uniform(0.1, 5))
             await self.fault()
         assert working.cancel(), working.result()
+        async with self.editing:
+            assert administering.cancel(), administering.result()
         await self.heal()
         await asyncio.sleep(2)
         self.carts[0].fall_silent()
         await asyncio.sleep(100)
-        retained = {node.name: await node.retained() for node in self.nodes}
+        retained = {node.name: await node.retained(**login("reader")) for node in self.nodes}
         for each in (*self.readers.values(), *self.carts[1:]):
             each.fall_silent()
-        return [*self.judge_events(), *self.judge_values(retained)]
+        await self.judge_lamps()
+        return [*self.found, *self.judge_events(), *self.judge_values(retained)]
 
     def judge_events(self):
         for node, reader in self.readers.items():
@@ -223,6 +302,8 @@ class Day:
             places = {payload: place for place, payload in enumerate(arrived)}
             if len(places) < len(arrived):
                 yield "twice", node.name
+            if reader.refusals:
+                yield "refused", node.name
             if reader.sessions > 1 or reader.unacknowledged:
                 yield "session", node.name
             for payload, event in self.events.items():
@@ -258,8 +339,16 @@ class Day:
             yield "will", states
 
 
+@pytest.fixture(autouse=True)
+def small_backlog(limits):
+    limits(bounds, BACKLOG_BYTES=BACKLOG_BYTES)
+
+
 def faults_of(seed, folder):
-    return simulate(lambda network, *nodes: Day(seed, network, nodes).play(), folder / str(seed), NAMES, seed)
+    files = folder / "users", folder / "acl"
+    edits.replace(files[0], "".join(map(password_line, USERS)))
+    edits.replace(files[1], RULES)
+    return simulate(lambda network, *nodes: Day(seed, network, nodes).play(), folder / str(seed), NAMES, seed, files)
 
 
 @pytest.mark.parametrize("seed", range(examples(gate=1, full=100)))
@@ -277,6 +366,13 @@ def reversing(*arguments, connect=MqttBroker.connect):
     return session, is_present
 
 
+async def comparing_hashes(access, login, verify=MqttAccess.verify):
+    if login.matched is None:
+        await verify(access, login)
+    elif access.needs_hash(login):
+        login.matched = None
+
+
 PLANTED = {
     "leaked": (MqttBroker, "reach_of", lambda *_: ""),
     "stale": (broker, "replace", lambda value, **_: broker.deletion_of(value)),
@@ -284,6 +380,10 @@ PLANTED = {
     "will": (RetainedMessages, "version_of_will", lambda self, topic, *_: self.next_version(topic)),
     "lost": (MqttSession, "assume_sent", forgetful),
     "order": (MqttBroker, "connect", reversing),
+    "refused": (edited_file, "REST_S", 0),
+    "revoked": (MqttAccess, "verify", comparing_hashes),
+    "guest": (MqttAccess, "reload", lambda _: None),
+    "firmware": (SessionLedger, "share_retained", lambda self, value: SharedMessage(value, value.memory, self.round)),
 }
 
 

@@ -3,18 +3,20 @@
 from __future__ import annotations
 
 import asyncio
-import base64
-import hashlib
+import ssl
 import threading
 
 import pytest
 
 from causalcast import SecretError
+from causalcast.client_tls import renewing_context
 from causalcast.mqtt.access import MqttAccess
 from causalcast.mqtt.acl import READ, WRITE, TopicAcl
 from causalcast.mqtt.passwords import PasswordHash, parse_passwords
+from harness.mqtt import password_line as line
 from harness.mqtt_packets import connect, framed, publish
-from tests.mqtt.nodes import PUBACK, PUBREL, play
+from tests.mqtt.nodes import PUBACK, PUBREC, PUBREL, login, play
+from tests.runtime.certificates import Files
 
 ACL = """# the sensors
 topic read public/#
@@ -27,12 +29,6 @@ pattern write id/%c
 """
 
 
-def line(user):
-    """The password is the user's name."""
-    digest = base64.b64encode(hashlib.pbkdf2_hmac("sha512", user.encode(), bytes(12), 101)).decode()
-    return f"{user}:$7$101${'A' * 16}${digest}\n"
-
-
 USERS = line("boss") + line("ann")
 
 
@@ -41,10 +37,6 @@ def access_in(folder, users=USERS, acl=ACL, encoding="utf-8", **options):
     (folder / "users").write_text(users, encoding, newline="\r\n")
     (folder / "acl").write_text(acl, encoding, newline="\r\n")
     return MqttAccess(folder / "users", folder / "acl", **options)
-
-
-def login(user):
-    return {"user": user.encode(), "password": user.encode()}
 
 
 @pytest.mark.parametrize(
@@ -94,7 +86,7 @@ def test_a_damaged_file_names_its_line_and_no_password(tmp_path, files, words):
 
 @pytest.mark.parametrize("password", [b"a:b", b"#x", b"x:$y$z", b" two\nlines "])
 def test_one_password_may_have_any_signs(password):
-    assert parse_passwords(password + b"\n", had_users=False) == password
+    assert parse_passwords(password + b"\n") == password
 
 
 @pytest.mark.parametrize(("encoding", "allow_anonymous"), [("utf-8-sig", False), ("utf-16", True)])
@@ -149,6 +141,7 @@ def test_the_acl_covers_publications_wills_and_retained_and_queued_messages(tmp_
         for topic in (b"of/ann/a", b"of/ann/b"):
             await boss.publish(topic, topic)
         (tmp_path / "acl").write_text(ACL + "pattern deny of/%u/a")
+        node.server.reload()
         ann = await node.client("ann", **login("ann"))
         assert await ann.read() == (PUBREL, flying.number.to_bytes(2))
         assert await ann.payloads(1) == [b"of/ann/b"]
@@ -163,6 +156,7 @@ def test_a_damaged_file_admits_nobody_until_it_is_mended_and_a_removed_user_is_d
         boss = await node.client("boss", b"#", **login("boss"))
         ann = await node.client("ann", **login("ann"))
         (tmp_path / damaged).write_text("boss")
+        node.server.reload()
         assert (await node.client("more", **login("boss"))).connack == b"\0\3"
         await ann.publish(b"command", b"forbidden")
         await ann.publish(b"of/ann", b"allowed")
@@ -175,3 +169,75 @@ def test_a_damaged_file_admits_nobody_until_it_is_mended_and_a_removed_user_is_d
 
     play(scene, tmp_path)
     assert f"admits no further client: {tmp_path / damaged}: line 1" in caplog.text
+
+
+@pytest.mark.parametrize("text", ["# users go here", "#", "#users\n#here", "\n  # none yet", "#ann:$7$101$x$y"])
+def test_a_file_with_only_comments_admits_nobody(tmp_path, text):
+    async def scene(start):
+        node = await start(access=access_in(tmp_path, text))
+        assert (await node.client("c", password=(tmp_path / "users").read_bytes().rstrip())).connack == b"\0\5"
+
+    play(scene, tmp_path)
+
+
+@pytest.mark.parametrize(
+    ("users", "shown", "user"),
+    [
+        (None, {}, "sensor"),
+        (None, login("boss"), "sensor"),
+        ("boss", login("boss"), "sensor"),
+        ("secret", login("boss"), None),
+        (USERS, login("ann"), "ann"),
+        (USERS, {}, None),
+        (USERS, {"user": b"boss", "password": b"wrong"}, None),
+    ],
+    ids=["no name", "a claim", "one password", "not that one", "own password", "no password", "wrong password"],
+)
+def test_the_certificate_names_the_user_unless_a_password_does(tmp_path, users, shown, user):
+    files = Files(tmp_path / "tls")
+    server, device = files.tls("localhost"), files.tls("sensor", common=True)
+    context = ssl.create_default_context(cafile=server.authority)
+    context.load_cert_chain(device.certificate, device.key)
+
+    async def scene(start):
+        access_in(tmp_path, users or USERS)
+        access = MqttAccess(users and tmp_path / "users", tmp_path / "acl")
+        node = await start(access=access, tls=renewing_context(server.certificate, server.key, server.authority))
+        client = await node.dial(ssl=context, server_hostname="localhost")
+        assert ((await client.ask(connect("c", **shown)))[1] == b"\0\0") == (user is not None)
+        if user is not None:
+            await client.subscribe(b"#")
+            client.send(b"".join(publish(b"of/" + each, each, 0) for each in (b"boss", b"ann", b"sensor")))
+            assert await client.payloads(1) == [user.encode()]
+            assert await client.is_idle()
+
+    play(scene, tmp_path)
+
+
+def test_two_users_with_one_client_id_share_nothing_also_across_a_crash(tmp_path):
+    async def scene(start):
+        node = await start(access=access_in(tmp_path, acl="pattern #"))
+        await node.client("c", b"t", **login("boss"))
+        for _ in range(2):  # the second time, both repeat a publication that the node has
+            boss = await node.client("w", **login("boss"))
+            ann = await node.client("w", **login("ann"))
+            for client, payload in ((boss, b"1"), (ann, b"2")):
+                assert (await client.ask(publish(b"t", payload, 2)))[0] == PUBREC
+            await node.crash()
+        assert await (await node.client("c", clean=True, **login("ann"))).is_idle()
+        boss = await node.client("c", **login("boss"))
+        assert await boss.payloads(2) == [b"1", b"2"]
+        assert await boss.is_idle()
+
+    play(scene, tmp_path)
+
+
+def test_a_device_keeps_its_session_when_users_are_introduced_or_abolished(tmp_path):
+    async def scene(start):
+        node = await start()
+        await node.client("c")
+        for node.access in (access_in(tmp_path), MqttAccess()):
+            await node.crash()
+            assert (await node.client("c", **login("ann"))).connack == b"\1\0"
+
+    play(scene, tmp_path)

@@ -8,23 +8,14 @@ import ssl
 
 import pytest
 from websockets.asyncio.client import connect as open_websocket
-from websockets.frames import Frame, Opcode
+from websockets.frames import Opcode
 
 from causalcast.client_tls import renewing_context
 from causalcast.mqtt import limits as bounds
 from harness.mqtt_packets import connect, framed, publish, subscribe
 from harness.ports import HOST
-from tests.mqtt.nodes import RawClient, play
+from tests.mqtt.nodes import REQUEST, RawClient, frame, play
 from tests.runtime.certificates import Files
-
-REQUEST = (
-    b"GET /mqtt HTTP/1.1\r\nHost: localhost\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n"
-    b"Sec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\nSec-WebSocket-Version: 13\r\nSec-WebSocket-Protocol: mqtt\r\n\r\n"
-)
-
-
-def frame(data, opcode=Opcode.BINARY):
-    return Frame(opcode, data).serialize(mask=True)
 
 
 async def dial(node, data):

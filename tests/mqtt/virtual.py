@@ -29,11 +29,12 @@ class PoweredDisk(Disk):
 class VirtualNode:
     """A machine whose host name is the node's name."""
 
-    def __init__(self, name, folder, network):
+    def __init__(self, name, folder, network, files):
         self.name = name
         self.network = network
         self.machine = VirtualMachine(name, PoweredDisk(folder / name, random.Random(name)))
         self.contact = name.rpartition(".")[0]
+        self.files = files
         self.process = None
         self.clients = []
         network.site_hosts.add(name)
@@ -42,7 +43,7 @@ class VirtualNode:
         journal = self.machine.disk.folder / "journal"
         options = {"join": [f"{self.contact}:7400"] if self.contact else [], "journal": journal, "redeliver": True}
         async with causalcast.open(self.name, listen=f"{self.name}:7400", stack="locamu", **options) as group:
-            self.server = MqttServer(group, SETTINGS, MqttAccess(), journal)
+            self.server = MqttServer(group, SETTINGS, MqttAccess(*self.files), journal)
             await self.server.run()
 
     async def start(self):
@@ -81,9 +82,9 @@ class VirtualNode:
             await client.subscribe(*patterns, options=1)
         return client
 
-    async def retained(self, pattern=b"#"):
+    async def retained(self, pattern=b"#", **options):
         """What a new subscriber gets."""
-        client = await self.client("", clean=True)
+        client = await self.client("", clean=True, **options)
         await client.subscribe(pattern, options=0)
         client.send(framed(0xC0))
         values = {}
@@ -94,8 +95,8 @@ class VirtualNode:
         return values
 
 
-def simulate(scene, folder, names, seed=1):
-    """Run `scene` with the network and the started nodes, and return its result."""
+def simulate(scene, folder, names, seed=1, files=()):
+    """Run `scene` with the network and the started nodes, and return its result. `files` are those of `MqttAccess`."""
 
     async def main():
         try:
@@ -112,7 +113,7 @@ def simulate(scene, folder, names, seed=1):
             await asyncio.sleep(10)
 
     with contextlib.ExitStack() as exits, Cluster(seed, time_of_day=1_800_000_000) as cluster:
-        nodes = [VirtualNode(name, folder, cluster.network) for name in names]
+        nodes = [VirtualNode(name, folder, cluster.network, files) for name in names]
         for node in nodes:
             exits.callback(node.machine.disk.close)
         return cluster.run(main(), 3600)

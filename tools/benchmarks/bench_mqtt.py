@@ -9,6 +9,8 @@ has `persistence true`, which saves every 30 minutes, and `max_queued_messages 1
 It is started again two seconds later. Mosquitto's sites are bridges with `topic # both 1` and `restart_timeout 1`, and
 all else is as above. Our tree has `--f 0`, so nothing can bypass the hub.
 
+*A fleet.* Memory and logins with up to 10,000 devices, see `mqtt_fleet`. The result is a table of its own.
+
 Run with `python -m benchmarks.bench_mqtt`.
 """
 
@@ -28,7 +30,9 @@ from typing import Final
 from paho.mqtt.client import Client
 from paho.mqtt.enums import CallbackAPIVersion
 
+from benchmarks.mqtt_fleet import DEVICES, cpu_us, measure_fleet
 from benchmarks.report import Case, write
+from causalcast.cli.common.event_loop import new_event_loop
 from harness.mqtt import MOSQUITTO, BrokerChild, PahoClient, mosquitto, mqtt_node
 from harness.mqtt_packets import connect, subscribe
 from harness.ports import HOST, free_port
@@ -52,10 +56,6 @@ def client(role: str, port: int, messages: int) -> None:
     for _ in sys.stdin:
         for _ in range(messages):
             paho.publish("burst", bytes(100), 1)
-
-
-def _cpu_us(child: Child) -> float:
-    return sum(int(task.read_text().split()[0]) for task in Path(f"/proc/{child.pid}/task").glob("*/schedstat")) / 1e3
 
 
 async def bursts(brokers: dict[str, BrokerChild], folder: Path, messages: int, rounds: int) -> dict[str, list[float]]:
@@ -85,12 +85,12 @@ async def bursts(brokers: dict[str, BrokerChild], folder: Path, messages: int, r
         found: dict[str, list[list[float]]] = {name: [] for name in brokers}
         for _, name in itertools.product(range(rounds), brokers):
             processes = [brokers[name], *clients[name]]
-            before = [_cpu_us(each) for each in processes]
+            before = [cpu_us(each) for each in processes]
             clients[name][0].tell("go")
             for subscriber in clients[name][1:]:
                 await subscriber.read_line()
             await asyncio.sleep(1.5)  # for the save that follows
-            used = [(_cpu_us(each) - then) / (2 * messages) for each, then in zip(processes, before, strict=True)]
+            used = [(cpu_us(each) - then) / (2 * messages) for each, then in zip(processes, before, strict=True)]
             found[name].append([sum(used), used[0]])
     return {name: [*map(median, zip(*each, strict=True))] for name, each in found.items()}
 
@@ -154,6 +154,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--messages", type=int, default=20_000, help="in one burst")
     parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--only", choices=("messages", "fleet"), help="run one of the two tables")
     parser.add_argument("--client", nargs=3, help=argparse.SUPPRESS)
     options = parser.parse_args()
     if MOSQUITTO is None:
@@ -163,9 +164,13 @@ def main() -> None:
         client(options.client[0], *map(int, options.client[1:]))
         return
     hard = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
-    resource.setrlimit(resource.RLIMIT_NOFILE, (min(hard, 4 * IDLE_CLIENTS), hard))
+    resource.setrlimit(resource.RLIMIT_NOFILE, (min(hard, 2 * DEVICES), hard))
     with tempfile.TemporaryDirectory() as folder:
-        write("mqtt", asyncio.run(measure(Path(folder), options.messages, options.rounds)))
+        if options.only != "fleet":
+            write("mqtt", asyncio.run(measure(Path(folder), options.messages, options.rounds)))
+        if options.only != "messages":
+            with asyncio.Runner(loop_factory=new_event_loop) as runner:  # asyncio's TLS clients would take 3 GB
+                write("mqtt_fleet", runner.run(measure_fleet(Path(folder))))
 
 
 if __name__ == "__main__":

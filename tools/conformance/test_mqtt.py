@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import shutil
+import signal
 import subprocess
 from typing import TYPE_CHECKING
 
@@ -156,6 +157,7 @@ def test_files_of_mosquitto_passwd_and_an_acl_mean_what_they_mean_to_mosquitto(t
         ):
             assert await heard(node.port) == await heard(model.port)
             passwd("-D", users, "ann")
+            node.send_signal(signal.SIGHUP)
             with pytest.raises(aiomqtt.MqttCodeError, match="Not authorized"):
                 await heard(node.port)
 

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 from causalcast.mqtt import messages
 from causalcast.mqtt.broker import MqttBroker
 from causalcast.mqtt.connection import MqttConnection
-from causalcast.mqtt.settings import MqttPort, MqttSettings
+from causalcast.mqtt.settings import MqttSettings
 from harness.mqtt_packets import connect, field, framed, publish, subscribe, unsubscribe
 
 if TYPE_CHECKING:
@@ -52,10 +52,9 @@ class _LoneNode:
         self.waiting.append(connection)
 
     def client(self) -> MqttConnection:
-        connection = MqttConnection(self, MqttPort("", 0))
+        connection = MqttConnection(self)
         socket: Any = _Socket()
         connection.connection_made(socket)
-        connection.begin(socket)
         return connection
 
     def admit(self, connection: MqttConnection, request: ConnectRequest) -> None:

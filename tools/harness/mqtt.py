@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import base64
+import hashlib
+import os
 import shutil
 import socket
 import sys
@@ -68,6 +71,13 @@ def mosquitto(name: str, folder: Path, *settings: str) -> BrokerChild:
     lines += [f"persistence_file {name}.db", f"listener {port} {HOST}", *settings]
     (folder / f"{name}.conf").write_text("\n".join(lines) + "\n")
     return BrokerChild(name, [MOSQUITTO, "-c", str(folder / f"{name}.conf")], folder, port)
+
+
+def password_line(user: str, password: str | None = None, iterations: int = 101) -> str:
+    """Return a line as `mosquitto_passwd` writes it, with a new salt. By default the password is the user's name."""
+    salt = os.urandom(12)
+    digest = hashlib.pbkdf2_hmac("sha512", (password or user).encode(), salt, iterations)
+    return f"{user}:$7${iterations}${base64.b64encode(salt).decode()}${base64.b64encode(digest).decode()}\n"
 
 
 class PahoClient:

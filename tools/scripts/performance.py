@@ -59,6 +59,8 @@ HEADINGS = {
     "with_clients_us": "With the clients' CPU (µs)",
     "ratio_to_mosquitto": "Times Mosquitto",
     "lost_at_a_kill": "Lost when the hub is killed",
+    "mosquitto": "Mosquitto",
+    "mqtt_node": "causalcast",
     # Homes
     "times_an_ordinary_write": "Times an ordinary durable write",
     "all_sites_us": "CPU at all sites (µs)",

@@ -9,10 +9,13 @@ MQTT 3.1.1 (OASIS 2014). Sections and chapters are those of MQTT 5.0.
 | Module | Its job |
 |---|---|
 | `server` | the group's events, and the rule that nothing leaves before it is on the disk |
-| `settings`, `listener`, `websocket` | the ports, and how many may connect |
-| `access`, `passwords`, `acl` | who may connect, read and write |
+| `settings`, `listener` | the ports, and how many may connect |
+| `layers`, `tls`, `websocket` | what lies between a socket and its connection |
+| `logins`, `access`, `passwords`, `acl` | who may connect, read and write |
+| `edited_file`, `file_changes` | when an edit of the passwords or the ACL counts |
 | `connection`, `packets` | one client's connection, and the wire format |
-| `broker`, `sessions`, `filters` | who gets a publication, and what each client has not acknowledged |
+| `broker`, `filters`, `reaches` | who gets a publication |
+| `sessions`, `session_table` | what each client has not acknowledged |
 | `retained`, `copier`, `messages` | retained messages, and what nodes say to each other |
 | `records`, `storage` | the file beside the journal that keeps sessions and retained messages |
 """

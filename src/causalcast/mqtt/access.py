@@ -1,33 +1,45 @@
-"""`MqttAccess` decides who may connect, by a password file and an ACL file that are read again when they change."""
+"""`MqttAccess` decides who may connect, and as which user, by a password file, an ACL file and client certificates."""
 
 from __future__ import annotations
 
 import asyncio
 import hmac
 import logging
-import time
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final
 
 from causalcast import SecretError
 from causalcast.mqtt.acl import TopicAcl
+from causalcast.mqtt.edited_file import EditedFile
 from causalcast.mqtt.packets import PacketError, Reason
-from causalcast.mqtt.passwords import PasswordHash, parse_passwords
-from causalcast.secret_files import Watch, read_private
+from causalcast.mqtt.passwords import extend_passwords, parse_passwords
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Sequence
     from pathlib import Path
 
-    from causalcast.mqtt.packets import ConnectRequest
+    from causalcast.mqtt.passwords import PasswordHash, Passwords
+    from causalcast.mqtt.settings import MqttPort
 
 logger = logging.getLogger("causalcast")
 
-SETTLE_S: Final = 0.1
-"""A changed file counts once it has been the same for so long, since programs empty a file before they write it."""
-RETRY_S: Final = 10
-"""A damaged file is read again after so long even without a change, since its disk may have been at fault."""
 HASH_THREADS: Final = 2
+"""The threads that hash for logins. One more checks connected clients after an edit, so neither waits for the other."""
+QUEUED_HASHES: Final = 256
+"""The most hashes that are handed to threads. A thread's queue would keep those of clients that have given up."""
+
+
+@dataclass(slots=True)
+class MqttLogin:
+    """What a client has shown. It is kept while the client is connected, to tell a new salt from a new password."""
+
+    user: str | None
+    password: bytes | None = field(repr=False)
+    common_name: str | None
+    """That of its verified certificate, if it has one."""
+    matched: PasswordHash | None = None
+    """The hash that its password was last found to have."""
 
 
 class MqttAccess:
@@ -37,89 +49,125 @@ class MqttAccess:
         self, password_file: Path | None = None, acl_file: Path | None = None, *, allow_anonymous: bool = False
     ) -> None:
         """Raises `SecretError`."""
-        self._password_file = password_file
-        self._acl_file = acl_file
+        self._password_file: EditedFile[Passwords] | None = None
+        self._acl_file: EditedFile[TopicAcl] | None = None
+        if password_file is not None:
+            self._password_file = EditedFile(password_file, parse_passwords, extend_passwords, is_secret=True)
+        if acl_file is not None:
+            self._acl_file = EditedFile(acl_file, lambda data, _: TopicAcl(data), TopicAcl.extended, is_secret=False)
+        self._files = [each for each in (self._password_file, self._acl_file) if each is not None]
         self._allows_anonymous = allow_anonymous
-        self._watch = Watch(*filter(None, (password_file, acl_file)))
-        self._is_stale = False
-        self._is_damaged = False
-        self._retry_at = 0.0
+        self._has_certificates = False
         self._reading = asyncio.Lock()
-        self._threads = ThreadPoolExecutor(HASH_THREADS, "causalcast passwords")
-        self._passwords: bytes | dict[str, PasswordHash] | None = None
-        self.acl: TopicAcl | None = None
-        self._passwords, self.acl = self._read()
-        if acl_file is not None and not isinstance(self._passwords, dict):
-            logger.warning("MQTT: a client can claim any user of %s: give a file of mosquitto_passwd too", acl_file)
+        self._refreshes = 0
+        self._login_threads = ThreadPoolExecutor(HASH_THREADS, "causalcast passwords")
+        self._login_places = asyncio.Semaphore(QUEUED_HASHES)
+        self._edit_thread = ThreadPoolExecutor(1, "causalcast new passwords")
 
-    def _read(self) -> tuple[bytes | dict[str, PasswordHash] | None, TopicAcl | None]:
-        passwords = self._passwords
-        acl = self.acl
-        try:
-            # A pipe can be read only once.
-            if (path := self._password_file) and (passwords is None or not path.is_fifo()):
-                passwords = parse_passwords(read_private(path), had_users=isinstance(passwords, dict))
-            if (path := self._acl_file) and (acl is None or not path.is_fifo()):
-                acl = TopicAcl(read_private(path, is_secret=False))
-        except SecretError:
-            raise
-        except (ValueError, OSError) as error:
-            raise SecretError(f"{path}: {error}") from None
-        return passwords, acl
+    def guard(self, ports: Sequence[MqttPort]) -> None:
+        """Learn the node's listeners, and warn of what its administrator will hardly have meant."""
+        self._has_certificates = any(port.demands_certificates for port in ports)
+        passwords = self.passwords
+        if passwords == {}:
+            logger.warning("MQTT: the password file has only comments, so it admits nobody: run mosquitto_passwd")
+        if isinstance(passwords, bytes) and passwords.startswith(b"#"):
+            logger.warning(
+                "MQTT: the one word in the password file is everybody's password, even if meant as a comment"
+            )
+        for port in ports:
+            if self.acl is not None and not (isinstance(passwords, dict) or port.demands_certificates):
+                advice = "give a file of mosquitto_passwd too, or demand client certificates there"
+                logger.warning("MQTT: at port %d a client can claim any user of the ACL: %s", port.port, advice)
 
-    def _has_changed(self) -> bool:
-        self._is_stale |= self._watch.changed() or (self._is_damaged and time.monotonic() > self._retry_at)
-        return self._is_stale
-
-    async def refresh(self, on_change: Callable[[set[str]], None]) -> None:
-        """Read the files if they have changed, and call `on_change` with the users whose password holds no longer."""
-        async with self._reading:
-            if not self._has_changed():
-                return
-            await asyncio.sleep(SETTLE_S)
-            before = self._passwords if isinstance(self._passwords, dict) else {}
-            try:
-                passwords, acl = await asyncio.to_thread(self._read)
-            except SecretError as error:
-                self._is_damaged = self._knows_users
-                self._retry_at = time.monotonic() + RETRY_S
-                outcome = "admits no further client" if self._is_damaged else "keeps its earlier password"
-                logger.warning("MQTT: %s: %s", outcome, error)
-            else:
-                if self._watch.changed():
-                    return
-                self._passwords = passwords
-                self.acl = acl
-                self._is_damaged = False
-                on_change({user for user, hashed in before.items() if self._hash_of(user) != hashed})
-            self._is_stale = False
+    # ------------------------------------------------------------------ the files
 
     @property
-    def _knows_users(self) -> bool:
-        return self.acl is not None or isinstance(self._passwords, dict)
+    def passwords(self) -> Passwords | None:
+        """The passwords in force. An edit makes a new object."""
+        return None if self._password_file is None else self._password_file.content
 
-    def _hash_of(self, user: str | None) -> PasswordHash | None:
-        return self._passwords.get(user or "") if isinstance(self._passwords, dict) else None
+    @property
+    def acl(self) -> TopicAcl | None:
+        """The ACL in force. An edit makes a new object."""
+        return None if self._acl_file is None else self._acl_file.content
 
-    def is_slow(self) -> bool:
-        """Return whether `refresh` and `verify` must come before `user_of`."""
-        return isinstance(self._passwords, dict) or self._has_changed()
+    @property
+    def _files_name_users(self) -> bool:
+        return self.acl is not None or isinstance(self.passwords, dict)
 
-    async def verify(self, request: ConnectRequest) -> bool:
-        """Return whether the client's password has the hash of its user. A thread computes that."""
-        if not (isinstance(self._passwords, dict) and self._passwords and request.password):
-            return False
-        # An unknown user takes as long as a known one, so that the time reveals no names.
-        hashed = self._hash_of(request.user) or next(iter(self._passwords.values()))
-        matches = await asyncio.get_running_loop().run_in_executor(self._threads, hashed.matches, request.password)
-        return matches and hashed == self._hash_of(request.user)
+    def reload(self) -> None:
+        """Have the next `refresh` take both files as complete."""
+        for file in self._files:
+            file.reload()
 
-    def user_of(self, request: ConnectRequest, *, is_verified: bool) -> str | None:
-        """Return the client's user, as `MqttSession.user` has it. Raises `PacketError` if it may not connect."""
-        if self._is_damaged:
+    def is_outdated(self) -> bool:
+        """Return whether a login must wait for `refresh`."""
+        return self._reading.locked() or any(file.is_due() for file in self._files)
+
+    async def refresh(self) -> None:
+        """Take up the edits that were made before this call. However many call it, each waits for two reads at most."""
+        begun = self._refreshes
+        async with self._reading:
+            if self._refreshes > begun:
+                return
+            self._refreshes += 1
+            for file in self._files:
+                try:
+                    await file.refresh()
+                except SecretError as error:
+                    outcome = "admits no further client" if self._files_name_users else "keeps its earlier password"
+                    logger.warning("MQTT: %s: %s", outcome, error)
+
+    # ------------------------------------------------------------------ logins
+
+    def hashes_of(self, login: MqttLogin) -> tuple[PasswordHash, ...]:
+        """Return the hashes that are in force for the user that a client has named."""
+        passwords = self.passwords
+        return passwords.get(login.user or "", ()) if isinstance(passwords, dict) else ()
+
+    def needs_hash(self, login: MqttLogin) -> bool:
+        """Return whether `verify` has work to do."""
+        return isinstance(self.passwords, dict) and bool(login.password) and login.matched not in self.hashes_of(login)
+
+    async def verify(self, login: MqttLogin) -> None:
+        """Bring `login.matched` up to date with the passwords that are in force when this returns."""
+        loop = asyncio.get_running_loop()
+        is_connected = login.matched is not None
+        tried = None
+        while self.needs_hash(login) and tried != self.hashes_of(login):
+            if is_connected:
+                tried, login.matched = await loop.run_in_executor(self._edit_thread, self._match, login)
+            else:
+                async with self._login_places:
+                    tried, login.matched = await loop.run_in_executor(self._login_threads, self._match, login)
+
+    def _match(self, login: MqttLogin) -> tuple[tuple[PasswordHash, ...], PasswordHash | None]:
+        """Return the user's hashes, and the one that fits. They are looked up only now, after the wait for a thread."""
+        password = login.password or b""
+        hashes = self.hashes_of(login)
+        passwords = self.passwords
+        if not hashes and isinstance(passwords, dict) and passwords:
+            # An unknown user takes as long as a known one, so that the time reveals no names.
+            next(iter(passwords.values()))[0].matches(password)
+        return hashes, next((each for each in hashes if each.matches(password)), None)
+
+    def user_of(self, login: MqttLogin) -> str | None:
+        """Return the client's user, as `MqttSession.user` has it. Raises `PacketError` if it may not connect.
+
+        A user's own password establishes the user. Otherwise a certificate does, whatever name the client has given.
+        """
+        passwords = self.passwords
+        if self._files_name_users and any(file.is_damaged for file in self._files):
             raise PacketError(Reason.UNAVAILABLE, "the password file or the ACL file is damaged; see the node's log")
-        if isinstance(self._passwords, bytes) and not hmac.compare_digest(self._passwords, request.password or b""):
+        if isinstance(passwords, bytes) and not hmac.compare_digest(passwords, login.password or b""):
             raise PacketError(Reason.BAD_PASSWORD, "the password is wrong")
-        if isinstance(self._passwords, dict) and not (is_verified or (request.user is None and self._allows_anonymous)):
-            raise PacketError(Reason.NOT_AUTHORIZED, f"the user {(request.user or '')[:80]!r} or its password is wrong")
-        return (request.user or "") if self._knows_users else None
+        if login.matched is not None:
+            return login.user
+        if isinstance(passwords, dict) and not (login.user is None and self._allows_anonymous):
+            raise PacketError(Reason.NOT_AUTHORIZED, f"the user {(login.user or '')[:80]!r} or its password is wrong")
+        # Beside passwords and without an ACL a name gives no rights, so anonymous clients stay with their sessions.
+        if login.common_name is not None and (self.acl is not None or not isinstance(passwords, dict)):
+            return login.common_name
+        if self._files_name_users:
+            return login.user or ""
+        return "" if self._has_certificates else None

@@ -43,7 +43,9 @@ class TopicAcl:
     def __init__(self, data: bytes) -> None:
         """Raises `ValueError` with the number of the first wrong line."""
         self._topics: dict[bytes, FilterTree[bytes, None]] = defaultdict(FilterTree)
-        self._patterns: list[tuple[bytes, bytes]] = []
+        self._lines: dict[bytes, set[tuple[bytes, bytes]]] = defaultdict(set)
+        """By user, the filter and the word of each rule in `_topics`."""
+        self._patterns: set[tuple[bytes, bytes]] = set()
         user = b""
         for number, line in enumerate(map(bytes.strip, data.splitlines()), 1):
             if not line or line.startswith(b"#"):
@@ -57,8 +59,24 @@ class TopicAcl:
                 raise ValueError(f"line {number} is no rule: write {forms}")
             elif rule[1] == b"topic":
                 self._topics[user].add(pattern, rule[2] or b"readwrite", None)
+                self._lines[user].add((pattern, rule[2] or b"readwrite"))
             else:
-                self._patterns.append((pattern, rule[2] or b"readwrite"))
+                self._patterns.add((pattern, rule[2] or b"readwrite"))
+
+    def extended(self, draft: TopicAcl) -> TopicAcl:
+        """Return these rules with the additions of a file that may be incomplete.
+
+        A user's new lines count only if all its old ones are there too, since a missing one may be a `deny`. The same
+        holds for the patterns. A new `pattern deny` waits, because `topic` lines that override it may be still to come.
+        """
+        merged = TopicAcl(b"")
+        for user in {*self._lines, *draft._lines}:
+            source = draft if draft._lines.get(user, set()) >= self._lines.get(user, set()) else self
+            merged._lines[user] = source._lines[user]
+            merged._topics[user] = source._topics[user]
+        denies_more = any(word == b"deny" for _, word in draft._patterns - self._patterns)
+        merged._patterns = draft._patterns if draft._patterns >= self._patterns and not denies_more else self._patterns
+        return merged
 
     def rights(self, user: str, client: str) -> TopicRights:
         """Return the rights of a client, in O(patterns). `user` is empty if it has no name."""

@@ -88,13 +88,13 @@ class MqttBroker:
         self.ledger.take_changes(changes)
         return changes
 
-    def enforce(self, acl: TopicAcl | None, revoked: Collection[str] = ()) -> None:
-        """Apply `acl` from now on, also to wills and queued messages, and disconnect the `revoked` users."""
+    def enforce(self, acl: TopicAcl | None) -> None:
+        """Apply `acl` from now on, also to wills and queued messages."""
+        if acl is self._acl:
+            return
         self._acl = acl
-        for session in [*self.sessions]:
+        for session in self.sessions:
             session.rights = None if acl is None else acl.rights(session.user or "", session.name)
-            if session.client is not None and session.user in revoked:
-                session.client.refuse(PacketError(Reason.NOT_AUTHORIZED, "the user's password holds no longer"))
 
     # ------------------------------------------------------------------ sessions
 

@@ -11,7 +11,14 @@ from typing import TYPE_CHECKING, Final, Protocol, cast
 from msgspec.structs import replace
 
 from causalcast.mqtt import packets
-from causalcast.mqtt.limits import CONNECT_BYTES, HANDSHAKE_S, RECEIVE_MAXIMUM, WRITE_BYTES
+from causalcast.mqtt.limits import (
+    CONNECT_BYTES,
+    HANDSHAKE_S,
+    READ_AHEAD_BYTES,
+    RECEIVE_MAXIMUM,
+    SLICE_BYTES,
+    WRITE_BYTES,
+)
 from causalcast.mqtt.messages import MqttPublication
 from causalcast.mqtt.packets import PUBACK, PUBCOMP, PUBLISH, PUBREC, PUBREL, V5, PacketError, PacketReader, Reason
 
@@ -19,7 +26,6 @@ if TYPE_CHECKING:
     from causalcast.mqtt.broker import MqttBroker
     from causalcast.mqtt.packets import ConnectRequest
     from causalcast.mqtt.sessions import MqttSession
-    from causalcast.mqtt.settings import MqttPort
 
 _PLAIN_PUBACK: Final = bytes([PUBACK << 4, 2])
 _FAILURE: Final = 0x80
@@ -29,10 +35,12 @@ _FAILURE: Final = 0x80
 class MqttState(Enum):
     """The states of a connection. It has a session in `OPEN` and `PAUSED`, and any state can lead to `CLOSING`."""
 
-    PENDING = auto()
-    """The node is to act: on the TLS handshake or on room for a will, which lead to `NEW`, or on the password."""
     NEW = auto()
-    """CONNECT is awaited, which leads through `PENDING` to `OPEN`."""
+    """CONNECT is awaited, behind any handshakes of TLS and WebSocket."""
+    PENDING = auto()
+    """CONNECT waits for room for its will, and then the connection is `NEW` again."""
+    VERIFYING = auto()
+    """The node checks the login, which leads to `OPEN`. The client is not timed out meanwhile."""
     OPEN = auto()
     PAUSED = auto()
     """The input waits for room or for its turn, and then the connection is `OPEN` again."""
@@ -42,9 +50,9 @@ class MqttState(Enum):
     """The last bytes are written."""
 
 
-PENDING, NEW, OPEN, PAUSED, CLOSING, CLOSED = MqttState
+NEW, PENDING, VERIFYING, OPEN, PAUSED, CLOSING, CLOSED = MqttState
 _HANDLING: Final = (OPEN, NEW)
-_WAITING: Final = (PAUSED, PENDING)
+_WAITING: Final = (PAUSED, PENDING, VERIFYING)
 _ENDING: Final = (CLOSING, CLOSED)
 
 
@@ -54,7 +62,7 @@ class ConnectionHome(Protocol):
     broker: MqttBroker
 
     def opened(self, connection: MqttConnection) -> None:
-        """Take a new connection, and have its `begin` called once any TLS handshake is complete."""
+        """Take a new connection."""
 
     def admit(self, connection: MqttConnection, request: ConnectRequest) -> None:
         """Call `accept` or raise `PacketError`; or later call `accept` and `go_on`, or `fail`."""
@@ -73,12 +81,15 @@ class ConnectionHome(Protocol):
 
 
 class MqttConnection(asyncio.Protocol):
-    """One connection. Its memory is bounded by a packet and a read of input, and by a few `WRITE_BYTES` of output."""
+    """One connection. Its memory is bounded by a packet and a socket's buffer of input, and a few `WRITE_BYTES`.
 
-    def __init__(self, home: ConnectionHome, port: MqttPort) -> None:
-        self.port = port
+    All that the client has sent is handled before its end is. So a connection whose input waits for the node outlives
+    its socket, and counts against the node's limits until it is done.
+    """
+
+    def __init__(self, home: ConnectionHome) -> None:
         self.version = packets.V3
-        self.state = PENDING
+        self.state = NEW
         self.window = home.broker.settings.window
         self.input_limit = CONNECT_BYTES
         """The largest packet that the client may send now."""
@@ -92,6 +103,13 @@ class MqttConnection(asyncio.Protocol):
         self._input = bytearray()
         self._needed = 2
         """The first packet in `_input` has at least so many bytes."""
+        self.has_input_ended = False
+        self._is_lost = False
+        self._unsent = b""
+        """A large payload that is written up to `_unsent_at`. The rest waits for room in the transport."""
+        self._unsent_at = 0
+        self._held_replies = b""
+        """The replies that wait behind that payload."""
         self._replies = bytearray()
         self._unread = 0
         """The bytes of the replies that were written although the transport was full."""
@@ -102,9 +120,9 @@ class MqttConnection(asyncio.Protocol):
         self._silent_s = 0
         self._patience_s = float(HANDSHAKE_S)
         """The connection ends after so many ticks of silence, unless this is 0."""
-        self.is_reading = True
+        self._is_reading = True
         self._is_writable = True
-        """With `is_reading`, the flow control of the transport, which is independent of the state."""
+        """With `_is_reading`, the flow control of the transport, which is independent of the state."""
 
     # ------------------------------------------------------------------ the transport
 
@@ -113,13 +131,36 @@ class MqttConnection(asyncio.Protocol):
         self._who = f"a client at {(transport.get_extra_info('peername') or ('an unknown address',))[0]}"
         self._home.opened(self)
 
-    def begin(self, transport: asyncio.Transport) -> None:
-        """Begin to handle packets, which come and go through `transport`."""
-        self.transport = transport
-        self.go_on()
+    def eof_received(self) -> bool:
+        self.has_input_ended = True
+        self._end_if_done()
+        return True  # `write` closes the transport, behind the last replies
 
     def connection_lost(self, exc: Exception | None) -> None:
+        self.has_input_ended = True
+        self._is_lost = True
+        self._end_if_done()
+
+    @property
+    def has_waiting_input(self) -> bool:
+        """Whether the client has sent packets that wait for the node."""
+        return self.state in _WAITING and bool(self._input)
+
+    def _end_if_done(self) -> None:
+        """End the connection if the client sends no more, and all its packets are handled."""
+        if not self.has_input_ended or self.has_waiting_input:
+            return
+        if self.state not in _ENDING:
+            self._stop()
+        elif self._is_lost:
+            self._home.closed(self)
+        elif self.state is CLOSED:
+            self.transport.close()
+
+    def abort(self) -> None:
+        """End the connection now, without its waiting input and replies."""
         self._stop()
+        self.transport.abort()
         self._home.closed(self)
 
     def pause_writing(self) -> None:
@@ -139,6 +180,8 @@ class MqttConnection(asyncio.Protocol):
         self._input += data
         if self.state in _HANDLING and len(self._input) >= self._needed:
             self.go_on()
+        else:
+            self._update_reading()
 
     def go_on(self) -> None:
         """Handle the complete packets that have come."""
@@ -148,6 +191,7 @@ class MqttConnection(asyncio.Protocol):
             self._handle_input()
         except PacketError as error:
             self.fail(error)
+        self._end_if_done()
         self._update_reading()
         # Most reads of a subscriber bring only acknowledgements, which need no round.
         if self._replies:
@@ -156,9 +200,12 @@ class MqttConnection(asyncio.Protocol):
             self._deliver()
 
     def _update_reading(self) -> None:
-        may_read = self.state not in _WAITING and len(self._replies) + self._unread < WRITE_BYTES
-        if may_read != self.is_reading and not self.transport.is_closing():
-            self.is_reading = may_read
+        if self.has_input_ended:
+            return
+        has_room = self.state not in _WAITING or len(self._input) < READ_AHEAD_BYTES
+        may_read = has_room and len(self._replies) + self._unread < WRITE_BYTES
+        if may_read != self._is_reading and not self.transport.is_closing():
+            self._is_reading = may_read
             if may_read:
                 with contextlib.suppress(RuntimeError):  # see `_deliver`
                     self.transport.resume_reading()
@@ -167,13 +214,13 @@ class MqttConnection(asyncio.Protocol):
 
     def tick(self) -> None:
         """End the connection if it has been silent for too long. Call this once a second."""
-        if self.state is PAUSED:
+        if self.state in (PAUSED, VERIFYING):
             return
         self._silent_s += 1
         if not 0 < self._patience_s < self._silent_s:
             return
         if self._session is None:
-            self.transport.abort()
+            self.abort()
         else:
             self.refuse(PacketError(Reason.KEEP_ALIVE_TIMEOUT, f"nothing has come for {self._patience_s:g} s"))
 
@@ -200,8 +247,9 @@ class MqttConnection(asyncio.Protocol):
         if not is_last:
             return
         self.state = CLOSED
+        self._unsent = b""
         # Closing a socket that still gets input would reset it, and the client might never read why it was refused.
-        if self.transport.can_write_eof():
+        if self.transport.can_write_eof() and not self.has_input_ended:
             with contextlib.suppress(OSError, RuntimeError):  # see `_deliver`
                 self.transport.write_eof()
         else:
@@ -209,17 +257,34 @@ class MqttConnection(asyncio.Protocol):
 
     def _deliver(self, replies: bytes = b"") -> None:
         """Write `replies`, and then deliveries for as long as the transport takes them."""
-        session = self._session
-        while (replies or (session is not None and session.queue)) and not self.transport.is_closing():
-            is_due = self._is_writable and self._broker.ledger.secured >= self._quiet_until
-            deliveries = session.output(self, self._broker.tree) if session is not None and is_due else ()
-            if not (replies or deliveries):
-                return
+        if self._unsent:
+            self._held_replies += replies
+            replies = b""
+        while not self.transport.is_closing() and (data := replies + self._next_bytes()):
             try:
-                self.transport.write(b"".join((replies, *deliveries)))
+                self.transport.write(data)
             except RuntimeError:
                 return  # uvloop's transport after a reset is not `is_closing`, and raises. `connection_lost` follows.
             replies = b""
+
+    def _next_bytes(self) -> bytes:
+        """Return the next slice of a large payload, or the next deliveries, if they can be written now."""
+        if not self._is_writable:
+            return b""
+        if self._unsent:
+            data = self._unsent[self._unsent_at : self._unsent_at + SLICE_BYTES]
+            self._unsent_at += len(data)
+            if self._unsent_at == len(self._unsent):
+                data += self._held_replies
+                self._held_replies = b""
+                self._unsent = b""
+                self._unsent_at = 0
+            return data
+        session = self._session
+        if session is None or not session.queue or self._broker.ledger.secured < self._quiet_until:
+            return b""
+        made, self._unsent = session.output(self, self._broker.tree)
+        return b"".join(made)
 
     def fail(self, error: PacketError) -> None:
         """Log and count what the client has done wrong, and end the connection [4.13.1-1]."""
@@ -253,6 +318,7 @@ class MqttConnection(asyncio.Protocol):
         if session is not None:
             self._broker.disconnected(session)
         self.wake()
+        self._end_if_done()
 
     # ------------------------------------------------------------------ packets
 
@@ -316,12 +382,13 @@ class MqttConnection(asyncio.Protocol):
             request = packets.read_connect(fields)
         finally:
             self.version = fields.version
-        self.state = PENDING
         self.packet_bytes = request.packet_bytes
         # Wills are sent even without room, so clients that come and go must not add ever more of them.
         if request.will and not self._broker.tree.has_room(reach := self._broker.reach_of(request.will.topic)):
+            self.state = PENDING
             self._home.wait_for_room(self, reach)
             return False
+        self.state = VERIFYING
         self._home.admit(self, request)
         return True
 

@@ -15,12 +15,16 @@ FILTER_LEVELS: Final = 32
 
 CONNECTIONS: Final = 10_000
 """The most connected clients. There are fewer if the process may not open so many files."""
-HANDSHAKES: Final = 1_000
-"""The most connections without an accepted CONNECT. A further one ends the oldest."""
+HANDSHAKES: Final = 10_000
+"""The most connections without an accepted CONNECT. A further one ends the oldest that is not waiting for the node."""
+HANDSHAKE_BYTES: Final = 128 * 2**20
+"""The most input of all those connections together. Beyond it, the one that has sent most is ended."""
 HANDSHAKE_S: Final = 10
 """The time in which a new connection must send CONNECT, and in which a closing one must take its last bytes."""
 HASH_ITERATIONS: Final = 2_000_000
-"""The most iterations of a password's hash, which must be computed within the handshake."""
+"""The most iterations of a password's hash. So many take a second or two for each login."""
+TAKEOVER_S: Final = 5
+"""How long a client's new connection waits for the node to handle the last packets of its former one."""
 SESSIONS: Final = 20_000
 """The most sessions, those of absent clients included. It must be above `CONNECTIONS`."""
 SUBSCRIPTIONS: Final = 100_000
@@ -50,6 +54,10 @@ RECEIVE_MAXIMUM: Final = 1_024
 """The most publications with QoS 2 that a client of MQTT 5 may leave unreleased."""
 WRITE_BYTES: Final = 256 * 1024
 """About the most bytes that are made for one client at a time, and the most replies that may wait for it."""
+SLICE_BYTES: Final = 32 * 1024
+"""A larger payload is written in slices of this size, so that no slow client's transport holds a copy of all of it."""
+READ_AHEAD_BYTES: Final = 16 * 1024
+"""A connection that waits for the node goes on reading up to so many bytes, and so notices if its client has left."""
 
 SAVE_BYTES: Final = 8 * 2**20
 """The state is saved once a second, and earlier after so many bytes of messages."""

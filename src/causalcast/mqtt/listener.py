@@ -1,4 +1,4 @@
-"""`MqttListener` has the ports of the broker, leads connections through their handshakes, and limits their number."""
+"""`MqttListener` has the ports of the broker, and limits the connections, both admitted and not."""
 
 from __future__ import annotations
 
@@ -9,21 +9,27 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from causalcast import CausalcastError
-from causalcast.mqtt.connection import PENDING, MqttConnection
-from causalcast.mqtt.limits import CONNECTIONS, HANDSHAKE_S, HANDSHAKES
+from causalcast.mqtt.connection import VERIFYING, MqttConnection
+from causalcast.mqtt.layers import SocketReader
+from causalcast.mqtt.limits import CONNECTIONS, HANDSHAKE_BYTES, HANDSHAKES
+from causalcast.mqtt.logins import MqttLogins
 from causalcast.mqtt.packets import PacketError, Reason
+from causalcast.mqtt.tls import TlsLayer
 
 if TYPE_CHECKING:
-    import ssl
     from collections.abc import Callable
 
     from causalcast.mqtt.access import MqttAccess
     from causalcast.mqtt.broker import MqttBroker
     from causalcast.mqtt.packets import ConnectRequest
-    from causalcast.mqtt.websocket import WebSocketLayer
+    from causalcast.mqtt.settings import MqttPort
 
 RESERVED_FILES: Final = 256
 """So many of the files that the process may open are left to the node's links and journal."""
+RESERVED_HANDSHAKES: Final = 1_000
+"""So many files, or an eighth of all if that is less, are left to handshakes when clients take all the others."""
+LISTEN_QUEUE: Final = 4_096
+"""The connections that the kernel holds for a busy node. Further clients back off for seconds, and then minutes."""
 
 
 class MqttListenError(CausalcastError):
@@ -41,6 +47,14 @@ def _spare_files() -> int:
     return max(wanted - RESERVED_FILES, wanted // 2)
 
 
+def _lengthen_queue(server: asyncio.Server) -> None:
+    """Set `LISTEN_QUEUE`. With that as its `backlog`, asyncio would accept as many at once, and run out of files."""
+    for listening in server.sockets:
+        if hasattr(listening, "dup"):  # a simulated socket has no queue
+            with contextlib.suppress(OSError), listening.dup() as copy:
+                copy.listen(LISTEN_QUEUE)
+
+
 class MqttListener:
     """The `ConnectionHome` of all connections. Those that have shown no password cannot displace those that have."""
 
@@ -51,38 +65,46 @@ class MqttListener:
         self.scheduled: list[MqttConnection] = []
         self.waiting: dict[MqttConnection, str] = {}
         """The connections that wait for room, each with the reach that it needs."""
-        self._access = access
+        self.logins = MqttLogins(access, broker, self._accept)
         self._wake = wake
-        self._strangers: dict[MqttConnection, asyncio.Task[None] | None] = {}
-        """The connections that are not admitted, oldest first, each with the task of its TLS or password."""
+        self._strangers: dict[MqttConnection, int] = {}
+        """The connections that are not admitted, oldest first, each with the bytes that it has sent."""
+        self._stranger_bytes = 0
         self._servers: list[asyncio.Server] = []
-        files = _spare_files()
-        self._most_strangers = max(min(HANDSHAKES, files // 8), 1)
-        self._most_clients = min(CONNECTIONS, files - self._most_strangers)
+        self._files = _spare_files()
+        self._most_clients = min(CONNECTIONS, self._files - max(min(RESERVED_HANDSHAKES, self._files // 8), 1))
+        access.guard(broker.settings.ports)
 
     async def start(self) -> None:
         """Listen. Raises `MqttListenError`."""
         loop = asyncio.get_running_loop()
         for each in self.broker.settings.ports:
-            accept = partial(MqttConnection, self, each)
+            accept = partial(self._new_protocol, each)
             try:
                 self._servers.append(await loop.create_server(accept, each.host or None, each.port))
             except OSError as error:
                 self.stop()
                 why = error.strerror or error
                 raise MqttListenError(f"cannot serve MQTT on {each.host}:{each.port}: {why}") from error
+            _lengthen_queue(self._servers[-1])
 
-    async def refresh(self) -> None:
-        """Take up changed passwords and a changed ACL."""
-        await self._access.refresh(lambda revoked: self.broker.enforce(self._access.acl, revoked))
+    def _new_protocol(self, port: MqttPort) -> asyncio.Protocol:
+        connection = MqttConnection(self)
+        protocol: asyncio.Protocol = connection
+        if port.is_websocket:
+            from causalcast.mqtt.websocket import WebSocketLayer  # noqa: PLC0415 - needs the extra
+
+            protocol = WebSocketLayer(connection)
+        if port.tls is not None:
+            protocol = TlsLayer(protocol, port.tls, partial(self.broker.tree.report, "refusals"))
+        return SocketReader(protocol, partial(self._count_input, connection))
 
     def stop(self) -> None:
         """Accept no more connections, and have the present ones end in the next round."""
         for server in self._servers:
             server.close()
         for connection in [*self._strangers]:
-            connection.transport.abort()
-            self.closed(connection)
+            connection.abort()
         for connection in [*self.clients]:
             connection.refuse(PacketError(Reason.SHUTTING_DOWN, "the node is shutting down"))
 
@@ -93,76 +115,50 @@ class MqttListener:
 
     def opened(self, connection: MqttConnection) -> None:
         """Take a new connection."""
-        if len(self._strangers) >= self._most_strangers:
-            oldest = next(iter(self._strangers))
-            self.broker.tree.report("refusals", f"ends the oldest of {self._most_strangers:,} unfinished handshakes")
-            oldest.transport.abort()
-            self.closed(oldest)
-        layer: MqttConnection | WebSocketLayer = connection
-        if connection.port.is_websocket:
-            from causalcast.mqtt import websocket  # noqa: PLC0415 - needs the extra
+        self._strangers[connection] = 0
+        most = min(HANDSHAKES, self._files - len(self.clients))
+        if len(self._strangers) > most:
+            # If all others wait for their hashes, this is the newcomer.
+            oldest = next(each for each in self._strangers if each.state is not VERIFYING)
+            action = "refuses a connection beyond" if oldest is connection else "ends the oldest of"
+            self.broker.tree.report("refusals", f"{action} {most:,} unfinished handshakes")
+            oldest.abort()
 
-            layer = websocket.WebSocketLayer(connection)
-            connection.transport.set_protocol(layer)
-        if connection.port.tls is None:
-            self._strangers[connection] = None
-            layer.begin(connection.transport)
-        else:
-            # The server's own TLS would hide a connection until its handshake is over, so no limit would count it.
-            connection.transport.pause_reading()
-            self._strangers[connection] = asyncio.create_task(self._secure(connection, layer, connection.port.tls))
-
-    async def _secure(
-        self, connection: MqttConnection, layer: MqttConnection | WebSocketLayer, tls: ssl.SSLContext
-    ) -> None:
-        plain = connection.transport
-        try:
-            loop = asyncio.get_running_loop()
-            secured = await loop.start_tls(plain, layer, tls, server_side=True, ssl_handshake_timeout=HANDSHAKE_S)
-        except OSError as error:
-            self.broker.tree.report("refusals", f"a TLS handshake has failed: {error or type(error).__name__}")
-            secured = None
+    def _count_input(self, connection: MqttConnection, size: int) -> None:
         if connection not in self._strangers:
             return
-        self._strangers[connection] = None
-        if secured is None:
-            self.closed(connection)
-        else:
-            layer.begin(secured)
+        self._strangers[connection] += size
+        self._stranger_bytes += size
+        if self._stranger_bytes > HANDSHAKE_BYTES:
+            text = f"unfinished handshakes have sent more than {HANDSHAKE_BYTES:,} bytes, so it ends the largest"
+            self.broker.tree.report("refusals", text)
+            max(self._strangers, key=self._strangers.__getitem__).abort()
 
     def admit(self, connection: MqttConnection, request: ConnectRequest) -> None:
-        """Accept the client or raise `PacketError`, or leave the decision to a task [3.1.4-2]."""
-        if self._access.is_slow():
-            self._strangers[connection] = asyncio.create_task(self._verify(connection, request))
-        else:
-            self._decide(connection, request, is_verified=False)
+        """Accept the client or raise `PacketError`, or decide later."""
+        self.logins.admit(connection, request)
 
-    async def _verify(self, connection: MqttConnection, request: ConnectRequest) -> None:
-        await self.refresh()
-        is_verified = await self._access.verify(request)
-        try:
-            if connection.state is PENDING:
-                self._decide(connection, request, is_verified=is_verified)
-        except PacketError as error:
-            connection.fail(error)
-        connection.go_on()
-
-    def _decide(self, connection: MqttConnection, request: ConnectRequest, *, is_verified: bool) -> None:
-        user = self._access.user_of(request, is_verified=is_verified)
+    def _accept(self, connection: MqttConnection, request: ConnectRequest, user: str | None) -> None:
         former = self.broker.sessions.find(user, request.client)
         # A client must be able to replace its own dead connection.
         if len(self.clients) >= self._most_clients + (former is not None and former.client is not None):
-            raise PacketError(Reason.BUSY, f"the node has {self._most_clients:,} clients, which is its limit")
+            error = PacketError(Reason.BUSY, f"the node has {self._most_clients:,} clients, which is its limit")
+            # At a site that is cut off and full, the packets of clients that have left may wait for days.
+            gone = next((each for each in self.waiting if each.has_input_ended and each in self.clients), None)
+            if gone is None:
+                raise error
+            self.broker.tree.report("dropped", f"drops the unacknowledged packets of a client that has left: {error}")
+            gone.abort()
         connection.accept(request, user)
-        self._strangers.pop(connection, None)
+        self._stranger_bytes -= self._strangers.pop(connection, 0)
         self.clients[connection] = None
 
     def closed(self, connection: MqttConnection) -> None:
         """Forget a connection."""
         self.clients.pop(connection, None)
         self.waiting.pop(connection, None)
-        if (handshake := self._strangers.pop(connection, None)) is not None:
-            handshake.cancel()
+        self._stranger_bytes -= self._strangers.pop(connection, 0)
+        self.logins.forget(connection)
 
     def schedule(self, connection: MqttConnection) -> None:
         """Have the output of `connection` made in the next round."""

@@ -6,7 +6,7 @@ import base64
 import hashlib
 import hmac
 import re
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, TypeAlias
 
 from causalcast.mqtt.limits import HASH_ITERATIONS
 
@@ -30,16 +30,38 @@ class PasswordHash(NamedTuple):
         return hmac.compare_digest(digest, self.digest)
 
 
-def parse_passwords(data: bytes, *, had_users: bool) -> bytes | dict[str, PasswordHash]:
+Passwords: TypeAlias = bytes | dict[str, tuple[PasswordHash, ...]]
+"""The one password of all clients, or by user its hash. During an edit a user may have two: the old and the new one."""
+
+
+def extend_passwords(current: Passwords, draft: Passwords) -> Passwords:
+    """Return `current` with the new users and hashes of a file that may be incomplete."""
+    if isinstance(current, bytes) or isinstance(draft, bytes):
+        return draft or current
+    added = {
+        user: current.get(user, ())[:1] + new for user, new in draft.items() if new[0] not in current.get(user, ())
+    }
+    return current | added
+
+
+def _has_only_comments(data: bytes) -> bool:
+    """Return whether all lines begin with `#`. A single word such as `#x7Tq` is a password, though."""
+    lines = [line for line in map(bytes.strip, data.splitlines()) if line]
+    is_one_word = len(data.split()) == 1 and bool(data.strip().strip(b"#"))
+    return bool(lines) and all(line.startswith(b"#") for line in lines) and not is_one_word
+
+
+def parse_passwords(data: bytes, earlier: Passwords | None = None) -> Passwords:
     """Return the one password, or the hash of each user. Raises `ValueError`, which shows no password.
 
-    What is left of a file that `had_users` is never taken for one password.
+    What is left of a file whose `earlier` content had users is never taken for one password.
     """
-    if not (had_users or _HAS_A_HASH(data) or sum(b":" in line for line in data.splitlines()) > 1):
+    has_users = _HAS_A_HASH(data) or sum(b":" in line for line in data.splitlines()) > 1
+    if not (has_users or isinstance(earlier, dict) or _has_only_comments(data)):
         if password := data.rstrip(b"\r\n"):
             return password
         raise ValueError("it is empty: write the password into it, or add a user with mosquitto_passwd")
-    users = {}
+    users: dict[str, tuple[PasswordHash, ...]] = {}
     for number, line in enumerate(map(bytes.strip, data.splitlines()), 1):
         if not line or line.startswith(b"#"):
             continue
@@ -51,7 +73,8 @@ def parse_passwords(data: bytes, *, had_users: bool) -> bytes | dict[str, Passwo
             raise ValueError(f"line {number} {what}: write it with mosquitto_passwd -H sha512-pbkdf2")
         if user in users:
             raise ValueError(f"line {number} repeats the user {user[:80]!r}: delete one of the two")
-        users[user] = PasswordHash(int(fields[1] or 0), base64.b64decode(fields[2]), base64.b64decode(fields[3]))
-        if users[user].iterations > HASH_ITERATIONS:
+        hashed = PasswordHash(int(fields[1] or 0), base64.b64decode(fields[2]), base64.b64decode(fields[3]))
+        if hashed.iterations > HASH_ITERATIONS:
             raise ValueError(f"line {number} has more than {HASH_ITERATIONS:,} iterations: hash it with fewer")
+        users[user] = (hashed,)
     return users

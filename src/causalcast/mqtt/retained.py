@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import time
 from itertools import count
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, cast
 
 from msgspec.structs import replace
 
@@ -52,12 +52,17 @@ class RetainedMessages:
         self._index = TopicIndex()
 
     def restore(self, saved: dict[bytes, MqttPublication | None]) -> None:
-        """Take the values and deletions out of `saved`, whose memory then serves for the tables here."""
-        publications = [*filter(None, saved.values())]
-        saved.clear()
-        for publication in publications:
-            self.put(publication)
-            self._changed.clear()
+        """Adopt the values and deletions of the last save. The table is not copied, which saves memory."""
+        self._by_topic = cast("dict[bytes, MqttPublication]", saved)  # only changes have `None`
+        self.get = self._by_topic.get
+        for topic, publication in self._by_topic.items():
+            if publication.payload:
+                self.size += publication.memory
+                self._arrival[topic] = next(self._arrivals)
+            else:
+                self._deleted[topic] = None
+        for topic in self._arrival:
+            self._index.add(topic)
 
     def topics(self, reach: str) -> list[bytes]:
         """Return the topics whose value or deletion has this reach, in causal order."""

@@ -19,7 +19,7 @@ import msgspec
 
 from causalcast.mqtt import packets
 from causalcast.mqtt.acl import READ
-from causalcast.mqtt.limits import DELIVERY_OVERHEAD, PACKET_IDS, WRITE_BYTES
+from causalcast.mqtt.limits import DELIVERY_OVERHEAD, PACKET_IDS, SLICE_BYTES, WRITE_BYTES
 from causalcast.mqtt.messages import MqttPublication
 from causalcast.mqtt.packets import PUBACK, PUBREC, PUBREL, V5
 from causalcast.mqtt.records import SavedDelivery, SavedSession
@@ -71,6 +71,10 @@ class SessionClient(Protocol):
     version: int
     window: int
     packet_bytes: int
+
+    @property
+    def has_waiting_input(self) -> bool:
+        """Whether the client has sent packets that wait for the node."""
 
     def wake(self) -> None:
         """Have the connection's output made in the next round."""
@@ -309,13 +313,17 @@ class MqttSession:
         self._finish(delivery)
         return False
 
-    def output(self, client: SessionClient, tree: TreeAccess) -> list[bytes]:
-        """Return the packets of the next deliveries, as far as the disk, the window and `WRITE_BYTES` allow."""
+    def output(self, client: SessionClient, tree: TreeAccess) -> tuple[list[bytes], bytes]:
+        """Return the packets of the next deliveries, as far as the disk, the window and `WRITE_BYTES` allow.
+
+        A payload above `SLICE_BYTES` is not copied. Its packet is the last, and the payload is the second result.
+        """
         made = []
+        large = b""
         queue = self.queue
         flying = self.flying
         size = 0
-        while queue and size < WRITE_BYTES and queue[0].message.round <= self._ledger.secured:
+        while queue and size < WRITE_BYTES and not large and queue[0].message.round <= self._ledger.secured:
             delivery = queue[0]
             packet_id = (delivery.position - 1) % PACKET_IDS + 1
             # Many clients hand over a message with QoS 2 only at its PUBREL, so nothing else may pass it before that.
@@ -330,25 +338,29 @@ class MqttSession:
                     continue
                 self._advance(delivery, RELEASED)  # the client may hold its identifier, which only PUBREL frees
             if delivery.stage == RELEASED:
-                data = packets.acknowledgement(PUBREL, packet_id)
+                head = packets.acknowledgement(PUBREL, packet_id)
+                payload = b""
             else:
-                data = _publish_packet(delivery, packet_id, client.version)
-            if len(data) > client.packet_bytes:  # [3.1.2-24, -25]
-                tree.report("dropped", f"drops a message of {len(data):,} bytes, more than {self.name!r} takes")
-            elif data:
-                made.append(data)
-                size += len(data)
+                head = _publish_head(delivery, packet_id, client.version)
+                payload = delivery.message.publication.payload if head else b""
+            length = len(head) + len(payload)
+            if length > client.packet_bytes:  # [3.1.2-24, -25]
+                tree.report("dropped", f"drops a message of {length:,} bytes, more than {self.name!r} takes")
+            elif head:
+                large = payload if len(payload) > SLICE_BYTES else b""
+                made.append(head if large else head + payload)
+                size += length
                 if delivery.qos:
                     flying[packet_id] = delivery
                     delivery.stage = delivery.stage or SENT
                     self._unreleased += delivery.qos == 2 and delivery.stage == SENT
                     continue
             self._finish(delivery)
-        return made
+        return made, large
 
 
-def _publish_packet(delivery: MqttDelivery, packet_id: int, version: int) -> bytes:
-    """Return the PUBLISH packet of a delivery. It is empty if the message has expired [3.3.2-5, -6]."""
+def _publish_head(delivery: MqttDelivery, packet_id: int, version: int) -> bytes:
+    """Return a delivery's PUBLISH packet up to the payload. It is empty if the message has expired [3.3.2-5, -6]."""
     publication = delivery.message.publication
     properties = publication.properties
     if publication.expires_at is not None:
@@ -361,6 +373,6 @@ def _publish_packet(delivery: MqttDelivery, packet_id: int, version: int) -> byt
     topic = publication.topic
     number = packet_id.to_bytes(2) if delivery.qos else b""
     block = packets.with_length(properties + delivery.identifiers) if version == V5 else b""  # [3.3.4-3]
-    body = b"".join((len(topic).to_bytes(2), topic, number, block, publication.payload))
+    body = b"".join((len(topic).to_bytes(2), topic, number, block))
     first = packets.PUBLISH << 4 | (delivery.stage == SENT) << 3 | delivery.qos << 1 | delivery.retain  # [3.3.1-1, -3]
-    return first.to_bytes() + packets.length(len(body)) + body
+    return first.to_bytes() + packets.length(len(body) + len(publication.payload)) + body

@@ -19,6 +19,11 @@ class MqttPort(NamedTuple):
     tls: ssl.SSLContext | None = None
     is_websocket: bool = False
 
+    @property
+    def demands_certificates(self) -> bool:
+        """Whether every client must show a certificate."""
+        return bool(self.tls and self.tls.verify_mode)
+
 
 class MqttSettings(NamedTuple):
     """The settings of one node. Nodes need not agree on them."""

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import logging
 from typing import TYPE_CHECKING, Any, Final
 
@@ -12,6 +11,7 @@ from websockets.protocol import State
 from websockets.server import ServerProtocol
 from websockets.typing import Subprotocol
 
+from causalcast.mqtt.layers import StreamLayer
 from causalcast.mqtt.limits import WRITE_BYTES
 from causalcast.mqtt.packets import PacketError, Reason
 
@@ -21,24 +21,17 @@ if TYPE_CHECKING:
 _SILENT: Final = logging.Logger("websockets", logging.CRITICAL)  # it would log frames, with their passwords
 
 
-class WebSocketLayer(asyncio.Protocol, asyncio.Transport):
-    """The protocol of a socket, and the transport of its `MqttConnection`, whose limits and timeouts thus apply."""
+class WebSocketLayer(StreamLayer):
+    """The transport of an `MqttConnection`, whose limits and timeouts thus apply."""
 
     def __init__(self, connection: MqttConnection) -> None:
-        super().__init__()
+        super().__init__(connection)
         self._connection = connection
-        self._socket = connection.transport
         self._frames = ServerProtocol(subprotocols=[Subprotocol("mqtt")], max_size=None, logger=_SILENT)  # [6.0.0-4]
         self._incomplete = 0
         """About the bytes of the request or frame that the library is collecting."""
         self._unread: int | None = None
         """While the socket is full, the bytes of pongs that were added to it."""
-
-    def begin(self, transport: asyncio.Transport) -> None:
-        """Begin to handle frames, which come and go through `transport`."""
-        self._socket = transport
-        self._connection.begin(self)
-        self._handle_events()
 
     def data_received(self, data: bytes) -> None:
         if self._incomplete > self._connection.input_limit + WRITE_BYTES:
@@ -47,8 +40,7 @@ class WebSocketLayer(asyncio.Protocol, asyncio.Transport):
             return
         self._incomplete += len(data)
         self._frames.receive_data(data)
-        if self._connection.transport is self:  # TLS hands over its first bytes ahead of `begin`
-            self._handle_events()
+        self._handle_events()
 
     def _handle_events(self) -> None:
         frames = self._frames
@@ -72,28 +64,25 @@ class WebSocketLayer(asyncio.Protocol, asyncio.Transport):
                 self.abort()
         if why := problem or frames.handshake_exc or frames.parser_exc:
             self._connection.fail(PacketError(Reason.PROTOCOL_ERROR, f"WebSocket: {str(why)[:100]!r}"))
-        self._close_if_ended()
+        if frames.eof_sent:
+            self._connection.eof_received()
 
     def _flush(self) -> int:
-        if (data := b"".join(self._frames.data_to_send())) and not self.is_closing():
-            self._socket.write(data)
+        data = b"".join(self._frames.data_to_send())
+        self._send(data)
         return len(data)
 
-    def _close_if_ended(self) -> None:
-        # A connection that has paused still has packets to handle, perhaps the DISCONNECT that withdraws its will.
-        if self._frames.eof_sent and not self.is_closing() and self._connection.is_reading:
-            self._socket.close()
-
     def connection_lost(self, exc: Exception | None) -> None:
-        self._connection.connection_lost(exc)
+        super().connection_lost(exc)
+        del self._connection  # a second reference to the protocol above
 
     def pause_writing(self) -> None:
         self._unread = 0
-        self._connection.pause_writing()
+        super().pause_writing()
 
     def resume_writing(self) -> None:
         self._unread = None
-        self._connection.resume_writing()
+        super().resume_writing()
 
     def write(self, data: bytes | bytearray | memoryview[Any]) -> None:
         if self._frames.state is State.OPEN:
@@ -106,19 +95,3 @@ class WebSocketLayer(asyncio.Protocol, asyncio.Transport):
     def write_eof(self) -> None:
         self._frames.send_close(CloseCode.NORMAL_CLOSURE)
         self._flush()
-
-    def pause_reading(self) -> None:
-        self._socket.pause_reading()
-
-    def resume_reading(self) -> None:
-        self._socket.resume_reading()
-        self._close_if_ended()
-
-    def is_closing(self) -> bool:
-        return self._socket.is_closing()
-
-    def close(self) -> None:
-        self._socket.close()
-
-    def abort(self) -> None:
-        self._socket.abort()

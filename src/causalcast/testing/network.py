@@ -71,6 +71,9 @@ class _SocketOptions:
     def setsockopt(self, *_: object) -> None:
         """No option has an effect."""
 
+    def fileno(self) -> int:
+        return -1
+
     def getpeername(self) -> tuple[str, int]:
         return _LOOPBACK, self._peer[1]
 

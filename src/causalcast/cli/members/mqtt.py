@@ -38,7 +38,7 @@ def parse_ports(texts: Sequence[str], tls: ssl.SSLContext | None, *, may_be_publ
         port = MqttPort(*Address.parse(address.removesuffix("/")), tls if has_tls else None, scheme in ("ws", "wss"))
         if port.is_websocket:
             require(f"--mqtt {text}", "websocket", "websockets")
-        if not (may_be_public or (port.tls and port.tls.verify_mode) or _is_loopback(port.host)):
+        if not (may_be_public or port.demands_certificates or _is_loopback(port.host)):
             advice = "give --mqtt-password-file, or TLS with --client-tls-authority, or else --mqtt-allow-anonymous"
             raise CommandError(f"MQTT at {text} would be open to everybody who reaches it: {advice}", 2)
         ports.append(port)
