@@ -41,7 +41,11 @@ def test_a_password_is_demanded_over_tls_and_can_be_renewed(tmp_path):
         assert await answer(password=b"first", properties=b"") == 0x86
         assert await answer(password=b"the second") == 0
         assert await (await node.dial()).ask(connect("plain", password=b"the second")) is None
-        assert await (await node.dial()).read() is None  # it begins no handshake
+        silent = await node.dial()
+        slow = await node.dial(ssl=ssl.create_default_context(cafile=tls.authority), server_hostname="localhost")
+        await asyncio.sleep(40)
+        assert await slow.ask(connect("slow", password=b"the second")) == (0x20, b"\0\0")
+        assert await silent.read() is None
 
     play(scene, tmp_path)
 

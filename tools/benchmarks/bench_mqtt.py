@@ -32,7 +32,6 @@ from paho.mqtt.enums import CallbackAPIVersion
 
 from benchmarks.mqtt_fleet import DEVICES, cpu_us, measure_fleet
 from benchmarks.report import Case, write
-from causalcast.cli.common.event_loop import new_event_loop
 from harness.mqtt import MOSQUITTO, BrokerChild, PahoClient, mosquitto, mqtt_node
 from harness.mqtt_packets import connect, subscribe
 from harness.ports import HOST, free_port
@@ -169,8 +168,7 @@ def main() -> None:
         if options.only != "fleet":
             write("mqtt", asyncio.run(measure(Path(folder), options.messages, options.rounds)))
         if options.only != "messages":
-            with asyncio.Runner(loop_factory=new_event_loop) as runner:  # asyncio's TLS clients would take 3 GB
-                write("mqtt_fleet", runner.run(measure_fleet(Path(folder))))
+            write("mqtt_fleet", asyncio.run(measure_fleet(Path(folder))))
 
 
 if __name__ == "__main__":

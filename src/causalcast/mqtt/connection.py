@@ -87,7 +87,8 @@ class MqttConnection(asyncio.Protocol):
     its socket, and counts against the node's limits until it is done.
     """
 
-    def __init__(self, home: ConnectionHome) -> None:
+    def __init__(self, home: ConnectionHome, handshake_s: float = HANDSHAKE_S) -> None:
+        """The client has `handshake_s` to send CONNECT."""
         self.version = packets.V3
         self.state = NEW
         self.window = home.broker.settings.window
@@ -118,7 +119,7 @@ class MqttConnection(asyncio.Protocol):
         self._quiet_until = 0
         """The round that sends the latest CONNACK, SUBACK or PUBREL, which no delivery may pass [3.2.0-1]."""
         self._silent_s = 0
-        self._patience_s = float(HANDSHAKE_S)
+        self._patience_s = handshake_s
         """The connection ends after so many ticks of silence, unless this is 0."""
         self._is_reading = True
         self._is_writable = True

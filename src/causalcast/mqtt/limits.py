@@ -21,6 +21,9 @@ HANDSHAKE_BYTES: Final = 128 * 2**20
 """The most input of all those connections together. Beyond it, the one that has sent most is ended."""
 HANDSHAKE_S: Final = 10
 """The time in which a new connection must send CONNECT, and in which a closing one must take its last bytes."""
+TLS_HANDSHAKE_S: Final = 60
+"""The time for CONNECT behind TLS. In a crowd, devices share a slow uplink or gateway for their handshakes. If all of
+them ran out of time and began again, none would ever get in."""
 HASH_ITERATIONS: Final = 2_000_000
 """The most iterations of a password's hash. So many take a second or two for each login."""
 TAKEOVER_S: Final = 5

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final
 from causalcast import CausalcastError
 from causalcast.mqtt.connection import VERIFYING, MqttConnection
 from causalcast.mqtt.layers import SocketReader
-from causalcast.mqtt.limits import CONNECTIONS, HANDSHAKE_BYTES, HANDSHAKES
+from causalcast.mqtt.limits import CONNECTIONS, HANDSHAKE_BYTES, HANDSHAKE_S, HANDSHAKES, TLS_HANDSHAKE_S
 from causalcast.mqtt.logins import MqttLogins
 from causalcast.mqtt.packets import PacketError, Reason
 from causalcast.mqtt.tls import TlsLayer
@@ -28,8 +28,9 @@ RESERVED_FILES: Final = 256
 """So many of the files that the process may open are left to the node's links and journal."""
 RESERVED_HANDSHAKES: Final = 1_000
 """So many files, or an eighth of all if that is less, are left to handshakes when clients take all the others."""
-LISTEN_QUEUE: Final = 4_096
-"""The connections that the kernel holds for a busy node. Further clients back off for seconds, and then minutes."""
+LISTEN_QUEUE: Final = 1_024
+"""The connections that the kernel holds for a busy node: a few seconds of TLS handshakes. With many more, clients would
+give up before their turn, and the node would spend its time on them. With few, most would back off for long."""
 
 
 class MqttListenError(CausalcastError):
@@ -89,7 +90,7 @@ class MqttListener:
             _lengthen_queue(self._servers[-1])
 
     def _new_protocol(self, port: MqttPort) -> asyncio.Protocol:
-        connection = MqttConnection(self)
+        connection = MqttConnection(self, HANDSHAKE_S if port.tls is None else TLS_HANDSHAKE_S)
         protocol: asyncio.Protocol = connection
         if port.is_websocket:
             from causalcast.mqtt.websocket import WebSocketLayer  # noqa: PLC0415 - needs the extra
