@@ -53,7 +53,7 @@ def observed(experiment: Experiment, kept: Summary) -> dict[str, str]:
     """Digests of the result, of the description of its runs, and of what today's code does in their miniatures."""
     described = ("run", "values", "probes", "calculate", "parameters", "grid", "together", "repetitions", "fewer")
     return {
-        "result": _digest(kept.cells),
+        "result": _digest(msgspec.to_builtins(kept.cells, str_keys=True)),
         "description": _digest({name: getattr(experiment, name) for name in described}),
         "behaviour": _digest([_behaviour(experiment, run) for run in miniatures(experiment)]),
     }

@@ -26,7 +26,7 @@ FIVE = ["TCB", "PC-broadcast", "CPTCast", "VCube-PS", "LoCaMu"]
 
 def summary_of(experiment, runs):
     seeds = sorted({run.seed for run in runs})
-    return summary.summarize(experiment, map(task.measure, runs), seeds, name="made", command="", version="")
+    return summary.summarize(experiment, map(task.judged, runs), seeds, name="made", command="", version="")
 
 
 def texts_of(svg):
@@ -44,9 +44,9 @@ def test_the_readmes_example_draws_a_gossip_beside_the_five():
     report = json.loads(done.stdout)
     assert report["repetition"]["same"] > 0
     figures = {file.name: texts_of(file) for file in map(Path, report["figures"])}
-    assert len(figures) == 9
+    assert len(figures) == 11
     for texts in figures.values():
-        assert {*FIVE, "gossip:STACK †", "Causal order held in 45 of 45 runs of the others."} <= set(texts)
+        assert {*FIVE, "gossip:STACK †"} <= {text.removesuffix(" ‡") for text in texts}
     found = summary.read("build/lab/quick", "five-systems")
     for plot in load("five-systems").plots:
         assert [[point.seeds for point in line] for line in plots.lines_of(plot, found).values()] == [[3, 3, 3]] * 6
@@ -63,17 +63,17 @@ def test_every_quick_figure_catches_a_protocol_that_loses_nothing_and_only_ignor
     runs = [run for run in grid.runs(experiment, "five-systems", quick=True) if run.spec.stack == "unordered"]
     found = summary_of(experiment, runs)
     for plot in experiment.plots:
-        (note,) = plots.legend_of(plot, found, plots.lines_of(plot, found)).notes
-        assert "broke causal order" in note
+        notes = plots.legend_of(plot, found, plots.lines_of(plot, found)).notes
+        assert any("without faults: messages misordered (seed" in note for note in notes)
 
 
 def test_the_five_keep_order_in_every_bundled_figure():
     kept = summary.read(BUNDLED, "five-systems")
     for plot in load("five-systems").plots:
         legend = plots.legend_of(plot, kept, plots.lines_of(plot, kept))
-        assert [look.text for look in legend.looks.values()] == FIVE
-        (note,) = legend.notes
-        assert note.startswith("Causal order held")
+        assert [look.text.replace("LoCaMu ‡", "LoCaMu") for look in legend.looks.values()] == FIVE
+        assert legend.notes[-1].startswith("Causal order held")
+        assert not any("misordered" in note or "judged" in note for note in legend.notes)
 
 
 @pytest.mark.usefixtures("empty_folder")

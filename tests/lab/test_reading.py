@@ -132,3 +132,13 @@ def test_an_axis_has_few_ticks_and_room_for_all_values(low, high):
     assert 2 <= len(axis.ticks) <= 11
     assert axis.ticks[0] <= low <= high <= axis.ticks[-1]
     assert 0 <= axis.place(low) <= axis.place(high) <= 1
+
+
+def test_a_killed_process_is_hinted_at_and_can_be_named(spark, tmp_path):
+    trace = write_run(tmp_path, more=', faults = [{ fault = "crash", process = "@3", at_ns = 50_000_000 }]') / "trace"
+    edit(trace / "p3.jsonl", lambda lines: lines[:-1])
+    command = ("measure", str(trace), "--json", "--out", str(tmp_path / "out"))
+    assert "--crashed" in json.loads(invoke(*command).stdout)["notes"][-1]
+    said = json.loads(invoke(*command, "--crashed", "p3").stdout)
+    assert (said["metrics"]["reach_percent"][0]["min"], said["notes"]) == (100, [])
+    assert_one_line(invoke(*command, "--crashed", "p9"), 2, "'p9' has no log")

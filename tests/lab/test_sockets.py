@@ -10,6 +10,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from threading import Barrier
+from types import SimpleNamespace
 
 import pytest
 
@@ -96,14 +97,19 @@ def test_a_busy_machine_causes_a_warning(late_ns, warns):
 
 def test_a_member_crashes_as_planned_and_a_wrong_clock_is_an_error(tmp_path, limits):
     limits(conduct, START_DELAY_S=0.3)
-    crash = 'nodes = 3\nfaults = [{ fault = "crash", process = "@2", at_ns = 0 }]'
+    crash = 'nodes = 3\nroles = "random"\nfaults = [{ fault = "crash", process = "@2", at_ns = 0 }]'
     talk = '"broadcasts", messages = 2, senders = 2, begin_ns = 500_000_000'
     file = experiment(
         tmp_path, ("tcb-dynamic", "cbcast"), ("nodes = 3", crash), ('"replies", wait = "constant:0"', talk)
     )
     (run,) = grid.runs(load(file), file, all_probes=False)
     told = in_two_tasks(run)
-    measured = replay(told, run, None, None).measured
+    rows = []
+    record = task.judged(run, SimpleNamespace(write=rows.append), measuring=partial(replay, told))
+    assert record.verdict == "pass"
+    (victim,) = (row.process for row in rows if row.event == "crash")
+    assert victim == run.spec.with_roles(run.seed).faults[0].process != "p2"
+    measured = record.measured
     assert (measured["deliveries"], measured["reach_percent"].counts) == (4, {100: 4})
     assert measured["clock_error_ns"] == told[-1].clock.error_ns > 0
     assert 0 < measured["timer_lateness_ns"] < HOUR_NS

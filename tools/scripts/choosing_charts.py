@@ -50,6 +50,8 @@ def generated() -> str:
     """The charts, and what they are of."""
     kept = json.loads(RESULTS.read_text(encoding="utf-8"))
     origin = f"These are groups of {MEMBERS}, simulated once.\n"
+    if older := kept.get("older"):
+        origin += f"**They were made by an older model:** {older}.\n"
     return "\n".join([origin, *(mermaid(chart, kept["cells"]) for chart in CHARTS)])
 
 

@@ -8,6 +8,8 @@ from typing import TYPE_CHECKING, Final
 from causalcast.demo.stage import DemoError
 from causalcast.lab import experiment, measure_page
 from causalcast.lab.steps import SweepPlan
+from causalcast.lab.sweeps import judge
+from causalcast.lab.verdicts import delivery
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -29,7 +31,7 @@ _COLUMNS: Final = (
 """Each column's heading, payload, metric, statistic and scale. Without a payload, it has the least value of both."""
 HEADINGS: Final = ("system", *(heading for heading, *_ in _COLUMNS))
 TITLE: Final = "The same systems among 100 simulated members"
-SETTING: Final = "Links of 10 to 30 ms, and 100 Mb/s for each member."
+SETTING: Final = "Links of 10 to 30 ms, and 100 Mb/s for each member. All runs pass the audit."
 
 
 def measure(spark: SparkSession, out: Path, systems: Sequence[System]) -> list[tuple[str, ...]]:
@@ -40,6 +42,10 @@ def measure(spark: SparkSession, out: Path, systems: Sequence[System]) -> list[t
     outcome = SweepPlan(experiment.load(EXPERIMENT), EXPERIMENT, str(out), all_probes=False).carry_out(spark)
     for failure in outcome.swept.failures:
         raise DemoError(f"a simulated run has failed: {failure}")
+    if any(verdict != judge.PASS for cell in outcome.summary.cells for verdict in cell.verdicts.values()):
+        raise DemoError(
+            f"the simulated group has not passed the audit. {' '.join(delivery.of_sweep(outcome.summary.cells))}"
+        )
     rows = []
     for system in systems:
         cells = [cell for cell in outcome.summary.cells if cell.parameters["stack"] == system.stack]

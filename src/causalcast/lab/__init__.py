@@ -41,7 +41,7 @@ def run(
     Raises:
         ExperimentInvalidError: the experiment cannot be used.
         ResultsUnusableError: `out` cannot be used, or a run has failed. The others are then finished and kept.
-        AuditError: Spark cannot run a job.
+        AuditError: Spark cannot run a job, or one was cancelled. Jobs have the caller's group, tags and pool.
     """
     from causalcast.lab.experiment import load, with_stacks  # noqa: PLC0415 - see `results`
     from causalcast.lab.reading import read_results  # noqa: PLC0415
@@ -64,7 +64,8 @@ def results(spark: SparkSession, folder: str | os.PathLike[str], *, partial: boo
     `folder` is the path or URI of an experiment after `lab run`, such as `build/lab/NAME`. The rows are those of the
     last sweep there, unless that was a quick one which added nothing. Their columns are `run`, `seed`, one for each
     parameter, `metric`, and `value` or `text`.
-    Of a distribution, `value` is the mean, and `values`, `counts` and `sum` have the rest.
+    Of a distribution, `value` is the mean, and `values`, `counts` and `sum` have the rest. `verdict` is the audit's on
+    the run: `pass`, `inconclusive`, or what happened to messages, such as `lost, misordered`. It is null without one.
 
     Raises:
         ResultsUnusableError: there is no sweep, or a file of it is missing or there twice. Also if a run has failed,

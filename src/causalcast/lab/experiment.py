@@ -6,6 +6,7 @@ without running anything, so that a mistake is one line that names the file and 
 
 from __future__ import annotations
 
+import re
 import tomllib
 from collections.abc import Mapping
 from functools import cached_property
@@ -22,6 +23,7 @@ from causalcast.lab.model.references import Reference, references
 from causalcast.lab.model.tolerance import InvalidToleranceError, check_tolerance, expected_number
 from causalcast.model.loading import LoadError, load_module, search_in
 from causalcast.protocols.parameters import split
+from causalcast.simulation.simulator.watchdog import STEP_LIMIT_S
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping
@@ -152,6 +154,8 @@ class Plot(_ExperimentPart, frozen=True):
     published: tuple[Published, ...] = ()
     bins: tuple[str, ...] = ()
     """The bars of a `histogram`, each a statistic such as `percent (4, 8]`."""
+    note: str = ""
+    """A sentence below the axes, such as a setting on which the figure depends."""
 
     @property
     def statistics(self) -> tuple[str, ...]:
@@ -208,6 +212,10 @@ class Experiment(_ExperimentPart, frozen=True, dict=True):
     """What the plots call the lines of that experiment, which they show beside this one's."""
     needs: dict[str, str] = {}
     """The files that the user has to supply, and where each is published."""
+    audit: bool | None = None
+    """Whether the audit gives each run a verdict. See `SweepPlan.is_judged` for the default."""
+    step_limit_s: float = STEP_LIMIT_S
+    """After how many seconds in one step a protocol is taken to hang; 0 is no limit."""
 
     @cached_property
     def names(self) -> frozenset[str]:
@@ -275,6 +283,19 @@ def load(name_or_path: str) -> Experiment:
         raise UnknownExperimentError(name_or_path, current_names())
     file = f"{current_name(name_or_path)}.toml"
     return parse(EXPERIMENTS.joinpath(file).read_bytes(), file)
+
+
+def forms(name_or_path: str) -> Iterator[tuple[Experiment, bytes]]:
+    """Yield an experiment with the content of its file, and then the kept forms that it had in earlier releases."""
+    experiment = load(name_or_path)
+    if name_or_path.endswith(".toml"):
+        yield experiment, Path(name_or_path).read_bytes()
+        return
+    name = current_name(name_or_path)
+    yield experiment, (EXPERIMENTS / f"{name}.toml").read_bytes()
+    for file in (EXPERIMENTS / "bases").iterdir():
+        if re.fullmatch(rf"{name}(-\d+\.\d+)?\.toml", file.name):
+            yield parse(file.read_bytes(), file.name), file.read_bytes()
 
 
 def parse(content: bytes, file: str) -> Experiment:
@@ -386,6 +407,8 @@ def _mistakes(experiment: Experiment) -> Iterator[str]:
     """What is wrong beyond the types, each naming its field."""
     if experiment.repetitions < 1:
         yield f"repetitions: {experiment.repetitions} is less than 1"
+    if experiment.step_limit_s < 0:
+        yield f"step_limit_s: {experiment.step_limit_s:g} is negative; write 0 for no limit"
     if not 1 <= experiment.quick.repetitions <= experiment.repetitions:
         yield f"quick.repetitions: {experiment.quick.repetitions} is not from 1 to {experiment.repetitions}"
     for position, fewer in enumerate(experiment.fewer):

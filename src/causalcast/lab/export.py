@@ -17,6 +17,7 @@ from causalcast.lab.errors import ResultsUnusableError
 from causalcast.lab.metrics import metrics_of
 from causalcast.lab.reports import latex, page, plots
 from causalcast.lab.sweeps.code import write_sources
+from causalcast.lab.sweeps.judge import column_beside
 from causalcast.lab.verdicts.compare import compare
 from causalcast.lab.verdicts.estimate import interval
 
@@ -47,9 +48,10 @@ COLUMNS: Final = {
     "low": ("float64", "the lower end of the mean's 95 % confidence interval (Student); empty with one run"),
     "high": ("float64", "the upper end of that interval"),
     "count": ("int64", "how often the value occurred in the run"),
+    "verdict": ("string", "the audit's verdict on the run; empty if it was not judged"),
 }
 TABLES: Final = {
-    "runs": ("seed", "metric", "statistic", "unit", "value", "text"),
+    "runs": ("seed", "metric", "statistic", "unit", "value", "text", "verdict"),
     "summary": ("metric", "statistic", "unit", "seeds", "mean", "low", "high"),
     "distributions": ("seed", "metric", "unit", "value", "count"),
 }
@@ -81,7 +83,7 @@ def load(folder: str | os.PathLike[str]) -> Results:
 
 def export(
     experiment: Experiment,
-    content: bytes,
+    content: bytes | None,
     summary: Summary,
     distributions: Iterable[RunDistribution],
     own: Iterable[UserModule],
@@ -89,8 +91,8 @@ def export(
 ) -> list[str]:
     """Write everything to the folder `to`; returns the names of the files.
 
-    `content` is the experiment's file. Raises `ResultsUnusableError`, before anything is written, if a figure has no
-    data.
+    `content` is the experiment's file, if that is at hand. Raises `ResultsUnusableError`, before anything is written,
+    if a figure has no data.
     """
     made = f"causalcast {summary.version}, experiment {summary.digest or summary.experiment}"
     made = f"Mean and 95 % interval over {'up to ' * bool(experiment.fewer)}{len(summary.seeds)} seeds; {made}"
@@ -100,15 +102,17 @@ def export(
     names = list(summary.cells[0].parameters)
     tables = _tables(experiment, summary, distributions, names)
     for name, rows in tables.items():
-        heads = [*(f"parameter_{each}" if each in COLUMNS else each for each in names), *TABLES[name]]
-        files |= {f"{name}.csv": _csv(heads, rows), f"{name}.parquet": _parquet(heads, rows, made)}
+        heads = [f"parameter_{each}" if each in COLUMNS.keys() - {"verdict"} else each for each in names]
+        heads += [column_beside(names) if each == "verdict" else each for each in TABLES[name]]
+        files |= {f"{name}.csv": _csv(heads, rows), f"{name}.parquet": _parquet(heads, TABLES[name], rows, made)}
     files["summary.tex"] = _means(names, tables["summary"], made).encode()
     if experiment.answers:
         comparison = compare({summary.experiment: experiment}, {summary.experiment: summary}, everything=False)
         files["compare.csv"] = page.to_csv(comparison).encode()
     files[MANIFEST] = _manifest(experiment, summary, sorted(files))
     (to / "source").mkdir(parents=True, exist_ok=True)
-    (to / "source" / f"{summary.experiment}.toml").write_bytes(content)
+    if content is not None:
+        (to / "source" / f"{summary.experiment}.toml").write_bytes(content)
     write_sources(own, to / "source")
     for name, each in files.items():
         (to / name).write_bytes(each)
@@ -169,9 +173,8 @@ def _tables(
             for statistic, values in statistics.items():
                 what = (metric, statistic, unit(metric, statistic))
                 for seed, value in zip(summary.seeds, values, strict=False):
-                    tables["runs"].append(
-                        (*where, seed, *what, *((None, value) if isinstance(value, str) else (value, None)))
-                    )
+                    number_and_text = (None, value) if isinstance(value, str) else (value, None)
+                    tables["runs"].append((*where, seed, *what, *number_and_text, cell.verdicts.get(seed)))
                 if numbers := [value for value in values if isinstance(value, int | float)]:
                     around = interval(numbers) or (None, None)
                     tables["summary"].append((*where, *what, len(numbers), fmean(numbers), *around))
@@ -197,14 +200,16 @@ def _csv(heads: Sequence[str], rows: Iterable[Sequence[Any]]) -> bytes:
     return text.getvalue().encode()
 
 
-def _parquet(heads: Sequence[str], rows: Sequence[Sequence[Any]], made: str) -> bytes:
+def _parquet(heads: Sequence[str], columns: Sequence[str], rows: Sequence[Sequence[Any]], made: str) -> bytes:
     import pyarrow as pa  # noqa: PLC0415 - an optional dependency
     import pyarrow.parquet as pq  # noqa: PLC0415
 
     arrays = []
     fields = []
+    described: list[tuple[str | None, str]] = [(None, "a parameter of the experiment")] * (len(heads) - len(columns))
+    described += [COLUMNS[name] for name in columns]
     for position, name in enumerate(heads):
-        kind, meaning = COLUMNS.get(name, (None, "a parameter of the experiment"))
+        kind, meaning = described[position]
         values = [row[position] for row in rows]
         kinds = set(map(type, values))
         if kind is None and len(kinds) > 1 and kinds != {int, float}:

@@ -16,8 +16,8 @@ from causalcast.lab.experiment import Experiment
 from causalcast.lab.reports import plots
 from causalcast.lab.sweeps import gather
 from causalcast.lab.sweeps.folder import column_of
-from causalcast.lab.sweeps.summary import Summary, SummaryCell, this_machine
-from causalcast.lab.verdicts import order
+from causalcast.lab.sweeps.summary import Summary, SummaryCell, this_machine, with_verdicts
+from causalcast.lab.verdicts import delivery
 from causalcast.lab.verdicts.estimate import interval
 from causalcast.spark import jobs
 from causalcast.spark.errors import JobFailed
@@ -128,6 +128,9 @@ def measure(events: Events, by: Sequence[str] | None, out: Path, progress: Calla
     for metric, table in found.tables.items():
         _write_csv(out / f"{metric.name}.csv", columns, ([row[name] for name in columns] for row in table))
     found.notes[:0] = events.notes
+    reach = (row["min"] for metric, table in found.tables.items() if metric.name == "reach_percent" for row in table)
+    if events.sweep is None and min(reach, default=100) < 100:
+        found.notes.append("A killed process leaves no row that says so, and lowers the reach: name it with --crashed.")
     found.order = ["Causal order is not judged here: `causalcast audit` does that."]
     if events.sweep:
         progress("figures")
@@ -135,8 +138,8 @@ def measure(events: Events, by: Sequence[str] | None, out: Path, progress: Calla
         whole = distributions(rows, (), DISTRIBUTIONS, of_run, ranks_runs=True) if is_divided else found
         of_events = summary_of(whole, events.sweep)
         of_probes = _of_probes(events, events.sweep, of_events)
-        unjudged = "Causal order was not judged: add `order = {}` to [probes], and repeat `lab run --events`."
-        found.order = order.sentences(order.by_stack(of_probes.cells)) or [unjudged]
+        unjudged = "Causal order was not judged: write `audit = true` in the experiment, and repeat `lab run --events`."
+        found.order = delivery.of_sweep(of_probes.cells) or [unjudged]
         _draw_figures(found, events.sweep, of_events, of_probes)
     return found
 
@@ -280,7 +283,7 @@ def summary_of(found: Measurement, sweep: SweepIndex) -> Summary:
             values = cell.measured.setdefault(name, {})
             values[statistic] = (*values.get(statistic, ()), row.get(column))
     seeds = tuple(dict.fromkeys(run.seed for run in sweep.runs))
-    return Summary(sweep.title, "", "", this_machine(), seeds, 0, tuple(cells.values()))
+    return Summary(sweep.title, "", "", this_machine(), seeds, 0, with_verdicts(cells.values(), sweep.runs))
 
 
 def _of_probes(events: Events, sweep: SweepIndex, of_events: Summary) -> Summary:

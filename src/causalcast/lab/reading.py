@@ -97,6 +97,18 @@ def read_events(spark: SparkSession, sources: Sequence[str | os.PathLike[str]], 
         return Events(rows, found, sum(found.kinds.values()) or None, [], sweep_folder=there)
 
 
+def with_crashes(events: Events, crashed: Sequence[str]) -> Events:
+    """Return a trace in which the logs of `crashed` end with a crash. Raises `ResultsUnusableError`."""
+    if events.sweep is not None:
+        raise ResultsUnusableError("the events of a sweep have their crashes already: leave out --crashed")
+    ends = events.rows.groupBy("run", "process").agg((sql.max("seq") + 1).alias("seq"))
+    names = {row.process for row in ends.collect() if row.process}
+    for name in sorted(set(crashed) - names):
+        raise ResultsUnusableError(f"--crashed: {name!r} has no log; the processes are {', '.join(sorted(names))}")
+    crashes = ends.where(sql.col("process").isin(list(crashed))).withColumn("event", sql.lit("crash"))
+    return events._replace(rows=events.rows.unionByName(crashes, allowMissingColumns=True))
+
+
 def _refuse_incomplete(there: folder.SweepFolder, index: folder.SweepIndex, *, partial: bool) -> None:
     if index.failures and not (partial and index.runs):
         raise ResultsUnusableError(

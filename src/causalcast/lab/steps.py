@@ -14,9 +14,11 @@ import msgspec
 
 from causalcast.lab.errors import ExperimentInvalidError
 from causalcast.lab.experiment import name_of, rooted_stack
+from causalcast.lab.metrics import probe_class
+from causalcast.lab.metrics.base import is_timed
 from causalcast.lab.sockets import job
 from causalcast.lab.sockets.beside import Beside, beside
-from causalcast.lab.sweeps import code, folder, gather, grid, summary, sweep, task
+from causalcast.lab.sweeps import code, folder, gather, grid, stored, summary, sweep, task
 from causalcast.model.loading import LoadError
 
 if TYPE_CHECKING:
@@ -93,6 +95,17 @@ class SweepPlan:
         """The experiment's folder."""
         return os.path.join(self.out, name_of(self.file))
 
+    @property
+    def is_judged(self) -> bool:
+        """Whether the audit gives each run a verdict.
+
+        By default it does in a user's file or beside a user's stack, unless tracing would disturb a probe of CPU time.
+        """
+        if self.experiment.audit is not None:
+            return self.experiment.audit
+        is_users = name_of(self.file) != self.file or bool(self.stacks)
+        return is_users and not any(is_timed(probe_class(name)) for name in self.experiment.probes)
+
     @cached_property
     def runs(self) -> list[LabRun]:
         """The runs. Raises `ExperimentInvalidError`."""
@@ -123,23 +136,11 @@ class SweepPlan:
         twin = replace(self, out=os.path.join(self.out, "simulated"), traces=False, events=False, sockets=False)
         return real._replace(beside=beside(twin.carry_out(spark).summary, real.summary))
 
-    def details(self, spark: SparkSession) -> tuple[tuple[SummaryCell, ...], list[gather.RunDistribution]] | None:
-        """Return all usual statistics and all distributions of the runs, for an export. `None` unless all are done."""
-        with folder.using(spark):
-            there = folder.SweepFolder(self.path)
-            receipts = there.receipts(spark)
-            for wishes in (task.Wishes(traces=True), task.Wishes()):
-                done = sweep.finished(receipts, self.runs, wishes)
-                if all(run.key in done for run in self.runs):
-                    kept = self._kept(done, wishes)
-                    cells = self._cells(spark, kept, everything=True)
-                    return cells, gather.distributions(there.results(spark, kept), kept)
-        return None
-
     def _sweep(
         self, spark: SparkSession, progress: Callable[[sweep.SweepProgress], None], maker: sweep.JobMaker
     ) -> SweepOutcome:
-        wishes = task.Wishes(self.traces or self.experiment.traces, self.events, self.cpu_limit)
+        traces = self.traces or self.experiment.traces
+        wishes = task.Wishes(traces, self.events, self.cpu_limit, self.is_judged, self.experiment.step_limit_s)
         with folder.using(spark):
             there = folder.SweepFolder(self.path)
             earlier = None if self.events else there.index(folder.EVENTS)
@@ -161,11 +162,12 @@ class SweepPlan:
                 summary.this_machine(),
                 tuple(self.seeds),
                 round(sum(receipt.seconds for receipt in receipts), 1),
-                self._cells(spark, kept, everything=False) if kept else (),
+                self._cells(spark, kept) if kept else (),
                 grid.experiment_digest(self.runs),
                 len(swept.failures),
                 inputs=grid.input_digests(self.experiment, self.file),
             )
+            there.write_index(stored.index_of(found), own)
             file = summary.write(found, os.path.join(self.out, "quick") if self.quick else self.out)
         audits = tuple(receipt.audit for receipt in receipts if receipt.audit and wishes.traces)
         stopped = sum(receipt.was_stopped for receipt in receipts)
@@ -194,16 +196,22 @@ class SweepPlan:
 
     def _kept(self, done: Mapping[str, folder.Committed], wishes: task.Wishes) -> list[folder.KeptRun]:
         return [
-            folder.KeptRun(run.key, run.parameters, run.seed, done[run.key].batch, tuple(wishes.marks(run)))
+            folder.KeptRun(
+                run.key,
+                run.parameters,
+                run.seed,
+                done[run.key].batch,
+                tuple(wishes.marks(run)),
+                done[run.key].receipt.verdict if wishes.verdicts else "",
+                run.spec is not None and run.spec.has_faults,
+            )
             for run in {run.key: run for run in self.runs}.values()
             if run.key in done
         ]
 
-    def _cells(
-        self, spark: SparkSession, kept: Sequence[folder.KeptRun], *, everything: bool
-    ) -> tuple[SummaryCell, ...]:
+    def _cells(self, spark: SparkSession, kept: Sequence[folder.KeptRun]) -> tuple[SummaryCell, ...]:
         results = folder.SweepFolder(self.path).results(spark, kept)
-        return gather.cells(results, kept, self.experiment, self.seeds, everything=everything)
+        return gather.cells(results, kept, self.experiment, self.seeds, everything=False)
 
     def _index(self, kept: Sequence[folder.KeptRun], swept: sweep.Swept) -> folder.SweepIndex:
         kinds: Counter[str] = Counter()

@@ -5,10 +5,11 @@ from __future__ import annotations
 import contextlib
 import re
 import uuid
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from causalcast.spark import internals
 from causalcast.spark.errors import EnvironmentUnusable, JobFailed
+from causalcast.spark.javas import release
 from causalcast.spark.session import is_connect
 from causalcast.version import __version__
 
@@ -16,6 +17,8 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
     from pyspark.sql import SparkSession
+
+_T = TypeVar("_T")
 
 MOST_CORES: Final = 2**16
 _GROUP: Final = "spark.jobGroup.id"
@@ -32,24 +35,44 @@ def cores(session: SparkSession) -> int:
         return int(last.collect()[0][0]) + 1
 
 
-def join_group(session: SparkSession, group: str, description: str) -> None:
-    """Put the jobs that the calling thread starts from now on into a group, for `cancel_group`.
+def tagged(session: SparkSession, tag: str, description: str, work: Callable[[], _T]) -> Callable[[], _T]:
+    """Return `work` for one call in another thread. Its jobs get this thread's job group, tags and scheduler pool.
 
-    Spark's pages show the `description`. Connect has no such setting, and shows the group as a tag.
+    They also get `tag`, for `cancel_tagged`. Spark's pages show the `description`. Connect has only the tags.
     """
+    from pyspark.util import inheritable_thread_target  # noqa: PLC0415 - an optional dependency
+
+    inherited = set(session.getTags()) if is_connect(session) else set()
+
+    def call() -> _T:
+        with named_failures():
+            if is_connect(session):
+                for each in (*inherited, tag):
+                    session.addTag(each)
+            else:
+                session.sparkContext.addJobTag(tag)
+                session.sparkContext.setJobDescription(description)
+            return work()
+
     if is_connect(session):
-        session.addTag(group)
-    else:
-        session.sparkContext.setJobGroup(group, description)
+        return call
+    inheriting: Any = inheritable_thread_target(session) if release() >= (4, 0) else inheritable_thread_target
+    wrapped: Callable[[], _T] = inheriting(call)
+    return wrapped
 
 
-def cancel_group(session: SparkSession, group: str) -> None:
-    """Cancel the running jobs of a group, if Spark still answers."""
+def cancel_tagged(session: SparkSession, tag: str) -> None:
+    """Cancel the running jobs that have `tag`, if Spark still answers."""
     with contextlib.suppress(EnvironmentUnusable), named_failures():
         if is_connect(session):
-            session.interruptTag(group)
+            session.interruptTag(tag)
         else:
-            session.sparkContext.cancelJobGroup(group)
+            session.sparkContext.cancelJobsWithTag(tag)
+
+
+def was_cancelled(error: JobFailed) -> bool:
+    """Return whether somebody has cancelled the job, so that it must not be tried again."""
+    return re.search(r"Job \d+ cancelled|SPARK_JOB_CANCELLED|OPERATION_CANCELED", str(error)) is not None
 
 
 @contextlib.contextmanager

@@ -5,6 +5,8 @@ from __future__ import annotations
 import pickle
 import shutil
 import sys
+import time
+from dataclasses import replace
 from pathlib import Path
 from types import ModuleType
 from typing import TYPE_CHECKING, Any, NamedTuple
@@ -26,6 +28,9 @@ from causalcast.lab.sweeps.task import JobOrder, Wishes, execute, measure
 from causalcast.lab.verdicts.estimate import interval
 from causalcast.model import Roster, Tag
 from causalcast.protocols import STACKS
+from causalcast.simulation import Broadcasts, InvalidModelError, simulate
+from causalcast.simulation.simulator import watchdog
+from causalcast.simulation.simulator.trial import try_out
 from tests.lab.tiny import write_tiny
 
 if TYPE_CHECKING:
@@ -72,9 +77,9 @@ class Executed(NamedTuple):
         return records.chosen(self.by_probe, run.marks.values())
 
 
-def executed(run: LabRun, cpu_limit: float = 0) -> Executed:
+def executed(run: LabRun, cpu_limit: float = 0, **wishes: Any) -> Executed:
     by_probe: dict[str, dict[str, Any]] = {}
-    for row in (row for batch in execute(run, Wishes(cpu_limit=cpu_limit)) for row in batch.to_pylist()):
+    for row in (row for batch in execute(run, Wishes(cpu_limit=cpu_limit, **wishes)) for row in batch.to_pylist()):
         by_probe.setdefault(row["probe"], {})[row["metric"]] = records.measured_of(row)
     return Executed(msgspec.json.decode(by_probe[records.RECEIPT][""], type=records.RunReceipt), by_probe)
 
@@ -170,6 +175,42 @@ def test_an_endless_loop_fails_its_run_at_the_limit(folder: Path) -> None:
     change(folder / "gossip.py", "self.upward(message)", "while True: self.fanout = 1")
     failure = executed(first(folder), 0.5).receipt.failure
     assert all(words in failure for words in ("0.5 CPU s", "gossip.py, line", "virtual time, seed 1"))
+
+
+WAITS = {
+    "spins": "while True: self.fanout = 1",
+    "blocks": "__import__('threading').Event().wait()",
+    "retries": "exec('import time\\nwhile True:\\n try: time.sleep(1)\\n except Exception: pass')",
+}
+
+
+@pytest.mark.parametrize("wait", WAITS)
+def test_a_step_that_never_ends_is_reported_with_its_line(folder, limits, wait):
+    limits(watchdog, SAMPLE_S=0.05)
+    change(folder / "gossip.py", "self.upward(message)", WAITS[wait])
+    receipt = executed(first(folder), step_limit_s=0.5).receipt
+    assert receipt.hangs
+    assert all(words in receipt.failure for words in ("step_limit_s", "gossip.py, line", "virtual time, seed 1"))
+
+
+def test_the_trial_reports_a_hang_before_any_job(folder):
+    change(folder / "gossip.py", "self.upward(message)", WAITS["blocks"])
+    with pytest.raises(InvalidModelError, match=r"hangs.*gossip\.py, line"):
+        try_out(first(folder).spec, 1, step_limit_s=1)
+
+
+def test_a_long_run_of_short_steps_and_a_slow_probe_are_no_hang(limits):
+    limits(watchdog, SAMPLE_S=0.01)
+
+    class Slow(STACKS["cbcast"].ordering):
+        def receive(self, message):
+            time.sleep(0.005)
+            super().receive(message)
+
+    with watchdog.watched(0.4):
+        done = simulate(replace(STACKS["cbcast"], ordering=Slow), nodes=2, workload=Broadcasts(60))
+        time.sleep(0.6)
+    assert done.counters.deliveries == 120
 
 
 def test_a_standard_probe_more_needs_no_run(tmp_path: Path) -> None:

@@ -64,7 +64,7 @@ def test_a_sweep_that_was_stopped_goes_on_with_what_is_missing_also_in_another_f
     second = plan.carry_out(spark)
     assert 0 < len(second.swept.earlier) == 8 - second.swept.ran < 8
     assert len(files_of(plan)) - before < second.swept.ran, "small runs share a job"
-    here = summary.summarize(plan.experiment, map(task.measure, plan.runs), (1, 2), name="", command="", version="")
+    here = summary.summarize(plan.experiment, map(task.judged, plan.runs), (1, 2), name="", command="", version="")
     assert second.summary.cells == here.cells
     shutil.move(plan.out, tmp_path / "moved")
     third = SweepPlan(plan.experiment, plan.file, (tmp_path / "moved").as_uri(), all_probes=False).carry_out(spark)

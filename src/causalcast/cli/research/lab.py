@@ -11,7 +11,7 @@ import shlex
 import time
 from pathlib import Path
 from statistics import fmean
-from typing import TYPE_CHECKING, Annotated, Any, Final
+from typing import TYPE_CHECKING, Annotated, Any, Final, NamedTuple
 
 import msgspec
 import typer
@@ -32,8 +32,9 @@ if TYPE_CHECKING:
     from causalcast.lab.experiment import Experiment
     from causalcast.lab.sockets.beside import Beside
     from causalcast.lab.steps import SweepOutcome
-    from causalcast.lab.sweeps.gather import RunDistribution
-    from causalcast.lab.sweeps.summary import Repetition, Summary, SummaryCell
+    from causalcast.lab.sweeps.grid import LabRun
+    from causalcast.lab.sweeps.stored import RunDetails
+    from causalcast.lab.sweeps.summary import Repetition, Summary
     from causalcast.lab.sweeps.sweep import SweepProgress
     from causalcast.lab.verdicts.compare import PaperComparison
 
@@ -174,6 +175,7 @@ def run(  # noqa: PLR0913, PLR0917 - the options of the command
     from causalcast.lab.experiment import load, name_of, with_stacks  # noqa: PLC0415
     from causalcast.lab.steps import SweepPlan  # noqa: PLC0415
     from causalcast.lab.sweeps import summary  # noqa: PLC0415
+    from causalcast.lab.verdicts import delivery  # noqa: PLC0415
     from causalcast.spark.session import spark_session  # noqa: PLC0415 - see `list_`
 
     if master is not None and not MASTER.match(master):
@@ -208,6 +210,8 @@ def run(  # noqa: PLR0913, PLR0917 - the options of the command
     except AuditError as error:
         raise CommandError(str(error), error.exit_code) from error
     _warn_of(outcome)
+    if not found.failed and (stacks or plan.is_judged):
+        drawn["order"] = delivery.of_sweep(found.cells)
     repetition = summary.repeat(chosen, before, found) if before is not None else None
     if json:
         more = drawn | ({"beside": outcome.beside} if sockets else {})
@@ -237,14 +241,13 @@ def _warn_of(outcome: SweepOutcome) -> None:
 
 
 def _draw(experiment: Experiment, outcome: SweepOutcome) -> dict[str, Sequence[Any]]:
-    """Write the figures beside the summary. Return their files, and the verdict on each stack's order.
+    """Write the figures beside the summary, and return their files.
 
-    If a run has failed, nothing is drawn or judged: the others alone may be biased.
+    If a run has failed, nothing is drawn: the others alone may be biased.
     """
     from causalcast.audit.reading import storage  # noqa: PLC0415 - see `list_`
     from causalcast.lab.export import figure_stems  # noqa: PLC0415
     from causalcast.lab.reports import plots  # noqa: PLC0415
-    from causalcast.lab.verdicts import order  # noqa: PLC0415
 
     found = outcome.summary
     if found.failed:
@@ -258,7 +261,7 @@ def _draw(experiment: Experiment, outcome: SweepOutcome) -> dict[str, Sequence[A
             storage.write_whole(storage.canonical(files[-1]), svg)
         else:
             stderr_console().print(Text(f"Figure {plot.figure} has no point in these runs."), soft_wrap=True)
-    return {"figures": files, "order": order.sentences(order.by_stack(found.cells))}
+    return {"figures": files}
 
 
 def _tell(show: Callable[[str], None], began: float, step: SweepProgress) -> None:
@@ -355,6 +358,11 @@ def compare(
     asked = experiments or sorted(map(first_name, current_names()) if json else current_names())
     chosen = {name_of(each): load(each) for each in asked}
     summaries = {name_of(each): found for each in asked if (found := _latest(results, each))}
+    for each in asked:
+        # Results without the verdicts that today's form gives are of an earlier form, which has other figures.
+        if each in summaries and chosen[each].audit and not any(cell.verdicts for cell in summaries[each].cells):
+            form = _form_of(each, summaries[each], (), quick=False)
+            chosen[each] = form.experiment if form else chosen[each]
     comparison = comparing.compare(chosen, summaries, everything=everything)
     if out is not None:
         out.mkdir(parents=True, exist_ok=True)
@@ -397,6 +405,7 @@ def export(
     from causalcast.lab import export as exporting  # noqa: PLC0415 - see `list_`
     from causalcast.lab.experiment import EXPERIMENTS, load, name_of, with_stacks  # noqa: PLC0415
     from causalcast.lab.model.aliases import current_name  # noqa: PLC0415
+    from causalcast.lab.reports import plots  # noqa: PLC0415
     from causalcast.lab.sweeps import grid  # noqa: PLC0415
 
     chosen = with_stacks(load(experiment), stacks or (), experiment)
@@ -409,43 +418,71 @@ def export(
         raise CommandError(f"there are no results of {name}: {again}, or give its --out as --results", 2)
     if found.failed or not found.cells:
         raise CommandError(f"runs of {name} have failed, and the others alone would be biased: {again}", 2)
-    tasks = grid.runs(chosen, experiment, quick=quick, seeds=found.seeds) if found.digest else []
-    if tasks and grid.experiment_digest(tasks) != found.digest:
+    form = _form_of(experiment, found, stacks or (), quick=quick)
+    if form is None:
         if stacks or " --with " in found.command:
-            again += f", or give the same --with as `{found.command}`"
-        raise CommandError(f"{_changed(experiment)}: {again}", 2)
-    details = _details(chosen, experiment, swept, found.seeds, quick=quick) if tasks else None
+            raise CommandError(f"{_changed(experiment)}: {again}, or give the same --with as `{found.command}`", 2)
+        if name != experiment or ".toml" in found.command or found.inputs != grid.input_digests(chosen, experiment):
+            raise CommandError(f"{_changed(experiment)}: {again}", 2)
+        # An upgrade has changed the experiment. What was measured stays true, but today's checks are about other runs.
+        drawable = tuple(plot for plot in chosen.plots if plots.lines_of(plot, found))
+        form = _Form(msgspec.structs.replace(chosen, plots=drawable, answers=()), None, [])
+        note = f"{name} had another form in {found.version}, so its file and the reference values are left out."
+        stderr_console().print(Text(note), soft_wrap=True)
+    details = _details(form.experiment, os.path.join(swept, name), found)
     if details is not None:
-        found = msgspec.structs.replace(found, cells=details[0])
-    file = EXPERIMENTS / f"{current_name(name)}.toml" if name == experiment else Path(experiment)
-    own = {source for task in tasks for source in task.own}
-    for written in exporting.export(chosen, file.read_bytes(), found, details[1] if details else (), own, out):
+        found = msgspec.structs.replace(found, cells=details.cells)
+    own = {source for run in form.runs for source in run.own}
+    distributions = details.distributions if details else ()
+    for written in exporting.export(form.experiment, form.content, found, distributions, own, out):
         print(out / written)
-    for path, content in grid.input_files(chosen, str(file)).items():
+    file = EXPERIMENTS / f"{current_name(name)}.toml" if name == experiment else Path(experiment)
+    for path, content in grid.input_files(form.experiment, str(file)).items():
         (out / "source" / path).parent.mkdir(parents=True, exist_ok=True)
         (out / "source" / path).write_bytes(content)
     if details is None:
-        note = "The single runs of this version are not here, so only the statistics in the summary were exported."
-        stderr_console().print(note, soft_wrap=True)
+        note = f"No sweep in {swept} lists all these runs, so only the statistics in the summary were exported."
+        stderr_console().print(Text(note), soft_wrap=True)
 
 
-def _details(
-    chosen: Experiment, file: str, out: str, seeds: Sequence[int], *, quick: bool
-) -> tuple[tuple[SummaryCell, ...], list[RunDistribution]] | None:
-    """Return `SweepPlan.details`. Spark starts only where a sweep has left its rows."""
-    from causalcast.lab.experiment import name_of  # noqa: PLC0415 - see `list_`
+class _Form(NamedTuple):
+    """An experiment as it was when some results were made."""
 
-    if "://" not in out and not Path(out, name_of(file), "rows").is_dir():
+    experiment: Experiment
+    content: bytes | None
+    runs: Sequence[LabRun]
+
+
+def _form_of(file: str, found: Summary, stacks: Sequence[str], *, quick: bool) -> _Form | None:
+    """Return the form of the experiment whose runs `found` sums up: today's, or that of an earlier release."""
+    from causalcast.lab.experiment import forms, with_stacks  # noqa: PLC0415 - see `list_`
+    from causalcast.lab.sweeps import grid  # noqa: PLC0415
+
+    for experiment, content in forms(file):
+        chosen = with_stacks(experiment, stacks, file)
+        runs = grid.runs(chosen, file, quick=quick, seeds=found.seeds) if found.digest else []
+        if not runs or grid.experiment_digest(runs) == found.digest:
+            return _Form(chosen, content, runs)
+    return None
+
+
+def _details(chosen: Experiment, path: str, found: Summary) -> RunDetails | None:
+    """Return the single runs behind `found` from a sweep's folder. Spark starts only where it has written rows."""
+    has_rows = "://" in path or Path(path, "rows").is_dir()
+    if not has_rows and not Path(path, "runs").is_dir():
         return None
     require("lab export", "lab", *NEEDED)
-    from causalcast.lab.steps import SweepPlan  # noqa: PLC0415
+    from causalcast.lab.sweeps import stored  # noqa: PLC0415 - see `list_`
     from causalcast.spark.session import spark_session  # noqa: PLC0415
 
-    try:
-        with spark_session(None, name="lab export") as spark:
-            return SweepPlan(chosen, file, out, seeds, quick, all_probes=False).details(spark)
-    except AuditError as error:
-        raise CommandError(str(error), error.exit_code) from error
+    details = None
+    if has_rows:
+        try:
+            with spark_session(None, name="lab export") as spark:
+                details = stored.details(spark, path, chosen, found)
+        except AuditError as error:
+            raise CommandError(str(error), error.exit_code) from error
+    return details or stored.details_of_0_4(Path(path), chosen, found)
 
 
 def _warn_if_unsound(experiment: str, chosen: Experiment, found: Summary) -> None:
@@ -562,6 +599,7 @@ def _show_figures(experiment: Experiment, found: Summary) -> None:
     from causalcast.lab.histogram import reading_order  # noqa: PLC0415
     from causalcast.lab.metrics import metrics_of  # noqa: PLC0415
     from causalcast.lab.reports.page import number, span  # noqa: PLC0415
+    from causalcast.lab.verdicts import delivery  # noqa: PLC0415
     from causalcast.lab.verdicts.estimate import interval  # noqa: PLC0415 - see `list_`
 
     values: dict[str, set[Any]] = {}
@@ -585,6 +623,8 @@ def _show_figures(experiment: Experiment, found: Summary) -> None:
         table.add_section()
     stdout_console().print(table)
     line = functools.partial(stdout_console().print, markup=False, highlight=False, soft_wrap=True)
+    for sentence in delivery.of_sweep(found.cells):
+        line(sentence)
     seeds = ", ".join(map(str, found.seeds))
     line(f"By {found.command}; seeds {seeds}; {found.cpu_seconds:,.0f} CPU s; version {found.version}")
 

@@ -47,6 +47,12 @@ def measure(
         typer.Option(metavar="URL", help="A Spark master instead of this machine: spark://HOST:7077, sc://HOST"),
     ] = None,
     json: Annotated[bool, typer.Option("--json", help="Print one JSON object and nothing else.")] = False,
+    crashed: Annotated[
+        list[str] | None,
+        typer.Option(
+            metavar="NAME,...", help="Processes of a trace that were killed. They do not count for the reach."
+        ),
+    ] = None,
 ) -> None:
     """Measure latency, reach, redundancy, load, metadata, and the waits for causes and for stability, on Spark.
 
@@ -83,6 +89,8 @@ def measure(
             storage.output_folder(out) as local,
         ):
             events = reading.read_events(spark, sources)
+            if crashed:
+                events = reading.with_crashes(events, [name.strip() for each in crashed for name in each.split(",")])
             if events.size is None or events.size >= COMPILED_FROM_ROWS:
                 compile_plans(spark)
             found = measuring.measure(events, columns, local, show)

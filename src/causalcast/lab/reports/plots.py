@@ -17,7 +17,7 @@ from causalcast.lab.experiment import QUANTILES, expected_of, matches, tolerance
 from causalcast.lab.model import looks
 from causalcast.lab.model.references import references
 from causalcast.lab.model.tolerance import band, needs_expected
-from causalcast.lab.verdicts import order
+from causalcast.lab.verdicts import delivery, order
 from causalcast.lab.verdicts.estimate import NotMeasuredError, base_of, estimate, interval, values_of
 
 if TYPE_CHECKING:
@@ -93,7 +93,7 @@ class Legend(NamedTuple):
     looks: dict[str, looks.Look]
     """By the label of each line."""
     notes: Sequence[str]
-    """Sentences below the axes: whether causal order held, and which lines have no point."""
+    """Sentences below the axes: the plot's own, the verdicts on its runs, and which lines have no point."""
 
 
 class Picture(NamedTuple):
@@ -143,7 +143,7 @@ def _listed(*parts: str) -> str:
 
 
 def legend_of(plot: Plot, summary: Summary, lines: Collection[str]) -> Legend:
-    """Return the looks of the `lines` of a plot, and its notes. A dagger marks each line that broke causal order."""
+    """Return the looks of the `lines` of a plot, and its notes. Daggers mark the lines whose runs have failed."""
     cells = [cell for cell in summary.cells if matches(cell.parameters, plot.where)]
     series = _series(plot, cells)
     groups: dict[str, list[SummaryCell]] = {}
@@ -151,18 +151,41 @@ def legend_of(plot: Plot, summary: Summary, lines: Collection[str]) -> Legend:
         groups.setdefault(_label(plot, series, cell.parameters), []).append(cell)
     named = [{name: group[0].parameters[name] for name in series} for group in groups.values()]
     colours = looks.colours(named, (cell.parameters for cell in summary.cells))
-    found = {}
-    verdicts = {}
-    for label, parameters, colour, style in zip(groups, named, colours, looks.styles(colours), strict=True):
-        text = _label(plot, series, parameters, looks.setting_name)
-        verdict = order.order_of(groups[label])
-        text += " †" if text and verdict.is_broken else ""
-        verdicts[text] = verdict
-        found[label] = looks.Look(text, colour, style)
-    notes = order.sentences(order.by_stack(cells) if plot.x == "stack" else verdicts)
+    texts = [_label(plot, series, parameters, looks.setting_name) for parameters in named]
+    if delivery.are_judged(cells):
+        marks, notes = _audited(summary, cells, named, texts)
+    else:
+        verdicts = [order.order_of(group) for group in groups.values()]
+        marks = [f" {delivery.WRONG}" if each.is_broken else "" for each in verdicts]
+        by_line = {text and text + mark: each for text, mark, each in zip(texts, marks, verdicts, strict=True)}
+        notes = order.sentences(order.by_stack(cells) if plot.x == "stack" else by_line)
+    found = {
+        label: looks.Look(text and text + mark, colour, style)
+        for label, text, mark, colour, style in zip(groups, texts, marks, colours, looks.styles(colours), strict=True)
+    }
+    if plot.note:
+        notes.insert(0, plot.note)
     if missing := [look.text for label, look in found.items() if label not in lines]:
         notes.append(f"No value: {'; '.join(missing)}.")
     return Legend({label: found[label] for label in lines}, notes)
+
+
+def _audited(
+    summary: Summary, shown: Sequence[SummaryCell], lines: Sequence[dict[str, Scalar]], texts: Sequence[str]
+) -> tuple[list[str], list[str]]:
+    """Return the mark of each line, and the sentences on the audit's verdicts. `lines` has each line's parameters.
+
+    A line is judged with all runs of its stack. Without a parameter `stack`, it is taken for a protocol of its own.
+    """
+    has_stacks = "stack" in shown[0].parameters
+    judged = []
+    for line in lines:
+        own = [cell for cell in shown if matches(cell.parameters, line)]
+        alike: Mapping[str, Any] = {"stack": tuple(cell.parameters["stack"] for cell in own)} if has_stacks else line
+        judged.append(delivery.JudgedRuns.of((cell for cell in summary.cells if matches(cell.parameters, alike)), own))
+    is_by_line = not has_stacks or all(list(line) == ["stack"] for line in lines)
+    named = dict(zip(texts, judged, strict=True)) if is_by_line else delivery.by_stack(summary.cells, shown)
+    return [each.mark for each in judged], delivery.sentences(named)
 
 
 def lines_of(plot: Plot, summary: Summary) -> dict[str, list[Point]]:

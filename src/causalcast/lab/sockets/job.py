@@ -26,6 +26,7 @@ from causalcast.spark.session import is_connect, on_this_machine
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence
+    from pathlib import Path
 
     from pyspark.sql import DataFrame, SparkSession
 
@@ -60,7 +61,7 @@ class OnSockets:
     def at_once(self, spark: SparkSession) -> int:
         return 1
 
-    def rows(self, spark: SparkSession, runs: Sequence[LabRun], wishes: task.Wishes) -> DataFrame:
+    def rows(self, spark: SparkSession, runs: Sequence[LabRun], wishes: task.Wishes, overdue: Path | None) -> DataFrame:
         order = task.JobOrder.of(runs, wishes)
         tasks = min([self._slots, *(run.spec.nodes for run in runs if run.spec)])
         told = spark.range(tasks, numPartitions=tasks).mapInArrow(partial(_host, order), "told binary", barrier=True)

@@ -154,12 +154,12 @@ class SocketMember(ChildMember):
         """The log goes to `file` when the run ends, or before a planned crash."""
         super().__init__(name)
         self.roster = Roster(process_names(spec.nodes))
-        self._spec = spec
+        self._spec = spec.with_roles(seed)
         self._seed = seed
         self._file = file
         self._stack = stack(spec.stack)
         self._log = SocketLog(hooks)
-        self._application: Any = spec.workload.application(name, self.roster, seed)
+        self._application: Any = self._spec.workload.application(name, self.roster, seed)
         self._delays = random.Random(f"{seed}={name}")
         self._zero_ns = 0
         self._active_ns = 0

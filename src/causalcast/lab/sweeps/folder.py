@@ -3,6 +3,7 @@
     NAME/rows/batch=ID/part-*.parquet   the rows of `records`, which one Spark job has written and committed
     NAME/sweep.json                     the `SweepIndex` of the last sweep, unless that was a quick one within a fuller
     NAME/events.json                    that of the last sweep with events
+    NAME/indices/DIGEST.json            that of each summary, by which an export finds its runs after later sweeps
     NAME/traces/KEY.parquet             a copy of each audited trace, for `causalcast audit`
 
 No job writes to the batch of another, and nothing in a batch changes. So sweeps may overlap, and a run may lie in
@@ -17,6 +18,7 @@ import contextlib
 import io
 import time
 import uuid
+from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import msgspec
@@ -29,7 +31,7 @@ from causalcast.audit.errors import EnvironmentUnusable, InputUnusable
 from causalcast.audit.reading import storage
 from causalcast.lab.errors import ResultsUnusableError
 from causalcast.lab.experiment import Plot, Scalar
-from causalcast.lab.sweeps import records
+from causalcast.lab.sweeps import judge, records
 from causalcast.spark import jobs
 from causalcast.spark.session import columns_for
 from causalcast.trace import TraceEvent
@@ -59,6 +61,9 @@ class KeptRun(msgspec.Struct, frozen=True):
     """Empty in a folder of release 0.4."""
     probes: tuple[str, ...] = ()
     """The marks of the probes that the experiment names."""
+    verdict: str = ""
+    """See `judge.verdict_of`; empty if the run was not judged."""
+    has_faults: bool = False
 
 
 class SweepIndex(msgspec.Struct, frozen=True):
@@ -122,8 +127,12 @@ class SweepFolder:
         """Make the folder of the batches. Asked for one that is missing, Spark would log a stack trace."""
         storage.write_whole(f"{self.path}/rows/_batches", b"")
 
+    def scratch_file(self) -> Path | None:
+        """Return a new name that executors can write to without Spark's connectors. At a URI there is none."""
+        return None if storage.is_remote(self.path) else Path(self.path, f".job-{uuid.uuid4().hex}")
+
     def index(self, name: str) -> SweepIndex | None:
-        """Return the index `RESULTS` or `EVENTS`, if the folder has it. Raises `ResultsUnusableError`."""
+        """Return an index, such as `RESULTS`, if the folder has it. Raises `ResultsUnusableError`."""
         try:
             text = storage.read_small(file := f"{self.path}/{name}")
             if text is None and name == EVENTS and (old := storage.read_small(file := f"{self.path}/{_EVENTS_OF_0_4}")):
@@ -241,8 +250,11 @@ class SweepFolder:
 
     def _described(self, rows: DataFrame, runs: Sequence[KeptRun]) -> DataFrame:
         """Rows of probes in the columns of `results`."""
-        described = as_frame(rows.sparkSession, _table_of(runs, _OF_RESULTS)).hint("broadcast")
-        return described.join(rows.selectExpr("run", "metric", _VALUE, "text", "values", "counts", "sum"), "run")
+        table = _table_of(runs, _OF_RESULTS)
+        verdicts = pa.array([run.verdict or None for run in runs], pa.string())
+        described = as_frame(rows.sparkSession, table.append_column("_verdict", verdicts)).hint("broadcast")
+        found = described.join(rows.selectExpr("run", "metric", _VALUE, "text", "values", "counts", "sum"), "run")
+        return found.withColumn(judge.column_beside(table.column_names), found["_verdict"]).drop("_verdict")
 
 
 def _table_of(runs: Sequence[KeptRun], taken: Collection[str]) -> pa.Table:

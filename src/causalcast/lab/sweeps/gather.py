@@ -49,7 +49,8 @@ def cells(
     for place, metric, statistic, values in grouped.collect():
         found[bytes(place)][metric, statistic] = {seed: msgspec.json.decode(value) for seed, value in values}
     parameters = {place: run.parameters for place, run in zip(places, runs, strict=True)}
-    return summary.arranged(experiment, ((parameters[place], each) for place, each in found.items()), seeds)
+    made = summary.arranged(experiment, ((parameters[place], each) for place, each in found.items()), seeds)
+    return summary.with_verdicts(made, runs)
 
 
 def distributions(results: DataFrame, runs: Sequence[KeptRun]) -> list[RunDistribution]:

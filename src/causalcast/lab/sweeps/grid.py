@@ -33,6 +33,7 @@ from causalcast.simulation import parse_delay, process_names, read_churn
 from causalcast.simulation.model.measured import with_tables
 from causalcast.simulation.simulator.failure import failure_text
 from causalcast.simulation.simulator.topology import parse_overlay
+from causalcast.simulation.simulator.watchdog import ProtocolHang, watched
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -206,12 +207,13 @@ def _resolve(
         spec = msgspec.convert(table, RunSpec, strict=True)
         for mistake in (*lint.of_run(spec, options), *lint.of_senders(experiment, spec)):
             raise ExperimentInvalidError(file, mistake)
-        prepare(spec, 0, probes)
+        with watched(experiment.step_limit_s):
+            prepare(spec, 0, probes)
     except ExperimentInvalidError:
         raise
     except MetricOptionsError as error:
         raise ExperimentInvalidError(file, str(error)) from None
-    except Exception as error:
+    except (Exception, ProtocolHang) as error:
         text = (
             str(error)
             if isinstance(error, msgspec.ValidationError | CausalcastError | OSError)

@@ -7,7 +7,7 @@ import re
 from typing import TYPE_CHECKING, Any, Final
 
 from causalcast.lab.metrics import arguments, metrics_of, probe_class
-from causalcast.simulation import NS_PER_MS
+from causalcast.simulation import NS_PER_MS, Crash, process_names
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
@@ -77,6 +77,11 @@ def of_run(spec: RunSpec, probes: Mapping[str, Mapping[str, Any]]) -> Iterator[s
         yield f"run.nodes: {spec.nodes} is less than 1"
     end = math.inf if spec.until_ns is None else spec.until_ns
     yield from (f"run.until_ns: {mistake}" for mistake in spec.too_late())
+    senders = getattr(spec.workload, "senders", None)
+    readers = () if senders is None else process_names(spec.nodes)[senders:]
+    for fault in spec.faults:
+        if isinstance(fault, Crash) and fault.mid_broadcast and fault.process in readers:
+            yield f"run.faults: {fault.process} cannot crash mid_broadcast, since only the first {senders} send"
     if spec.warmup_ns and not 0 < spec.warmup_ns < end:
         yield f"run.warmup_ns: {spec.warmup_ns} does not lie between 0 and the end of the run"
     for name, options in probes.items():

@@ -7,19 +7,21 @@ of those processes alone that a probe looks at.
 
 from __future__ import annotations
 
+import random
 from dataclasses import dataclass, fields, replace
-from typing import TYPE_CHECKING, Any, ClassVar
+from typing import TYPE_CHECKING, Any, ClassVar, Final
 
 import msgspec
 
 from causalcast.lab.metrics.base import Probe, is_timed
-from causalcast.protocols import Stack, stack
+from causalcast.model import Delivered
+from causalcast.protocols import Stack
 from causalcast.protocols.link_rows import LinkRows
 from causalcast.protocols.wire import FRAME_HEADER_BYTES
 from causalcast.simulation import Simulator, process_names
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping, Sequence
+    from collections.abc import Callable, Iterator, Mapping, Sequence
 
     from causalcast.lab.metrics.base import Measured
     from causalcast.lab.model.spec import RunSpec
@@ -28,14 +30,21 @@ if TYPE_CHECKING:
     from causalcast.simulation import SimulatedHost
     from causalcast.trace.writer import TraceSink
 
+SEED_NODES: Final = 3
+"""The members of a deployed overlay join through its first so many, as the guide advises."""
+ENTERING_NS: Final = 1_000_000_000
+"""They do so within this time. Hosts that start together are spread out like that by their pauses between dials."""
 
-def prepare(spec: RunSpec, seed: int, probes: Sequence[Probe] = (), trace: TraceSink | None = None) -> Simulator:
+
+def prepare(
+    spec: RunSpec, seed: int, probes: Sequence[Probe] = (), trace: TraceSink | None = None
+) -> ObservedSimulator:
     """The simulator of one run, not started. Raises what `Simulator` raises on what does not fit together."""
-    chosen = stack(spec.stack)
+    chosen = spec.simulated_stack()
     names = process_names(spec.nodes)
     if any(probe.wants(hook) for probe in probes for hook in _AT_PROCESSES):
         chosen = _observed(chosen, names, probes)
-    simulator: ObservedSimulator = spec.simulator(seed, ObservedSimulator, chosen, trace=trace)
+    simulator: ObservedSimulator = spec.with_roles(seed).simulator(seed, ObservedSimulator, chosen, trace=trace)
     simulator.spec = spec
     for probe in probes if spec.warmup_ns else ():
         simulator.queue.push(spec.warmup_ns, lambda each, _: each.reset(), probe)
@@ -50,10 +59,17 @@ class ObservedSimulator(Simulator):
     """A simulator that tells probes what is broadcast, sent and taken."""
 
     spec: RunSpec
+    has_altered = False
+    """Whether a delivery of a traced run had other bytes than its broadcast. The trace itself has only their number."""
     _sent: Sequence[Callable[..., None]] = ()
     _broadcast = _sent
     _published = _sent
     _taken = _sent
+
+    def __init__(self, *arguments: Any, **options: Any) -> None:
+        self._payloads: set[tuple[ProcessId, int, int]] = set()
+        """The origin, the counter and the payload's hash of each broadcast of a traced run."""
+        super().__init__(*arguments, **options)
 
     def _sharing(self, stack: Stack) -> Stack:
         if not isinstance(stack, _ObservedStack):
@@ -61,6 +77,17 @@ class ObservedSimulator(Simulator):
         # A probe of CPU time must see each process do all of its work.
         timed = any(is_timed(type(probe)) and probe.times_the_run for probe in stack.probes)
         return stack if timed else replace(stack, chosen=super()._sharing(stack.chosen))
+
+    def _entries(self) -> Iterator[tuple[int, ProcessId | None]]:
+        if not self.spec.deployed:
+            yield from super()._entries()
+            return
+        # Through random contacts, as in the papers, an overlay of Spray would get more links than it has on sockets.
+        source = random.Random(f"{self.seed}=contacts")
+        names = self.members.names
+        for position in range(len(names)):
+            contact = names[int(source.random() * min(position, SEED_NODES))] if position else None
+            yield self.time_after(ENTERING_NS * position // len(names)), contact
 
     def repeat(self, stack: str, probes: Sequence[Probe]) -> None:
         """Simulate the same run, with the same seed, on another stack and under these probes."""
@@ -85,6 +112,8 @@ class ObservedSimulator(Simulator):
 
     def log_broadcast(self, host: SimulatedHost, tag: Tag, payload: bytes, topic: str) -> None:
         super().log_broadcast(host, tag, payload, topic)
+        if self._trace is not None:
+            self._payloads.add(_fingerprint(tag, payload))
         for tell in self._broadcast:
             tell(host.name, tag)
         for hear in self._published:
@@ -92,8 +121,15 @@ class ObservedSimulator(Simulator):
 
     def log_event(self, host: SimulatedHost, event: Event) -> None:
         Simulator.log_event(self, host, event)
+        if self._trace is not None and type(event) is Delivered:
+            self.has_altered |= _fingerprint(event.message.tag, event.message.payload) not in self._payloads
         for tell in self._taken:
             tell(host.name, event)
+
+
+def _fingerprint(tag: Tag, payload: object) -> tuple[ProcessId, int, int]:
+    """Python keeps the hash of bytes, so a payload that all processes share is read only once."""
+    return tag.origin, tag.counter, hash(bytes(payload)) if isinstance(payload, bytes | bytearray | memoryview) else 0
 
 
 class LinkProbe(Probe):

@@ -49,6 +49,11 @@ class RunRecord(msgspec.Struct, frozen=True):
     """The CPU time that the run took."""
     by_probe: dict[str, dict[str, Measured]] = {}
     """All that was measured, also by spare probes, under each probe's mark; under "" what no probe has measured."""
+    has_altered: bool = False
+    """See `ObservedSimulator.has_altered`."""
+    verdict: str = ""
+    """See `judge.verdict_of`; empty if the run was not judged."""
+    has_faults: bool = False
 
 
 class Audited(msgspec.Struct, frozen=True):
@@ -75,6 +80,10 @@ class RunReceipt(msgspec.Struct, frozen=True):
     audit: Audited | None = None
     failure: str = ""
     """Why the run has no other rows."""
+    hangs: bool = False
+    """Whether that failure is a step of the protocol that did not end."""
+    verdict: str = ""
+    """See `judge.verdict_of`; empty if the run was not judged."""
 
 
 def chosen(by_probe: Mapping[str, Mapping[str, Measured]], marks: Iterable[str]) -> dict[str, Measured]:

@@ -20,6 +20,7 @@ if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 
     from causalcast.lab.metrics import Measured
+    from causalcast.lab.sweeps.folder import KeptRun
     from causalcast.lab.sweeps.records import RunRecord
 
 DIGITS: Final = 6
@@ -42,7 +43,7 @@ class MeasuringMachine(msgspec.Struct, frozen=True):
     python: str
 
 
-class SummaryCell(msgspec.Struct, frozen=True):
+class SummaryCell(msgspec.Struct, frozen=True, omit_defaults=True):
     """The results of one cell of the grid: for each metric and statistic, a value for each seed.
 
     A cell with fewer repetitions has values for the first seeds only.
@@ -50,6 +51,10 @@ class SummaryCell(msgspec.Struct, frozen=True):
 
     parameters: dict[str, Scalar]
     measured: dict[str, dict[str, tuple[Number, ...]]]
+    verdicts: dict[int, str] = {}
+    """The audit's verdict on the run of each seed, if the runs were judged. See `judge.verdict_of`."""
+    has_faults: bool = False
+    """Whether the judged runs have faults."""
 
 
 class Summary(msgspec.Struct, frozen=True):
@@ -128,20 +133,41 @@ def arranged(
     return tuple(made)
 
 
+def with_verdicts(cells: Iterable[SummaryCell], runs: Iterable[KeptRun | RunRecord]) -> tuple[SummaryCell, ...]:
+    """Return the cells with the verdicts on their runs."""
+    judged: dict[bytes, list[KeptRun | RunRecord]] = {}
+    for run in runs:
+        if run.verdict:
+            judged.setdefault(place_of(run.parameters), []).append(run)
+    found = []
+    for cell in cells:
+        own = judged.get(place_of(cell.parameters), [])
+        verdicts = {run.seed: run.verdict for run in own}
+        found.append(SummaryCell(cell.parameters, cell.measured, verdicts, any(run.has_faults for run in own)))
+    return tuple(found)
+
+
+def cells_of(
+    experiment: Experiment, records: Sequence[RunRecord], seeds: Sequence[int], *, everything: bool
+) -> tuple[SummaryCell, ...]:
+    """Return the cells of runs that this process has at hand. See `statistics_of` for `everything`."""
+    cells: dict[bytes, tuple[dict[str, Scalar], BySeed]] = {}
+    for record in records:
+        _, found = cells.setdefault(place_of(record.parameters), (record.parameters, {}))
+        for metric, measured in record.measured.items():
+            for statistic, value in statistics_of(experiment.statistics, metric, measured, everything=everything):
+                found.setdefault((metric, statistic), {})[record.seed] = value
+    return with_verdicts(arranged(experiment, cells.values(), seeds), records)
+
+
 def summarize(
     experiment: Experiment, records: Iterable[RunRecord], seeds: Sequence[int], *, name: str, command: str, version: str
 ) -> Summary:
     """Return the summary of runs that this process has made, without Spark. That of a sweep comes from `gather`."""
-    cells: dict[bytes, tuple[dict[str, Scalar], BySeed]] = {}
-    seconds = 0.0
-    for record in records:
-        seconds += record.seconds
-        _, found = cells.setdefault(place_of(record.parameters), (record.parameters, {}))
-        for metric, measured in record.measured.items():
-            for statistic, value in statistics_of(experiment.statistics, metric, measured, everything=False):
-                found.setdefault((metric, statistic), {})[record.seed] = value
-    made = arranged(experiment, cells.values(), seeds)
-    return Summary(name, command, version, this_machine(), tuple(seeds), round(seconds, 1), made)
+    records = list(records)
+    seconds = round(sum(record.seconds for record in records), 1)
+    cells = cells_of(experiment, records, seeds, everything=False)
+    return Summary(name, command, version, this_machine(), tuple(seeds), seconds, cells)
 
 
 def _number(measured: Measured, statistic: str) -> Number:

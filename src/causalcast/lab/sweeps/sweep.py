@@ -6,13 +6,18 @@ Spark's commit protocol settles retries and speculation.
 
 A job costs more than a tiny run, and nobody knows beforehand which runs are tiny. So a job is offered many runs, begins
 them for `BATCH_SECONDS`, and leaves the rest to later jobs. The runs of a job that fails are tried again in two halves,
-until the run that fails is alone.
+until the run that fails is alone. A job that is still within a run after that time names the run in a file, and the
+driver takes back the runs behind it.
+
+A job that somebody cancels ends the sweep. A protocol that hangs in one run is not given its other runs.
 """
 
 from __future__ import annotations
 
+import contextlib
 import math
 import uuid
+import warnings
 from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
 from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
@@ -26,6 +31,7 @@ from causalcast.spark.session import has_executors, on_this_machine
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Sequence
+    from pathlib import Path
 
     from pyspark.sql import DataFrame, SparkSession
 
@@ -38,8 +44,8 @@ BATCH_RUNS: Final = 250
 """The most runs that one job is offered."""
 MOST_JOBS: Final = 512
 """The most jobs at once. Each has a thread in the driver."""
-RECOUNT_S: Final = 10.0
-"""How often the cores are counted while no job ends, since a cluster may have grown."""
+RECOUNT_S: Final = 5.0
+"""How often the cores are counted while no job ends, since a cluster may have grown, and offers are taken back."""
 CANCEL_S: Final = 0.5
 """How often the jobs of an interrupted sweep are cancelled, until none is left."""
 
@@ -86,7 +92,7 @@ class JobMaker(Protocol):
     def at_once(self, spark: SparkSession) -> int:
         """Return how many jobs may run at once."""
 
-    def rows(self, spark: SparkSession, runs: Sequence[LabRun], wishes: task.Wishes) -> DataFrame:
+    def rows(self, spark: SparkSession, runs: Sequence[LabRun], wishes: task.Wishes, overdue: Path | None) -> DataFrame:
         """Return the rows of one or more of `runs` as one partition, as `task.carry_out` yields them."""
 
 
@@ -99,8 +105,8 @@ class Simulated:
         # A cluster with dynamic allocation adds executors only while tasks wait.
         return jobs.cores(spark) * (2 if has_executors(spark) else 1)
 
-    def rows(self, spark: SparkSession, runs: Sequence[LabRun], wishes: task.Wishes) -> DataFrame:
-        carry_out = partial(task.carry_out, task.JobOrder.of(runs, wishes), BATCH_SECONDS)
+    def rows(self, spark: SparkSession, runs: Sequence[LabRun], wishes: task.Wishes, overdue: Path | None) -> DataFrame:
+        carry_out = partial(task.carry_out, task.JobOrder.of(runs, wishes), BATCH_SECONDS, overdue=overdue)
         return spark.range(1, numPartitions=1).mapInArrow(carry_out, records.COLUMNS)
 
 
@@ -128,12 +134,35 @@ def sweep(
     done = finished(folder.receipts(spark), runs, wishes)
     missing = list({run.key: run for run in runs if run.key not in done}.values())
     for spec, seed in {split(run.spec.stack)[0]: (run.spec, run.seed) for run in missing if run.spec}.values():
-        try_out(spec, seed)
+        try_out(spec, seed, wishes.step_limit_s)
     schedule = _Schedule(spark, folder, wishes, maker or Simulated(), missing)
     if missing:
         schedule.run(progress)
     failures = tuple(schedule.failures[run.key] for run in missing if run.key in schedule.failures)
     return Swept(done | schedule.done, frozenset(done), failures)
+
+
+class _Offer(NamedTuple):
+    """The runs that a job may carry out, and the file in which it names the run that has outlasted its time."""
+
+    runs: list[LabRun]
+    overdue: Path | None
+
+    def take_back(self) -> list[LabRun]:
+        """Remove and return the runs of which the job has said that it will not begin them."""
+        if self.overdue is None:
+            return []
+        try:
+            begun = 1 + [run.key for run in self.runs].index(self.overdue.read_text(encoding="ascii"))
+        except (OSError, ValueError):  # The file is not there yet, or half written.
+            return []
+        rest = self.runs[begun:]
+        del self.runs[begun:]
+        return rest
+
+
+def _protocol_of(run: LabRun) -> str:
+    return split(run.spec.stack)[0] if run.spec else ""
 
 
 class _Schedule:
@@ -149,16 +178,18 @@ class _Schedule:
         self._wishes = wishes
         self._maker = maker
         self._name = folder.path.rpartition("/")[2]
-        # A tag of Spark Connect cannot have a comma.
-        self._group = f"causalcast-{self._name.replace(',', '-')}-{uuid.uuid4().hex}"
+        # A tag cannot have a comma.
+        self._tag = f"causalcast-{self._name.replace(',', '-')}-{uuid.uuid4().hex}"
         # The largest go first, so that none of them is still running when all others are done.
         self._waiting = sorted(runs, key=lambda run: run.spec.nodes if run.spec else 0, reverse=True)
         self._suspects: list[list[LabRun]] = []
         """Halves of jobs that have failed."""
+        self._hanging: dict[str, str] = {}
+        """The protocols that have hung, each with the report of that."""
 
     def run(self, progress: Callable[[SweepProgress], None]) -> None:
         total = len(self._waiting)
-        running: dict[Future[list[Committed]], list[LabRun]] = {}
+        running: dict[Future[list[Committed]], _Offer] = {}
         progress(SweepProgress(0, total))
         if not on_this_machine(self._spark):
             self._try_without_runs()
@@ -168,13 +199,19 @@ class _Schedule:
                     at_once = min(self._maker.at_once(self._spark), MOST_JOBS)
                     while (self._waiting or self._suspects) and len(running) < at_once:
                         offered = self._suspects.pop() if self._suspects else self._share(at_once)
-                        running[pool.submit(self._job, offered)] = offered
+                        offer = _Offer(offered, self._folder.scratch_file())
+                        work = partial(self._job, tuple(offered), offer.overdue)
+                        description = f"causalcast lab run {self._name}"
+                        running[pool.submit(jobs.tagged(self._spark, self._tag, description, work))] = offer
                     for job in wait(running, RECOUNT_S, return_when=FIRST_COMPLETED).done:
-                        self._settle(job, running.pop(job))
+                        self._settle(job, running.pop(job).runs)
+                    for offer in running.values():
+                        self._waiting[:0] = offer.take_back()
+                    self._skip_hanging()
                     progress(SweepProgress(len(self.done) + len(self.failures), total))
             finally:
                 while not all(job.done() for job in running):
-                    jobs.cancel_group(self._spark, self._group)
+                    jobs.cancel_tagged(self._spark, self._tag)
                     wait(running, CANCEL_S)
 
     def _share(self, at_once: int) -> list[LabRun]:
@@ -185,19 +222,35 @@ class _Schedule:
         del self._waiting[part]
         return offered
 
-    def _job(self, runs: Sequence[LabRun]) -> list[Committed]:
-        with jobs.named_failures():
-            jobs.join_group(self._spark, self._group, f"causalcast lab run {self._name}")
-            return self._folder.commit(self._maker.rows(self._spark, runs, self._wishes))
+    def _skip_hanging(self) -> None:
+        """Fail the waiting runs of each protocol that has hung, since each of them might wait as long."""
+        if not self._hanging:
+            return
+        for runs in (self._waiting, *self._suspects):
+            for run in runs:
+                if report := self._hanging.get(_protocol_of(run)):
+                    self.failures[run.key] = Failure(run, f"not run, since its protocol hangs with {report}")
+            runs[:] = [run for run in runs if run.key not in self.failures]
+        self._suspects = [runs for runs in self._suspects if runs]
+
+    def _job(self, runs: Sequence[LabRun], overdue: Path | None) -> list[Committed]:
+        try:
+            return self._folder.commit(self._maker.rows(self._spark, runs, self._wishes, overdue))
+        finally:
+            if overdue is not None:
+                with contextlib.suppress(OSError):
+                    overdue.unlink()
 
     def _try_without_runs(self) -> None:
         """Raise what keeps any job from working, such as a folder that cannot be written. No run is to blame for it."""
-        self._folder.commit(self._maker.rows(self._spark, (), self._wishes))
+        self._job((), None)
 
     def _settle(self, job: Future[list[Committed]], offered: list[LabRun]) -> None:
         try:
             receipts = {each.key: each for each in job.result()}
         except JobFailed as error:
+            if jobs.was_cancelled(error):
+                raise JobFailed(f"the sweep was cancelled, and resumes if you start it again ({error})") from error
             self._try_without_runs()
             if len(offered) > 1:
                 self._suspects += [offered[::2], offered[1::2]]
@@ -209,5 +262,9 @@ class _Schedule:
         for run in offered:
             if (found := receipts.get(run.key)) and found.receipt.failure:
                 self.failures[run.key] = Failure(run, found.receipt.failure)
+                if found.receipt.hangs and _protocol_of(run) not in self._hanging:
+                    self._hanging[_protocol_of(run)] = str(self.failures[run.key])
+                    # The other protocols may take hours yet.
+                    warnings.warn(f"{_protocol_of(run)} hangs with {self.failures[run.key]}", stacklevel=1)
             elif found:
                 self.done[run.key] = found

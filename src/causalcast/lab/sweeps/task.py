@@ -2,22 +2,23 @@
 
 from __future__ import annotations
 
-import _thread
 import contextlib
 import pickle
-import signal
 import socket
 import tempfile
 import threading
 import time
 from collections import Counter
+from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
+
+import msgspec
 
 from causalcast.lab.errors import MeasurementError
 from causalcast.lab.metrics import AUDIT, CALCULATIONS, ENDED, arguments, probe
 from causalcast.lab.metrics.base import checked
-from causalcast.lab.sweeps import code, records
+from causalcast.lab.sweeps import code, judge, records
 from causalcast.lab.sweeps.importing import importable
 from causalcast.lab.sweeps.observe import LinkProbe, prepare
 from causalcast.lab.sweeps.spare import Spare
@@ -25,6 +26,7 @@ from causalcast.model.loading import describe
 from causalcast.model.properties import UNTRACED
 from causalcast.protocols import stack
 from causalcast.simulation.simulator.failure import failure_text
+from causalcast.simulation.simulator.watchdog import STEP_LIMIT_S, ProtocolHang, watched
 from causalcast.trace import ParquetWriter
 from causalcast.version import __version__
 
@@ -42,16 +44,16 @@ if TYPE_CHECKING:
 
 CPU_LIMIT: Final = 3600.0
 """Seconds of CPU time that one run of a sweep may take unless told otherwise."""
-_LOOK_AGAIN_S: Final = 0.5
-"""The shortest pause between two checks of that limit. A run that catches the error gets it again."""
 
 
 class Wishes(NamedTuple):
-    """What each run of a sweep is to leave beside what its probes measure, and how many CPU seconds it may take."""
+    """What each run of a sweep is to leave beside what its probes measure, and how long it may take."""
 
     traces: bool = False
     events: bool = False
     cpu_limit: float = CPU_LIMIT
+    verdicts: bool = False
+    step_limit_s: float = STEP_LIMIT_S
 
     def marks(self, run: LabRun) -> list[str]:
         """Return the marks of the probes whose rows are the results of `run`. The audit counts as a probe."""
@@ -60,7 +62,8 @@ class Wishes(NamedTuple):
     def are_met(self, run: LabRun, receipt: records.RunReceipt) -> bool:
         """Return whether the rows under `receipt` have all that is wished of `run`."""
         lacks_events = self.events and run.spec is not None and not receipt.has_links
-        return not lacks_events and set(receipt.probes) >= set(self.marks(run))
+        lacks_verdict = self.verdicts and run.spec is not None and not receipt.verdict
+        return not lacks_events and not lacks_verdict and set(receipt.probes) >= set(self.marks(run))
 
 
 class JobOrder(NamedTuple):
@@ -118,6 +121,7 @@ def measure(run: LabRun, trace: TraceSink | None = None, events: TraceSink | Non
         name: CALCULATIONS[name](**arguments(name, run.parameters)) for name in run.calculate
     }
     by_probe = {"": measured}
+    has_altered = False
     if run.spec is not None:
         asked = {run.marks[name]: probe(name, options) for name, options in run.probes.items()}
         standard = {mark: Spare(name) for name, mark in run.standard.items()}
@@ -125,21 +129,41 @@ def measure(run: LabRun, trace: TraceSink | None = None, events: TraceSink | Non
         simulator = prepare(run.spec, run.seed, probes, joined(trace, events))
         simulator.run(until_ns=run.spec.until_ns)
         measured[ENDED.name] = simulator.ended
+        has_altered = simulator.has_altered
         by_probe |= {mark: checked(each) for mark, each in asked.items()}
         for mark, each in standard.items():
             found = dict(each.result())
             if not each.failed:
                 by_probe[mark] = found
     measured = records.chosen(by_probe, run.marks.values())
-    return records.RunRecord(run.key, run.parameters, run.seed, measured, time.process_time() - started, by_probe)
+    seconds = time.process_time() - started
+    return records.RunRecord(run.key, run.parameters, run.seed, measured, seconds, by_probe, has_altered)
+
+
+def judged(
+    run: LabRun, trace: TraceSink | None = None, events: TraceSink | None = None, measuring: Measuring = measure
+) -> records.RunRecord:
+    """Do what `measuring` does, and add the audit's verdict. The trace for that is a temporary file."""
+    assert run.spec is not None
+    with tempfile.TemporaryDirectory(prefix="causalcast-verdict-") as folder:
+        file = Path(folder, "trace.parquet")
+        with ParquetWriter(file) as sink:
+            record = measuring(run, joined(trace, sink), events)
+        verdict = judge.verdict_of(run, file, record)
+    return msgspec.structs.replace(record, verdict=verdict, has_faults=run.spec.has_faults)
 
 
 def carry_out(
-    order: JobOrder, seconds: float, inputs: Iterable[object], measuring: Measuring = measure
+    order: JobOrder,
+    seconds: float,
+    inputs: Iterable[object],
+    measuring: Measuring = measure,
+    overdue: Path | None = None,
 ) -> Iterator[pa.RecordBatch]:
     """Yield the rows of the order's first runs: those that begin within `seconds`. It is a function for `mapInArrow`.
 
     An order without runs yields a receipt for no run, by which the driver knows that jobs work at all.
+    If a run outlasts `seconds`, the file `overdue` gets its key: the driver can then give the later runs to other jobs.
     """
     for _ in inputs:  # Spark ends a worker that leaves input unread
         pass
@@ -148,9 +172,21 @@ def carry_out(
     if not runs:
         yield records.probe_rows("", records.RunReceipt(), {})
     for run in runs:
-        yield from execute(run, wishes, measuring)
+        timer = threading.Timer(deadline - time.monotonic(), _note_overdue, (overdue, run.key))
+        timer.start()
+        try:
+            yield from execute(run, wishes, measuring)
+        finally:
+            timer.cancel()
+            timer.join()
         if time.monotonic() >= deadline:
             return
+
+
+def _note_overdue(file: Path | None, key: str) -> None:
+    if file is not None:
+        with contextlib.suppress(OSError):  # The later runs then wait for the end of this job.
+            file.write_text(key, encoding="ascii")
 
 
 def execute(run: LabRun, wishes: Wishes, measuring: Measuring = measure) -> Iterator[pa.RecordBatch]:
@@ -158,16 +194,25 @@ def execute(run: LabRun, wishes: Wishes, measuring: Measuring = measure) -> Iter
 
     The events wait in a temporary file until the run has ended well, so they need not fit into memory.
     """
+
+    def limited(*arguments: Any) -> records.RunRecord:
+        with watched(wishes.step_limit_s, wishes.cpu_limit):
+            return measuring(*arguments)
+
+    carry = partial(judged, measuring=limited) if wishes.verdicts and run.spec else limited
     with tempfile.TemporaryDirectory(prefix="causalcast-run-") as folder:
         trace = Path(folder, "trace.parquet") if wishes.traces and run.spec else None
         events = Path(folder, "events.parquet") if wishes.events and run.spec else None
         try:
             with importable(run.own):
-                with _limited(wishes.cpu_limit), _writer(trace) as trace_sink, _writer(events) as event_sink:
-                    record = measuring(run, trace_sink, event_sink)
+                with _writer(trace) as trace_sink, _writer(events) as event_sink:
+                    record = carry(run, trace_sink, event_sink)
                 audit = _audit(run, trace) if trace else None
-        except Exception as error:  # one run of many: the others go on, and the sweep ends with what went wrong
-            yield records.probe_rows(run.key, records.RunReceipt(failure=failure_text(error) or describe(error)), {})
+        except (Exception, ProtocolHang) as error:  # one run of many: the others go on, and the sweep reports it
+            failure = failure_text(error) or describe(error)
+            yield records.probe_rows(
+                run.key, records.RunReceipt(failure=failure, hangs=type(error) is ProtocolHang), {}
+            )
             return
         kinds: Counter[str] = Counter()
         for batch in records.event_rows(run.key, file) if (file := events or trace) else ():
@@ -175,7 +220,9 @@ def execute(run: LabRun, wishes: Wishes, measuring: Measuring = measure) -> Iter
             yield batch
     by_probe = record.by_probe | ({records.AUDITED: {AUDIT.name: audit.findings}} if audit else {})
     was_stopped = record.measured.get(ENDED.name) in {"idle", "endless"}
-    receipt = records.RunReceipt(tuple(by_probe), record.seconds, was_stopped, events is not None, dict(kinds), audit)
+    receipt = records.RunReceipt(
+        tuple(by_probe), record.seconds, was_stopped, events is not None, dict(kinds), audit, verdict=record.verdict
+    )
     yield records.probe_rows(run.key, receipt, by_probe)
 
 
@@ -194,36 +241,3 @@ def _audit(run: LabRun, trace: Path) -> records.Audited:
     except NothingJudged:  # one run of many, in which nothing was delivered: no pass, and no end of the sweep
         return records.Audited(run.key, "fail", 1, {"nothing-judged": 1})
     return records.Audited(run.key, result.verdict, sum(result.counts.values()), dict(result.counts))
-
-
-@contextlib.contextmanager
-def _limited(seconds: float) -> Iterator[None]:
-    """Raise `TimeoutError` after so much CPU time, also inside a protocol's own endless loop; 0 is no limit.
-
-    A thread keeps the time. While a CPU timer of Linux is set, `time.process_time` advances only with the kernel's
-    ticks, so a probe would measure most short steps as 0.
-    """
-    if not seconds or threading.current_thread() is not threading.main_thread():  # Spark runs tasks in the main one
-        yield
-        return
-    deadline = time.process_time() + seconds
-    over = threading.Event()
-
-    def watch() -> None:
-        while not over.wait(max(deadline - time.process_time(), _LOOK_AGAIN_S)):
-            if time.process_time() >= deadline:
-                _thread.interrupt_main(signal.SIGVTALRM)
-
-    def expire(*_: object) -> None:
-        if not over.is_set():
-            raise TimeoutError(f"more than {seconds:g} CPU s; set until_ns, or raise --cpu-limit")
-
-    before = signal.signal(signal.SIGVTALRM, expire)
-    watcher = threading.Thread(target=watch, daemon=True)
-    watcher.start()
-    try:
-        yield
-    finally:
-        over.set()
-        watcher.join()
-        signal.signal(signal.SIGVTALRM, before)

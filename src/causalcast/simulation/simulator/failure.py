@@ -7,6 +7,7 @@ import traceback
 from typing import TYPE_CHECKING, Final
 
 from causalcast.model.loading import describe
+from causalcast.simulation.simulator.watchdog import ProtocolHang
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -21,7 +22,7 @@ def noting_failures(simulator: Simulator) -> Iterator[None]:
     """Add a note to an exception that came through a process. Its stack says which, so events pay nothing for this."""
     try:
         yield
-    except Exception as error:
+    except (Exception, ProtocolHang) as error:
         names = {
             id(part): name
             for name, host in simulator.hosts.items()

@@ -15,6 +15,7 @@ class SimulatedSessions:
     """For each process, the peers it has said `connect` to.
 
     The end of a link is known to a peer after the delay of one message; that nobody is there to connect to, after two.
+    Neither tells of a crash before the network's `detection_ns` has passed.
     """
 
     def __init__(self, simulator: Simulator) -> None:
@@ -23,6 +24,8 @@ class SimulatedSessions:
         self._wanted_by: dict[ProcessId, dict[ProcessId, None]] = {name: {} for name in simulator.roster}
         self._gone: set[ProcessId] = set()
         """The processes that cannot be connected to, because they are not there yet, have crashed, or have left."""
+        self._unnoticed_until: dict[ProcessId, int] = {}
+        """For each process that has gone, the time before which nobody hears of that."""
         self._blocks: Sequence[Callable[[ProcessId, ProcessId], bool]] = ()
 
     def block(self, blocks: Sequence[Callable[[ProcessId, ProcessId], bool]]) -> None:
@@ -52,9 +55,10 @@ class SimulatedSessions:
         """`name` is there from now on."""
         self._gone.discard(name)
 
-    def ended(self, name: ProcessId) -> None:
-        """`name` has crashed or left: who is connected to it hears of that."""
+    def ended(self, name: ProcessId, detection_ns: int = 0) -> None:
+        """`name` has crashed or left: who is connected to it hears of that, after `detection_ns` at the earliest."""
         self._gone.add(name)
+        self._unnoticed_until[name] = self._simulator.time_after(detection_ns)
         for peer in list(self._wanted[name]):
             self._forget(name, peer)
         for peer in list(self._wanted_by[name]):
@@ -71,7 +75,7 @@ class SimulatedSessions:
         simulator = self._simulator
         now = simulator.queue.now
         (arrival,) = simulator.links.arrivals(peer, (name,), 0)
-        arrival = now + trips * (arrival - now)
+        arrival = max(now + trips * (arrival - now), self._unnoticed_until.get(peer, 0))
         if simulator.network.lossy:
             arrival = simulator.links.behind(peer, name, arrival)
         simulator.queue.push(arrival, simulator.hosts[name].hear_end, peer)

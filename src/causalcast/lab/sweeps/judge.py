@@ -1,0 +1,109 @@
+"""The audit's verdict on one run: whether each message reached everybody once, unaltered and in causal order.
+
+It does not depend on what the stack promises, since costs compare only between stacks that do the same work.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from causalcast.lab.metrics import ENDED
+from causalcast.protocols import stack
+from causalcast.simulation import Broadcasts, Replies, process_names
+from causalcast.trace.schema import GAP
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+    from pathlib import Path
+
+    from causalcast.lab.sweeps.grid import LabRun
+    from causalcast.lab.sweeps.records import RunRecord
+
+PASS: Final = "pass"
+INCONCLUSIVE: Final = "inconclusive"
+FAILURES: Final = {
+    "lost": ("undelivered", "absent-log"),
+    "repeated": ("duplicate",),
+    "altered": ("altered", "not-broadcast"),
+    "misordered": ("causal-order", "fifo-order", "missing-cause"),
+}
+"""What may have happened to messages, and the kinds of the audit's findings that show it."""
+GRACE_S: Final = 1.0
+"""A member is owed all that was broadcast so long after it came and before it went, whatever else it has seen."""
+AT_REST_NS: Final = 1_000_000_000
+"""If messages were broadcast or delivered so shortly before `until_ns`, the missing ones may still be on their way."""
+
+
+def column_beside(parameters: Iterable[str]) -> str:
+    """Return the name of the verdict's column. A parameter that is called `verdict` keeps its name."""
+    return "audit_verdict" if "verdict" in map(str.lower, parameters) else "verdict"
+
+
+def verdict_of(run: LabRun, trace: Path, record: RunRecord) -> str:
+    """Return `PASS`, `INCONCLUSIVE`, or the `FAILURES` with commas between them, such as `lost, misordered`.
+
+    A trace shows an altered payload only if its size has changed. The `record` of a simulated run knows of the others.
+    """
+    from causalcast.audit.errors import InputUnusable, NothingJudged  # noqa: PLC0415 - the audit is slow to import
+    from causalcast.audit.pipeline import run_audit  # noqa: PLC0415
+
+    spec = run.spec
+    assert spec is not None
+    facts = _facts_of(trace)
+    if not facts.has_broadcasts:
+        return INCONCLUSIVE
+    # A member that never delivers has no row, so the audit must be told of it. With topics it may be owed nothing.
+    is_for_all = isinstance(spec.workload, Broadcasts | Replies)
+    try:
+        result = run_audit(
+            [trace],
+            engine="local",
+            properties=("P1", "P2", "P3"),
+            processes=process_names(spec.nodes) if is_for_all else None,
+            grace=GRACE_S,
+            across_topics=stack(spec.stack).orders_topics or run.probes.get("order", {}).get("across_topics"),
+        )
+    except NothingJudged:  # Nothing was delivered.
+        found = {"undelivered"} if is_for_all and spec.nodes > 1 else set()
+        is_decided = False
+    except InputUnusable:
+        return INCONCLUSIVE
+    else:
+        found = set(result.counts)
+        is_decided = result.verdict == "pass" and not result.loss_undecided
+    if record.measured.get(ENDED.name) == "until" and (spec.until_ns or 0) - facts.last_ns < AT_REST_NS:
+        found -= set(FAILURES["lost"])
+    # The audit excuses a loss that the member was told of. In a comparison of costs it is still work left undone.
+    if facts.has_gaps or (facts.has_departures and not spec.has_faults):
+        found.add("undelivered")
+    if record.has_altered:
+        found.add("altered")
+    failures = [failure for failure, kinds in FAILURES.items() if found.intersection(kinds)]
+    return ", ".join(failures) or (PASS if is_decided else INCONCLUSIVE)
+
+
+class _TraceFacts(NamedTuple):
+    """What a verdict needs of a trace beside the audit's findings."""
+
+    has_broadcasts: bool
+    last_ns: int
+    """The time of the last broadcast or delivery."""
+    has_gaps: bool
+    """Whether a member was told that it has missed messages. On an overlay it then leaves, and joins again."""
+    has_departures: bool
+
+
+def _facts_of(trace: Path) -> _TraceFacts:
+    import pyarrow.parquet as pq  # noqa: PLC0415 - an optional dependency
+
+    keys = ["process", "event", "peer"]
+    rows = pq.read_table(trace, columns=[*keys, "seq", "time_ns"], use_threads=False)
+    last = rows.group_by(keys).aggregate([("seq", "max"), ("time_ns", "max")]).to_pylist()
+    left = {row["process"]: row["seq_max"] for row in last if row["event"] == "leave"}
+    joined = {row["process"]: row["seq_max"] for row in last if row["event"] == "join"}
+    return _TraceFacts(
+        any(row["event"] == "broadcast" for row in last),
+        max((row["time_ns_max"] for row in last if row["event"] in {"broadcast", "deliver"}), default=0),
+        any(row["peer"] == GAP for row in last) or any(joined.get(name, 0) > seq for name, seq in left.items()),
+        any(row["event"] in {"leave", "evict"} for row in last),
+    )

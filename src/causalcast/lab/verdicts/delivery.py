@@ -1,0 +1,97 @@
+"""What a figure or a command says of the audit's verdicts on the runs of a sweep.
+
+A stack that fails in any run without faults is wrong, so it has a dagger in every figure. One that fails only under
+faults has a double dagger, in the figures that show those runs. Results without verdicts have only those of `order`.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from causalcast.lab.model.looks import system_name
+from causalcast.lab.sweeps.judge import FAILURES, INCONCLUSIVE, PASS
+from causalcast.lab.verdicts import order
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Mapping, Sequence
+
+    from causalcast.lab.sweeps.summary import SummaryCell
+
+WRONG: Final = "†"
+FRAGILE: Final = "‡"
+
+
+class JudgedRuns(NamedTuple):
+    """The seed and the verdict of each run that speaks for or against one line of a figure."""
+
+    without_faults: list[tuple[int, str]]
+    with_faults: list[tuple[int, str]]
+
+    @classmethod
+    def of(cls, swept: Iterable[SummaryCell], shown: Iterable[SummaryCell]) -> JudgedRuns:
+        """Take the runs without faults from all cells of a stack, and those with faults from the cells `shown`."""
+        return cls(
+            [run for cell in swept if not cell.has_faults for run in cell.verdicts.items()],
+            [run for cell in shown if cell.has_faults for run in cell.verdicts.items()],
+        )
+
+    @property
+    def mark(self) -> str:
+        """What follows the line's name."""
+        if _failed(self.without_faults):
+            return f" {WRONG}"
+        return f" {FRAGILE}" if _failed(self.with_faults) else ""
+
+
+def _failed(runs: Sequence[tuple[int, str]]) -> list[tuple[int, str]]:
+    return [(seed, verdict) for seed, verdict in runs if verdict not in {PASS, INCONCLUSIVE}]
+
+
+def are_judged(cells: Iterable[SummaryCell]) -> bool:
+    """Return whether the audit has judged the runs of these cells."""
+    return any(cell.verdicts for cell in cells)
+
+
+def by_stack(swept: Sequence[SummaryCell], shown: Sequence[SummaryCell]) -> dict[str, JudgedRuns]:
+    """Return the runs of each value of the parameter `stack` that is `shown`, or all if there is no such parameter."""
+
+    def of(stack: object, cells: Sequence[SummaryCell]) -> list[SummaryCell]:
+        return [cell for cell in cells if cell.parameters.get("stack", "") == stack]
+
+    stacks = dict.fromkeys(cell.parameters.get("stack", "") for cell in shown)
+    names = [system_name(str(each)) for each in stacks]
+    return {
+        name if names.count(name) == 1 else str(each): JudgedRuns.of(of(each, swept), of(each, shown))
+        for name, each in zip(names, stacks, strict=True)
+    }
+
+
+def of_sweep(cells: Sequence[SummaryCell]) -> list[str]:
+    """Return sentences on all runs of a sweep."""
+    return sentences(by_stack(cells, cells)) if are_judged(cells) else order.sentences(order.by_stack(cells))
+
+
+def sentences(lines: Mapping[str, JudgedRuns]) -> list[str]:
+    """Return the verdicts in words, given the runs of each line by its name."""
+    found = []
+    passed = 0
+    for name, judged in lines.items():
+        subject = (name or "The protocol") + judged.mark
+        for runs, setting in ((judged.without_faults, "without"), (judged.with_faults, "with")):
+            if failed := _failed(runs):
+                found.append(f"{subject} failed {len(failed)} of {len(runs)} runs {setting} faults: {_kinds(failed)}.")
+        verdicts = [verdict for _, verdict in (*judged.without_faults, *judged.with_faults)]
+        if INCONCLUSIVE in verdicts:
+            found.append(f"{subject} could not be judged in {verdicts.count(INCONCLUSIVE)} of {len(verdicts)} runs.")
+        elif not judged.mark:
+            passed += len(verdicts)
+    if passed:
+        whose = " of the others" if found else ""
+        found.append(f"Causal order held in {passed} of {passed} runs{whose}. They lost, repeated and altered nothing.")
+    return found
+
+
+def _kinds(failed: Sequence[tuple[int, str]]) -> str:
+    """Name each kind of failure with a seed that repeats it, as in `messages lost (seed 1), misordered (seed 3)`."""
+    seeds = {kind: [seed for seed, verdict in failed if kind in verdict] for kind in FAILURES}
+    return "messages " + ", ".join(f"{kind} (seed {min(each)})" for kind, each in seeds.items() if each)
