@@ -9,6 +9,7 @@ those that have successors. `admission` has the rule that uses these tables.
 from __future__ import annotations
 
 from dataclasses import dataclass
+from functools import cached_property
 from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
@@ -23,7 +24,7 @@ def _width(names: int) -> int:
     return max(1, min(_FINGERPRINT_BYTES, _TABLE_BYTES // names))
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class Founders:
     """By slot, a fingerprint of the founder's incarnation, or 0 if none is known. Each operation is linear."""
 
@@ -44,6 +45,10 @@ class Founders:
 
     def encode(self) -> bytes:
         """Return the table as hellos and journals have it."""
+        return self._encoded
+
+    @cached_property
+    def _encoded(self) -> bytes:
         if not self.known:
             return b""
         width = _width(len(self.fingerprints))
@@ -75,6 +80,8 @@ class Founders:
 
     def completed_by(self, other: Founders) -> Founders:
         """Return this table, with its unknown slots filled from `other`."""
+        if other == self:
+            return self
         return Founders(tuple(own or its for own, its in zip(self.fingerprints, other.fingerprints, strict=True)))
 
     def disputed_slot(self, other: Founders) -> int | None:

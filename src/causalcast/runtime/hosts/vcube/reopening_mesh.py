@@ -279,7 +279,8 @@ class SparseReopeningMesh(ReopeningMesh, SparseMesh):
     def review(self) -> None:
         for peer in self.silent:
             self.need(peer)
-        vacant = [self.link(peer) for peer in self.links if self._is_vacant(peer)]
+        unheld = [peer for peer, link in self.links.items() if link.fate or not link.incarnation]
+        vacant = [self.link(peer) for peer in unheld if self._is_vacant(peer)]
         for link in vacant:
             if link not in self._connections and (demand := self._demands.pop(link.peer, None)) is not None:
                 demand.task.cancel()
