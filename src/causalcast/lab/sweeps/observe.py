@@ -46,6 +46,7 @@ def prepare(
         chosen = _observed(chosen, names, probes)
     simulator: ObservedSimulator = spec.with_roles(seed).simulator(seed, ObservedSimulator, chosen, trace=trace)
     simulator.spec = spec
+    simulator.is_deployed = spec.deployed
     for probe in probes if spec.warmup_ns else ():
         simulator.queue.push(spec.warmup_ns, lambda each, _: each.reset(), probe)
     simulator.observe(probes)
@@ -59,6 +60,8 @@ class ObservedSimulator(Simulator):
     """A simulator that tells probes what is broadcast, sent and taken."""
 
     spec: RunSpec
+    is_deployed = False
+    """Whether members join as on sockets. `causalcast simulate` has no `spec` to say that."""
     has_altered = False
     """Whether a delivery of a traced run had other bytes than its broadcast. The trace itself has only their number."""
     _sent: Sequence[Callable[..., None]] = ()
@@ -79,7 +82,7 @@ class ObservedSimulator(Simulator):
         return stack if timed else replace(stack, chosen=super()._sharing(stack.chosen))
 
     def _entries(self) -> Iterator[tuple[int, ProcessId | None]]:
-        if not self.spec.deployed:
+        if not self.is_deployed:
             yield from super()._entries()
             return
         # Through random contacts, as in the papers, an overlay of Spray would get more links than it has on sockets.
