@@ -84,7 +84,9 @@ def test_a_member_that_is_cut_off_is_silent_in_every_report_and_then_back(stack)
         talk(cluster, ("a", lost), 15)
         assert not a.status().silent
         assert not cluster[lost].status().alone
-        assert [event.back for event in news if event.back] == [(lost,)]
+        # In an overlay the lost member may have been the only neighbour. Then `a` is back too, once it has another.
+        itself = [("a",) for event in news if event.alone]
+        assert [event.back for event in news if event.back] == [*itself, (lost,)]
 
 
 @pytest.mark.parametrize("stack", ["vcube-ps", "locamu"])
