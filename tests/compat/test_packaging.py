@@ -24,7 +24,7 @@ from causalcast.store import compiled
 from harness.releases import COMMITS, unpack
 from scripts.compile_store import obstacle
 from scripts.package_metadata import REPOSITORY_VARIABLE, VERSION, repository, version
-from tests.compat.distribution import install_command, ways_in
+from tests.compat.distribution import EXTRAS, install_command, ways_in
 
 ROOT = Path(__file__).resolve().parents[2]
 BY_DEFAULT = {"CAUSALCAST_MUST_COMPILE": "", "CAUSALCAST_PURE": ""}
@@ -140,10 +140,10 @@ def test_the_command_and_the_package_name_one_version(tmp_path):
     assert said == f"causalcast {causalcast.__version__} (store core: {compiled.core()})\n"
 
 
-def test_the_readme_has_one_install_for_all_its_examples_which_does_not_wait_for_the_compiler():
+def test_the_readme_installs_no_extra_at_first_and_names_each_where_it_is_needed():
     readme = (ROOT / "README.md").read_text(encoding="utf-8")
-    assert install_command(readme) == ({}, "[lab,store]")
-    assert all("```" in section for section in ways_in(readme).values())
+    assert install_command(readme) == ({}, "")
+    assert all("```" in section and EXTRAS[title] in section for title, section in ways_in(readme).items())
 
 
 def test_the_changelog_begins_with_the_version_that_is_built():

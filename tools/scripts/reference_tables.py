@@ -173,7 +173,7 @@ def readme_figures(compared: PaperComparison) -> str:
         f"{speed}\nWe [repeat the papers' experiments](docs/research/reproduction.md). "
         f"Of {verdicts.total()} claims that a language model drew from them, {verdicts['holds']} hold in our "
         f"simulator or by calculation, {verdicts['holds in part']} hold in part, {verdicts['does not hold']} do not, "
-        f"and {verdicts['not comparable']} could not be compared. {compared.agreement}\n"
+        f"and {verdicts['not comparable']} could not be compared.\n"
     )
 
 
