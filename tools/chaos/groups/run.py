@@ -91,7 +91,7 @@ def simulate(plan: Plan) -> Result:
     if plan.kept_messages and plan.has_state:
         # So that an overlay's writers are archived within a run, and its gaps and journals have many origins.
         object.__setattr__(DEFAULT_RETENTION, "forget_after", 1)
-        set_limits_by_path({"protocols.dissemination.archiving_ledger.MANY_ORIGINS": 1})
+        set_limits_by_path({"protocols.dissemination.archiving_ledger.LISTED_ORIGINS": 1})
     return run_world(plan, World, _play, 10 * (plan.seconds + FORGETTING_S))
 
 

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from causalcast.protocols.dissemination.identity import MessageId
     from causalcast.protocols.dissemination.retention import Retention
 
-MANY_ORIGINS: Final = 1024
+LISTED_ORIGINS: Final = 1024
 """The origins of a gap become active, and are listed to the neighbours, only if they are at most so many."""
 
 
@@ -84,7 +84,7 @@ class ArchivingLedger(Ledger):
         return origin in self.recent or origin in self._old
 
     def _count_skipped(self, ends: dict[ProcessId, int]) -> None:
-        if len(ends) <= MANY_ORIGINS:
+        if len(ends) <= LISTED_ORIGINS:
             self.take_over(ends.items())
         else:
             self.take_over([each for each in ends.items() if self._is_active(each[0])], ends.items())

@@ -40,7 +40,7 @@ from typing import TYPE_CHECKING, ClassVar, Final, Protocol
 import msgspec
 
 from causalcast.model import Gap, MembershipChanged, ProcessId, ProtocolViolationError
-from causalcast.protocols.dissemination.archiving_ledger import MANY_ORIGINS, ArchivingLedger
+from causalcast.protocols.dissemination.archiving_ledger import LISTED_ORIGINS, ArchivingLedger
 from causalcast.protocols.dissemination.ledger import Ledger
 from causalcast.protocols.dissemination.retention import DEFAULT_RETENTION, Retention
 from causalcast.protocols.dissemination.search import SEARCH_TIMER, Found, Help, Search, Seek
@@ -719,7 +719,7 @@ class SafeLinks(Dissemination):
         lost = {origin: end for origin, end in sorted(ends.items()) if end > self._ledger.count(origin)}
         # Without `lost` a merge changes nothing, and only frees what was sent ahead.
         changed = b"" if self._rows is None else self._rows.merge(sender, rows)
-        if self._rows is not None and len(lost) > MANY_ORIGINS:
+        if self._rows is not None and len(lost) > LISTED_ORIGINS:
             changed = None
         if lost:
             self._lapse(lost)

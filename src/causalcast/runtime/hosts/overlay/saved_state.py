@@ -8,7 +8,7 @@ The storage is a `JournalFile`, with its version, checksums and lock. The bucket
 file too, and its snapshot has the counts of the active origins, which take precedence. A save is one transaction in a
 thread, and costs O(changed rows + changed buckets + active origins). The event loop only hands the changes over.
 
-In release 0.6 the snapshot is a map of all counts. A journal keeps that form up to `MANY_ORIGINS` past writers, so
+In release 0.6 the snapshot is a map of all counts. A journal keeps that form up to `LISTED_ORIGINS` past writers, so
 that its member can go back. Beyond, the snapshot is a `_CountsSnapshot`, which release 0.6 refuses.
 """
 
@@ -24,7 +24,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 import msgspec
 
 from causalcast.model import Delivered
-from causalcast.protocols.dissemination.archiving_ledger import MANY_ORIGINS
+from causalcast.protocols.dissemination.archiving_ledger import LISTED_ORIGINS
 from causalcast.runtime.journal.database import JournalError, JournalFile, decoded_keys, explain
 from causalcast.runtime.journal.disk import DiskWorker, call_from_thread, finished
 from causalcast.runtime.journal.threads import in_thread
@@ -89,7 +89,7 @@ def _read(
                     rows.archive.merge_bucket(int(key.removeprefix(_BUCKET_KEY)), group.pop(key))
                 rows.table.load(group.items())
             digests = rows.archive.digests()
-            if len(counts) > MANY_ORIGINS:
+            if len(counts) > LISTED_ORIGINS:
                 rows.archive.assign(counts.items())
                 counts = {}
             # A bucket may count messages that still waited for `apply`.
@@ -217,7 +217,7 @@ class SavedState:
         for event in reversed(self._host.queue):
             if type(event) is Delivered:
                 counts[event.message.tag.origin] = event.message.tag.counter - 1
-        if not self._digests and len(self._archive) <= MANY_ORIGINS:
+        if not self._digests and len(self._archive) <= LISTED_ORIGINS:
             return _Save(changes, dict(self._archive.items()) | counts)
         for number, data in self._archive.buckets_unlike(self._digests):
             changes[f"{_BUCKET_KEY}{number}"] = data
