@@ -11,7 +11,7 @@ from statistics import mean
 
 from tests.selection import lists
 
-QUICK_SHARE = 0.02
+QUICK_SHARE = 0.012
 """The share of the measured run's cost that the quick tests may have. A faster machine thus selects no more of them."""
 WAITING_WEIGHT = 0.2
 """What a second of waiting costs, in CPU seconds. Other workers use the cores meanwhile."""
