@@ -112,7 +112,8 @@ def test_logs_that_end_early_and_clocks_that_differ_are_named(tmp_path):
     report = measured(tmp_path)
     assert set(report["missing"]) == {"Redundancy", "Metadata", "Wait for causes"}
     assert "fewer copies than deliveries" in report["missing"]["Redundancy"]
-    cut_short, clocks = report["notes"]
+    cut_short, clocks, killed = report["notes"]
+    assert "--crashed" in killed
     assert "have no broadcast row" in cut_short
     assert "clocks differ" in clocks
 
