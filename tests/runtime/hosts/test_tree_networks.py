@@ -50,6 +50,26 @@ def test_a_gateway_is_replaced_before_its_sensor_has_met_the_hub(stack, tmp_path
     play(scene, stack, tmp_path)
 
 
+@pytest.mark.sampled(4)
+@pytest.mark.parametrize("later_s", [0, 0.5, 1, 1.5, 2, 2.5])
+@pytest.mark.parametrize("stack", STACKS)
+def test_a_sensor_is_replaced_at_any_moment_of_its_new_gateways_join(stack, later_s, tmp_path):
+    async def scene(plant):
+        await plant.start(*LINE)
+        await plant.lose("r.h.g.s")
+        await plant.lose("r.h.g")
+        await asyncio.sleep(15)
+        # The gateway is accepted long before it learns of the former sensor.
+        plant.network.latency_s[host("r.h"), host("r.h.g")] = 0.7
+        gateway = asyncio.create_task(plant.start("r.h.g"))
+        await asyncio.sleep(later_s)
+        await plant.start("r.h.g.s")
+        await gateway
+        await plant.assert_whole()
+
+    play(scene, stack, tmp_path)
+
+
 @pytest.mark.parametrize(("one", "relay", "other"), [LINE[1:], ("r.h", "r", "r.i")])
 def test_a_detour_that_is_closed_later_is_reported_and_works_again_once_it_opens(one, relay, other, tmp_path):
     async def scene(plant):

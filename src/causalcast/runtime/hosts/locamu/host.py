@@ -201,6 +201,9 @@ class TreeHost(DurableHost):
 
         These are the holder of its position, and the nodes behind it that it could not serve in order.
         """
+        if self._tree.view.contact:
+            # Only its own `Welcome` tells this node who holds the positions below it.
+            raise LinkError(self.name + NOT_IN_YET, EARLY)
         joiner = hello.sender
         near = self._tree.view.near
         name = member_name(joiner)
