@@ -78,6 +78,13 @@ def on_way(start: Path, node: Path, end: Path) -> bool:
 
 
 @lru_cache(CACHED_PAIRS)
+def between(start: Path, end: Path) -> frozenset[Path]:
+    """The nodes on the way from `start` to `end`, without these two."""
+    ancestors = {*lineage(start), *lineage(end)} - {start, end}
+    return frozenset(node for node in ancestors if on_way(start, node, end))
+
+
+@lru_cache(CACHED_PAIRS)
 def hops_to_scope(path: Path, topic: str) -> int:
     """The hops from a node to the scope of a topic: the subtree at `PATH` for `NAME@PATH`, else the whole tree."""
     _, at, top = topic.rpartition("@")

@@ -161,7 +161,7 @@ class Relays:
         others = protocol.listened()
         self._tell_askers(others)
         for route in self._routes.values():
-            if self._unasked(route):
+            if not route.may_ask.is_set() and self._unasked(route):
                 route.may_ask.set()
         if len(others) <= 1:
             return
@@ -255,8 +255,11 @@ class Relays:
             is_unwanted = origin in mesh.barred or bool(mesh.refusal(origin))
             return is_unwanted or not (self._host.is_member and self._host.protocol.listens_to(origin))
 
-        route.was_down |= mesh.health(origin).is_silent
-        await poll_until(lambda: is_over() or not mesh.health(origin).is_silent, every_s=SLOW_POLL_S)
+        def is_heard() -> bool:
+            return mesh.is_connected(origin) and not mesh.health(origin).is_silent
+
+        route.was_down |= not is_heard()
+        await poll_until(lambda: is_over() or is_heard(), every_s=SLOW_POLL_S)
         if is_over():
             return False
         before = mesh.health(origin)
