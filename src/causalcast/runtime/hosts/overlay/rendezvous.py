@@ -1,0 +1,59 @@
+"""Where the neighbours of a lost seed meet, so that the group stays in one piece. It has no input or output.
+
+Joiners spread over the seeds. Until the protocol has mixed their views, those of one seed may know only each other, and
+be linked to the rest only through that seed. Each part that the loss of seeds leaves behind contains a former neighbour
+of a seed. So the parts merge if all those neighbours link to the same member, their *rendezvous*.
+
+The rendezvous is the remaining seed with the smallest name. For the case that none remains, a joiner calls all seeds
+before it enters, and each seed names its earliest callers of the last `MIXING_S`. The first of them that answers is the
+rendezvous. Members that have joined together get the same names, and earlier members have had time to mix.
+
+For example, m1 and m3 join through seed a, and m2 and m4 through seed b. Both seeds name m1 first to all four. When the
+seeds crash, m2 and m4 link to m1.
+"""
+
+from __future__ import annotations
+
+import time
+from itertools import islice
+from typing import TYPE_CHECKING, Final
+
+from causalcast.runtime.limits import BOOK_ENTRIES, SEEK_ADDRESSES
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from causalcast.model import ProcessId
+
+MIXING_S: Final = 60.0
+"""After so long, six rounds of its protocol, a joiner's links no longer depend on its contact."""
+
+
+class Rendezvous:
+    """The recent callers of this member, if it is a seed, and those that the seeds have named to it."""
+
+    def __init__(self) -> None:
+        self.candidates: dict[ProcessId, Sequence[ProcessId]] = {}
+        """For each of the last `SEEK_ADDRESSES` seeds that have answered, the members that it has named, in order."""
+        self._callers: dict[ProcessId, float] = {}
+        """At most `BOOK_ENTRIES` callers of the last `MIXING_S` with the time of their first call, in that order."""
+
+    def answer(self, caller: ProcessId) -> list[ProcessId]:
+        """Note a call to this member as a seed, and return the members to name to the caller."""
+        now = time.monotonic()
+        callers = self._callers
+        while callers and (len(callers) >= BOOK_ENTRIES or now - next(iter(callers.values())) > MIXING_S):
+            del callers[next(iter(callers))]
+        callers.setdefault(caller, now)
+        return list(islice(callers, SEEK_ADDRESSES))
+
+    def left(self, name: ProcessId) -> None:
+        """Stop naming a member that has said goodbye."""
+        self._callers.pop(name, None)
+
+    def learn(self, seed: ProcessId, names: Sequence[ProcessId]) -> None:
+        """Keep the members that `seed` has named, in place of its earlier answer."""
+        self.candidates.pop(seed, None)
+        self.candidates[seed] = names[:SEEK_ADDRESSES]
+        if len(self.candidates) > SEEK_ADDRESSES:
+            del self.candidates[next(iter(self.candidates))]
