@@ -191,6 +191,56 @@ def test_spare_names_that_link_two_groups_pass_nothing_between_them(play, spare)
     play(scene, "ab", spare=spare)
 
 
+@pytest.mark.parametrize("is_stopped", [False, True])
+@pytest.mark.parametrize(("use", "leftover"), [("start", "a"), ("start", "x"), ("evict", "a")])
+def test_a_leftover_evicts_nobody_who_has_founded_a_name_that_its_group_has_used(play, use, leftover, is_stopped):
+    async def scene(cube):
+        await cube.kill("b", wipe=True)
+        await cube.start("b")
+        for name in "wxy":
+            if use == "start":
+                await cube.start(name)
+            else:
+                cube["a"].evict(name)
+        await asyncio.sleep(1)
+        if is_stopped:
+            await cube.kill(leftover, wipe=False)
+        for name in sorted(cube.keys() - {leftover}):
+            await cube.kill(name, wipe=True)
+        new = "wxyz".replace(leftover, "")
+        # Of the new group it reaches only z, which it has never known.
+        for name in new[:-1]:
+            cube.network.cut(leftover, name)
+            cube.network.cut(name, leftover)
+        cube.network.divide({leftover: 1})
+        await cube.start_together(new)
+        await asyncio.sleep(5)
+        cube.network.divide({})
+        if is_stopped:
+            await cube.start(leftover)
+        await asyncio.sleep(30)
+        assert [name for name, group in cube.items() if group.evicted] == [leftover]
+        await cube.publish("w", [1])
+        assert got(cube.events["y"]) == got(cube.events["z"]) == [1]
+
+    play(scene, "ab", spare="wxyz")
+
+
+def test_a_founder_that_starts_together_with_replacements_stays(play):
+    async def scene(cube):
+        for name in "bc":
+            await cube.kill(name, wipe=True)
+        await asyncio.sleep(10)
+        for name in "ad":
+            cube.network.latency_s[name, "z"] = 0.3
+        await cube.start_together("zbc")
+        await asyncio.sleep(30)
+        assert cube["z"].identity == "z"
+        await cube.agree_on_members()
+
+    play(scene, "abcd", spare="z")
+
+
 def test_groups_that_have_no_name_in_common_merge(play):
     async def scene(cube):
         cube.network.divide({"y": 1, "z": 1})

@@ -7,7 +7,8 @@ groups that must not exchange any. A *side* is a set of running processes that h
 **The rule.**
 
 1. Each process keeps a table of `Founders`, whose entries never change. It tells a peer each entry before any later
-   frame, and reads a peer's frames only after it has adopted that peer's entries.
+   frame, and reads a peer's frames only after it has adopted that peer's entries. Every name that its group has used
+   gets an entry: a name that has a successor or has ended, and whose founder stays unknown, is *closed*.
 2. Two processes are in *dispute* if their tables contradict each other, or if each takes the other for ended. They are
    too if one takes the other for ended, although their groups have no founder in common. They get no link.
 3. Without a dispute, the later epoch has a name, and an incarnation that has ended is out. All others get a link, so
@@ -23,6 +24,12 @@ need no entry, since their identities differ. None of this depends on time or on
 reach. So it gives way only to a side that is at least as large. Dead members count for nothing, whatever an old journal
 says of them. A member that is cut off from its own side throughout a census counts as a side of its own.
 
+**No news of another group ends a founder.** Say that the old group has given the spare name c to a successor, and the
+new group has a founder c. Any member that heard of the successor would take the founder for ended. But the old group
+has closed c, and by rule 1 that entry travels ahead of the news, so the groups are in dispute wherever they touch.
+A running process closes a name only after a whole period, since news of a successor can overtake its founder's entry.
+Within that period the successor counts as a replacement that has just started, and rule 3 gives it the name.
+
 **Disputes end.** Each greeting makes the one behind take a census or give way. A process that starts again has an empty
 table, and enters no side during a census, so it does not prolong the life of the side that it has just left.
 
@@ -37,6 +44,8 @@ from enum import Enum, auto
 from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
+    from collections.abc import Iterable
+
     from causalcast.model import ProcessId
     from causalcast.protocols.pubsub.founders import Founders
 
@@ -93,6 +102,8 @@ class Admission:
     """During a census, the peer that was last found to be ahead."""
     census_round: int = 0
     """The round of the census, from 1, or 0 if there is none."""
+    unexplained: frozenset[int] | None = None
+    """The slots that were used and had no entry when the last period ended, or `None` before the first."""
 
     def adopt(self, founders: Founders) -> bool:
         """Add a peer's `founders` to the table. Returns false, and adds nothing, if they contradict it."""
@@ -101,6 +112,18 @@ class Admission:
         if (completed := self.founders.completed_by(founders)) != self.founders:
             self.founders = completed
         return True
+
+    def close_names(self, used: Iterable[int]) -> None:
+        """Close the names whose founders stay unknown. `used` are the slots that have a successor, or have ended.
+
+        The host calls this before its first greeting, and at the end of each period. The first call closes at once,
+        because a journal may be of any age. A process with an empty table has met no group yet, and closes nothing.
+        """
+        unexplained = frozenset(slot for slot in used if not self.founders.at(slot))
+        due = unexplained if self.unexplained is None else unexplained & self.unexplained
+        self.unexplained = unexplained if self.founders.known else frozenset()
+        if due and self.founders.known:
+            self.adopt(self.founders.with_closed(due))
 
     def judge(self, own: Greeting, theirs: Greeting, *, has_ended: bool) -> Ruling:
         """Rule on `theirs`, given the greeting that this process would send to that peer now.

@@ -4,6 +4,9 @@ A founder's identity is its bare name. If b and c lose their state while they ar
 group, and number their publications from 1 again. A later process can reach both groups without meeting b or c, and
 would pass the publications of one for those of the other. So each member remembers the founders of its group, also
 those that have successors. `admission` has the rule that uses these tables.
+
+A group can also use a name that never had a founder: a spare name starts with a suffix, or is evicted. Such a name is
+*closed*. Its entry is a fixed value, which contradicts any founder's as another fingerprint would.
 """
 
 from __future__ import annotations
@@ -13,7 +16,7 @@ from functools import cached_property
 from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Sequence
+    from collections.abc import Collection, Iterable, Sequence
 
 _TABLE_BYTES: Final = 2048
 """Half of a hello. Beyond 512 names the fingerprints get shorter, and only the first 2,048 names have one."""
@@ -22,6 +25,11 @@ _FINGERPRINT_BYTES: Final = 4
 
 def _width(names: int) -> int:
     return max(1, min(_FINGERPRINT_BYTES, _TABLE_BYTES // names))
+
+
+def _largest(names: int) -> int:
+    """Return the largest fingerprint, which is also the entry of a closed name."""
+    return (1 << 8 * _width(names)) - 1
 
 
 @dataclass(frozen=True)
@@ -33,7 +41,7 @@ class Founders:
     @classmethod
     def of(cls, incarnations: Sequence[int]) -> Founders:
         """Return the table of `incarnations`, which are given by slot, with 0 for an unknown one."""
-        largest = (1 << 8 * _width(len(incarnations))) - 1
+        largest = _largest(len(incarnations))
         return cls(tuple(each % largest + 1 if each else 0 for each in incarnations[:_TABLE_BYTES]))
 
     @classmethod
@@ -56,7 +64,7 @@ class Founders:
 
     @property
     def known(self) -> int:
-        """How many founders the table has."""
+        """How many entries the table has."""
         return len(self.fingerprints) - self.fingerprints.count(0)
 
     def at(self, slot: int) -> int:
@@ -84,6 +92,12 @@ class Founders:
             return self
         return Founders(tuple(own or its for own, its in zip(self.fingerprints, other.fingerprints, strict=True)))
 
+    def with_closed(self, slots: Collection[int]) -> Founders:
+        """Return this table, with those of `slots` closed that have no entry."""
+        closed = _largest(len(self.fingerprints))
+        entries = tuple(closed if slot in slots else 0 for slot in range(len(self.fingerprints)))
+        return self.completed_by(Founders(entries))
+
     def disputed_slot(self, other: Founders) -> int | None:
         """Return a slot for which the two tables have different founders, or `None`."""
         pairs = enumerate(zip(self.fingerprints, other.fingerprints, strict=True))
@@ -92,7 +106,8 @@ class Founders:
     def is_foreign_to(self, other: Founders) -> bool:
         """Return whether both tables have founders, but none in common."""
         pairs = zip(self.fingerprints, other.fingerprints, strict=True)
-        return bool(self.known and other.known) and not any(own and own == its for own, its in pairs)
+        closed = _largest(len(self.fingerprints))
+        return bool(self.known and other.known) and not any(0 < own == its < closed for own, its in pairs)
 
     @property
     def rank(self) -> tuple[int, tuple[int, ...]]:
