@@ -5,8 +5,9 @@ import string
 
 import pytest
 
+from causalcast import Gap
 from causalcast.protocols.pubsub import expiry
-from causalcast.protocols.pubsub.messages import Notice, Since
+from causalcast.protocols.pubsub.messages import Missed, Notice, Since
 from causalcast.runtime.hosts.vcube.host import PubSubHost
 from tests.runtime.contract.scene import got, named, until
 from tests.runtime.cubes import play_in
@@ -87,6 +88,54 @@ def test_a_founder_that_starts_late_gets_a_broadcast_whose_forwarder_has_died(tm
         await until(lambda: got(cube.events["d"]) == [1])
 
     play_in(tmp_path, scene, "abc", spare="d")
+
+
+@pytest.mark.parametrize("names", ["ab", "abcde"])
+@pytest.mark.parametrize("expired", [0, 3])
+@pytest.mark.parametrize("later", [0, 40])
+def test_a_first_start_behind_a_partition_misses_only_what_has_expired(
+    tmp_path, monkeypatch, limits, names, expired, later
+):
+    limits(RETAINED=4, PENDING_MESSAGES=8)
+    monkeypatch.setattr(expiry, "AGE_PERIODS", 12)
+
+    async def scene(cube):
+        cube.network.divide({"z": 1})
+        await cube.start("z")
+        await cube.publish("a", range(expired))
+        await asyncio.sleep(70 if expired else 0)
+        for number in range(expired, 30):
+            await cube.publish("ab"[number % 2], [number])
+        await cube.kill("a", wipe=False)  # This also ends the partition.
+        calls = record_calls(monkeypatch, PubSubHost, "send")
+        await cube.start("a")
+        await cube.publish("b", range(30, 30 + later))
+        await until(lambda: 29 + later in got(cube.events["z"]), 60)
+        assert got(cube.events["z"]) == list(range(expired, 30 + later))
+        assert named(cube.events["z"], "missed") == ([Gap("a", 1, expired, "t")] if expired else [])
+        copies = [int(each.publication.payload) for _, _, each in calls if type(each) is Missed]
+        assert sorted(number for number in copies if number < 30) == list(range(expired, 30))
+
+    play_in(tmp_path, scene, names, spare="z")
+
+
+@pytest.mark.parametrize("names", ["ab", "abcde"])
+def test_broadcasts_for_spare_names_are_bounded_and_hold_nobody_up(tmp_path, limits, names):
+    limits(RESEND_FRAMES=20, RETAINED=4)
+
+    async def scene(cube):
+        for number in range(60):
+            async with asyncio.timeout(0.1):
+                await cube["a"].broadcast(b"%d" % number)
+                await asyncio.sleep(0.05)
+        await asyncio.sleep(5)
+        assert got(cube.events["b"]) == list(range(60))
+        assert not any(group.status().resend_bytes for group in cube.values())
+        await cube.start("z")
+        await until(lambda: got(cube.events["z"]) == [56, 57, 58, 59])
+        assert named(cube.events["z"], "missed") == [Gap("a", 1, 56, "")]
+
+    play_in(tmp_path, scene, names, spare="yz")
 
 
 def test_spare_names_are_dialled_in_turn_and_a_far_one_is_found_at_once(tmp_path, monkeypatch):
