@@ -33,10 +33,7 @@ LONGEST_DAY_S: Final = 6 * 3600
 CPU_S: Final = 1800
 """A day that takes more of the processor's time has failed."""
 
-KNOWN_FAULTS: Final[dict[tuple[str, str], str]] = {
-    # After hundreds of replacements, Spray has about 1.7 times the links of a new group, and as much more traffic.
-    ("pc", "a-year-of-members"): "growth",
-}
+KNOWN_FAULTS: Final[dict[tuple[str, str], str]] = {}
 """By stack and day, the kind of failure that it shows until the product is fixed. A mark that does not hold fails."""
 
 

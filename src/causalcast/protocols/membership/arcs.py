@@ -307,7 +307,7 @@ class Arcs(Overlay):
             return
         if joiner in self._neighbours:
             self._gone(joiner)
-        arcs = list(self._arcs())
+        ends = self._ends_for(joiner)
         deputies = [peer for peer in self._neighbours if self._usable(peer)] if self.hands_on else []
         self._port.connect(joiner)
         self._port.send((joiner,), Answer(True, self._introductions(joiner)))
@@ -317,16 +317,20 @@ class Arcs(Overlay):
         if deputies:
             self._port.send((self._one_of(deputies),), Introduce(joiner, as_contact=True))
             return
-        for peer in arcs:
+        for peer in ends:
             self._port.send((peer,), Introduce(joiner))
-        if not arcs:
+        if not ends:
             self._take(joiner, ())
+
+    def _ends_for(self, joiner: ProcessId) -> list[ProcessId]:
+        """The peers that are to take an arc to `joiner`: the end of each arc."""
+        return [peer for peer in self._arcs() if peer != joiner]
 
     def _introduced(self, sender: ProcessId, message: Introduce) -> None:
         joiner = message.joiner
         if joiner == self.name:
             return
-        ends = [peer for peer in self._arcs() if peer != joiner] if message.as_contact else []
+        ends = self._ends_for(joiner) if message.as_contact else []
         for peer in ends:
             self._port.send((peer,), Introduce(joiner, contact=sender))
         if ends:

@@ -21,9 +21,17 @@ a contact has a random neighbour introduce the joiner to its own view. That is o
 the arcs of joiners all lead back to the seeds.
 
 Spray also assumes that whoever leaves has lived long enough to own a whole view. A short job brings a view's worth of
-arcs and takes one away, so each such job would make the overlay denser. With `seeds=True`, a lost arc is therefore
-replaced only in a view of fewer than `ENOUGH_ARCS`. Short jobs still fill smaller views up to that size, which gives
-a member about twice as many links as `ENOUGH_ARCS`.
+arcs and takes one away, so each such job would make the overlay denser, and all later joins would copy the larger
+views. With `seeds=True`, three rules keep the size of views from drifting with a group's age:
+
+* An arc that was taken for a joiner is not replaced, unless an exchange has moved it. For example, the view (b, c)
+  becomes (b, c, job), and (b, c) again when the job ends. The printed rule would mostly leave (b, c, b) or (b, c, c).
+* Any other lost arc is replaced if, and only if, the view has fewer than `ENOUGH_ARCS`.
+* A join copies neither doubled arcs nor those just taken for other joiners, which pile up at the seeds in a burst.
+  If fewer than `FEWEST_INTRODUCTIONS` arcs remain, other neighbours take their place.
+
+Views thus grow with ln(n) while members join one by one. A burst of joins, or the replacement of most members, leaves
+two to five arcs in each.
 
 On a congested link, an exchange can take longer than a round. With `seeds=True`, the next exchange waits for its end,
 or until the link counts as failed after `REPLY_NS`.
@@ -46,11 +54,14 @@ if TYPE_CHECKING:
 
 GIVERS_TIMER: Final = "spray.givers"
 
+FEWEST_INTRODUCTIONS: Final = ENOUGH_ARCS - 1
+"""With its own arc to its contact, a joiner then brings as many arcs as repairs keep in a view."""
+
 
 class Spray(Arcs):
     """One process's arcs, oldest first; the age of an arc is its position."""
 
-    __slots__ = ("_givers", "_view")
+    __slots__ = ("_givers", "_joiners", "_view")
 
     timers: ClassVar[tuple[str, ...]] = (*Arcs.timers, GIVERS_TIMER)
 
@@ -66,6 +77,8 @@ class Spray(Arcs):
         self._view: list[ProcessId] = []
         self._givers: dict[ProcessId, dict[ProcessId, None]] = {}
         """For each link that an exchange has begun within `linger_ns`, who has given its arcs to this process."""
+        self._joiners: dict[ProcessId, None] = {}
+        """With `seeds`, the peers in the view that were introduced, and to which no arc was given away since."""
 
     def link_down(self, peer: ProcessId) -> None:
         for giver in self._givers.get(peer, ()):
@@ -84,6 +97,20 @@ class Spray(Arcs):
         if self._givers.pop(peer, None):
             self._port.cancel_timer((GIVERS_TIMER, peer))
         super()._down(peer)
+
+    def _ends_for(self, joiner: ProcessId) -> list[ProcessId]:
+        ends = super()._ends_for(joiner)
+        if not self.hands_on:
+            return ends
+        ends = [peer for peer in dict.fromkeys(ends) if peer not in self._joiners]
+        others = [peer for peer in self._neighbours if peer != joiner and peer not in ends]
+        lacking = max(FEWEST_INTRODUCTIONS - len(ends), 0)
+        return ends + self._port.random.sample(others, min(lacking, len(others)))
+
+    def _introduced(self, sender: ProcessId, message: Introduce) -> None:
+        super()._introduced(sender, message)
+        if self.hands_on and message.joiner in self._view:
+            self._joiners[message.joiner] = None
 
     def _take_from(self, partner: ProcessId, name: ProcessId) -> None:
         # A safe link would prove nothing: a pong from behind NAT arrives although the dial has no answer.
@@ -104,17 +131,26 @@ class Spray(Arcs):
         if peer not in self._view:
             return False
         self._view.remove(peer)
+        self._joiners.pop(peer, None)
         return True
 
     def _failed(self, peer: ProcessId) -> None:
         lost = self._view.count(peer)
         self._view = [name for name in self._view if name != peer]
-        size = len(self._view) + lost
-        for _ in range(min(lost, ENOUGH_ARCS - len(self._view)) if self.hands_on else lost):
-            if self._view and self._port.random.random() >= 1 / size:
-                self._view.append(self._one_of(self._view))
+        if peer in self._joiners:
+            del self._joiners[peer]
+        elif self._view:
+            self._replace(lost)
         if not self._view and self._theirs:
             self._take(self._one_of(tuple(self._theirs)), ())
+
+    def _replace(self, lost: int) -> None:
+        """Make up for so many lost arcs by doubling others."""
+        size = len(self._view) + lost
+        for _ in range(lost):
+            is_replaced = len(self._view) < ENOUGH_ARCS if self.hands_on else self._port.random.random() >= 1 / size
+            if is_replaced:
+                self._view.append(self._one_of(self._view))
 
     def _partner(self) -> ProcessId | None:
         return next((peer for peer in self._view if self._usable(peer)), None)

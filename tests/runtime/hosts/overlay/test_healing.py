@@ -237,7 +237,7 @@ def test_a_member_that_was_away_brings_no_forgotten_message_back(stack, absence,
     play(story, stack)
 
 
-def test_fifty_short_jobs_at_most_double_the_links_of_an_overlay():
+def test_fifty_short_jobs_hardly_add_links_to_an_overlay():
     async def links(peers):
         await sleep(140)
         return sum(len(peer.group.connected()) for peer in peers) / len(peers)
@@ -251,8 +251,8 @@ def test_fifty_short_jobs_at_most_double_the_links_of_an_overlay():
             await sleep(1)
         return await links(peers) / fresh
 
-    # A single run gives 1.5 to 2.1, and a seed takes another course on each version of asyncio.
-    assert mean(play(story, "pc", seed) for seed in (1, 2, 3)) <= 2
+    # A seed takes another course on each version of asyncio.
+    assert mean(play(story, "pc", seed) for seed in (1, 2, 3)) <= 1.3
 
 
 @both
