@@ -8,6 +8,7 @@ import asyncio
 import sys
 
 import causalcast
+from harness.past_writers import plant_past_writers
 
 
 async def main(name, stack, listen, join, journal):
@@ -27,8 +28,7 @@ async def main(name, stack, listen, join, journal):
                 case ["write"]:
                     await group.broadcast(b"")
                 case ["plant", count]:
-                    ledger = group._running.process.dissemination._ledger  # noqa: SLF001 - real starts would take long
-                    ledger.take_over((), [(f"pod+{number:08x}", 7) for number in range(int(count))])
+                    plant_past_writers(group, int(count))
                 case ["await", count]:
                     while writes() < int(count):
                         await asyncio.sleep(0.05)

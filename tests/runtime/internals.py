@@ -300,8 +300,3 @@ def pubsub_topics(group):
 
 PREPARE_LEAVE = "causalcast.Group._prepare_leave"
 """The wait, before a leave begins, until some member would hear of it."""
-
-
-def plant_past_writers(group, counts):
-    """Give a member of an overlay with a state the counts of writers that have long gone."""
-    group._running.process.dissemination._ledger.take_over((), counts)

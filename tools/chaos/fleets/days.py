@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import math
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from causalcast.runtime.limits import GRACE_S
 from chaos.fleets.meter import counting_lines, measuring
 from chaos.fleets.world import HUB, ROOM_SIZE, ROOT, SEEDS
 from chaos.groups.members import links_between
 from chaos.groups.plan import OVERLAYS, SYSTEMS, parent
+from harness.past_writers import plant_past_writers
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Iterator
@@ -255,18 +256,11 @@ async def a_year_of_members(fleet: Fleet) -> None:
         fleet.send(daily)
         await fleet.stop([daily])
     planted = min(DAYS_OF_A_YEAR * len(fleet.names), MOST_PAST_WRITERS) if fleet.system in OVERLAYS else 0
-    if planted:
-        _plant_past_writers(fleet, planted)
+    for member in fleet.world.members.values():
+        if planted and (active := member.active) is not None:
+            plant_past_writers(active[1], planted)
     fleet.world.oracle.counts["past members"] = DAYS_OF_A_YEAR + planted
     await _measure_costs(fleet, fleet.names[SEEDS:])
-
-
-def _plant_past_writers(fleet: Fleet, count: int) -> None:
-    past = [(f"checkout-7d9c6b5f48-{number:05x}+{number * 40_503:08x}", 2_880) for number in range(count)]
-    for member in fleet.world.members.values():
-        if (active := member.active) is not None:
-            group: Any = active[1]
-            group._running.process.dissemination._ledger.take_over((), past)
 
 
 # ---------------------------------------------------------------------- costs

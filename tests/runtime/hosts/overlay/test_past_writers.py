@@ -7,17 +7,13 @@ import pytest
 
 from causalcast import JournalError
 from causalcast.runtime.journal.database import JournalFile, owner_of
+from harness.past_writers import MESSAGES, plant_past_writers
 from tests.runtime.hosts.overlay.counters import counting, each_stack, lose_power, start, total
 from tests.runtime.hosts.overlay.fleet import play
-from tests.runtime.internals import plant_past_writers
 
 WRITERS = 10_000
 COPY_BYTES = 39 * WRITERS
 SMALL_FRAMES = {"frame_limit": 65_536, "compression": "never"}
-
-
-def past_writers(count, service="checkout"):
-    return [(f"{service}-7d9c6b5f48-{number:05x}+{number:08x}", 2_880) for number in range(count)]
 
 
 def dormant(peer):
@@ -28,7 +24,7 @@ def dormant(peer):
 def test_a_joiner_gets_the_counts_once_and_a_new_link_not_at_all(stack):
     async def story(fleet):
         peers = [await fleet.start("seed", with_options=counting, **SMALL_FRAMES)]
-        plant_past_writers(peers[0].group, past_writers(WRITERS))
+        plant_past_writers(peers[0].group, WRITERS)
         for name in "ab":
             peers[-1].send(b"k ")
             await sleep(200)  # so that each member archives a writer at another time
@@ -54,7 +50,7 @@ def test_sides_whose_past_writers_differ_merge_while_writes_go_on(stack, writers
         await sleep(5)
         for side, count, service in zip((peers[:2], peers[2:]), writers, ("near", "far"), strict=True):
             for peer in side:
-                plant_past_writers(peer.group, past_writers(count, service))
+                plant_past_writers(peer.group, count, service)
                 if count:
                     peer.group.state[service] = b"%d " % count
         fleet.apart()
@@ -63,7 +59,7 @@ def test_sides_whose_past_writers_differ_merge_while_writes_go_on(stack, writers
             await sleep(0.2)
         await sleep(5)
         assert [total(peer) for peer in peers] == [200 + sum(writers)] * 4
-        assert [sum(gap.last == 2_880 for gap in peer.gaps) for peer in peers[1:3]] == [*reversed(writers)]
+        assert [sum(gap.last == MESSAGES for gap in peer.gaps) for peer in peers[1:3]] == [*reversed(writers)]
 
     play(story, stack)
 
@@ -72,7 +68,7 @@ def test_the_counts_of_recent_writers_may_exceed_a_frame():
     async def story(fleet):
         seed, a = await fleet.begin("a", with_options=counting, **SMALL_FRAMES)
         fleet.apart("a")
-        plant_past_writers(a.group, past_writers(1000, "x" * 60))
+        plant_past_writers(a.group, 1000, "x" * 60)
         fleet.apart()
         await sleep(20)
         assert seed.group.status().tables["origins"] == 1000
@@ -95,7 +91,7 @@ def test_a_save_and_a_restart_cost_what_has_changed(disks, monkeypatch):
 
     async def story(fleet):
         seed = await fleet.start("seed", with_options=counting, **SMALL_FRAMES)
-        plant_past_writers(seed.group, past_writers(WRITERS))
+        plant_past_writers(seed.group, WRITERS)
         for _ in range(3):
             a = await start(fleet, disks, "a", **SMALL_FRAMES)
             a.send(b"k ")
