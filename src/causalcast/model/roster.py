@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, ClassVar
 
 from causalcast.model.errors import InvalidNameError, NotAMemberError
 
@@ -31,6 +31,9 @@ class Roster:
     """
 
     __slots__ = ("_slots", "group", "names", "topic")
+
+    is_view: ClassVar[bool] = False
+    """Whether this is one of the changing `View`s of a group."""
 
     def __init__(self, names: Iterable[ProcessId], topic: str = "", group: str = "") -> None:
         self.group = group
@@ -71,11 +74,15 @@ class Roster:
 
     def shares_order_with(self, other: Roster) -> bool:
         """Whether tags made in this roster compare with tags made in `other`."""
-        return type(self) is type(other) and self.group == other.group and self == other
+        return not other.is_view and self.group == other.group and self == other
 
     def has_forgotten(self, name: ProcessId, known_in: Roster | None = None) -> bool:
         """Whether `name`, which this roster lacks, is a former member; `known_in` is a roster that has it."""
         return False
+
+    def unique_name(self, origin: ProcessId) -> str:
+        """Return the name in the ids of the messages of `origin` whose tags have this roster."""
+        return origin
 
     def __contains__(self, name: object) -> bool:
         return name in self._slots
@@ -95,3 +102,22 @@ class Roster:
 
     def __repr__(self) -> str:
         return f"Roster({', '.join(self.names)})"
+
+
+class RunRoster(Roster):
+    """The empty roster in the tags of one sender of an overlay, which also says which start of that sender made them.
+
+    Two starts of a member of an overlay can have the same identity. The roster equals any other empty one, so the run
+    changes a message's id, but not how its tag compares, prints or is encoded.
+    """
+
+    __slots__ = ("run",)
+
+    def __init__(self, group: str, run: int) -> None:
+        """`run` is the random number that the sender drew at its start."""
+        super().__init__((), group=group)
+        self.run = run
+
+    def unique_name(self, origin: ProcessId) -> str:
+        """Return `origin` with the run as its suffix, such as `paris+1f0c9a3e`."""
+        return f"{origin}+{self.run:08x}"

@@ -35,6 +35,8 @@ class View(Roster):
 
     __slots__ = ("_next", "born", "column_names", "columns", "epoch", "version")
 
+    is_view = True
+
     def __init__(
         self,
         names: Iterable[ProcessId],

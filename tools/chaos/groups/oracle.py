@@ -18,15 +18,16 @@ from collections import Counter, defaultdict, deque
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from causalcast import Delivered, Lost, MembershipChanged, Subscribed, Unsubscribed, member_name
+from causalcast import Delivered, Lost, MembershipChanged, Message, Subscribed, Unsubscribed, member_name
 from causalcast.protocols import stack
 from chaos.groups.gaps import GapReasons
+from chaos.groups.plan import OVERLAYS
 from chaos.groups.tags import judge_tag
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
-    from causalcast import Event, Gap, Message, Tag
+    from causalcast import Event, Gap, Tag
     from chaos.groups.plan import Plan
 
 SERIAL_BYTES: Final = 4
@@ -50,6 +51,8 @@ class Sent(NamedTuple):
     at: float
     all_causes: int
     """Its causes in all topics."""
+    id: str
+    """Its `Message.id` at the sender."""
 
 
 class Committed(NamedTuple):
@@ -136,6 +139,9 @@ class Oracle:
         self._runs = Counter[str]()
         """How many lives have had each identity."""
         self._of_topic: defaultdict[str, int] = defaultdict(int)
+        self._with_id: defaultdict[str, int] = defaultdict(int)
+        """For each `Message.id`, the messages that have it."""
+        self._never_repeats_ids = plan.system in OVERLAYS
 
     def note(self, text: str) -> None:
         """Add a line to the timeline."""
@@ -213,9 +219,12 @@ class Oracle:
         bit = 1 << number
         unseen = self.lacks(life, topic)
         past = life.past
+        key = Message(payload, tag, topic).id
         self.messages.append(
-            Sent(topic, past[topic], tag.origin, tag.counter, unseen, len(payload), self._now(), past[ALL_TOPICS])
+            Sent(topic, past[topic], tag.origin, tag.counter, unseen, len(payload), self._now(), past[ALL_TOPICS], key)
         )
+        self._with_id[key] |= bit
+        self._judge_id(life, number, key)
         if self._has_exact_tags:
             self.number_of_dot[tag.origin, tag.counter] = number
             judge_tag(self, life, number, tag)
@@ -267,6 +276,7 @@ class Oracle:
             self.fail("changed", f"{what} as {message.tag} in {message.topic!r}, with {len(message.payload)} bytes")
         if message.tag.origin != sent.origin and self._runs[sent.origin] < 2:
             self.fail("changed", f"{what} as {message.tag}, although only one run has had that name")
+        self._judge_id(life, number, message.id)
         if (life.has & ~life.doubtful | life.own) & bit:
             self.fail("twice", f"{what} a second time")
         elif life.past[sent.topic] & bit:
@@ -285,6 +295,21 @@ class Oracle:
         life.past[sent.topic] |= sent.causes | bit
         life.past[ALL_TOPICS] |= sent.all_causes | bit
         self.counts["deliveries"] += 1
+
+    def _judge_id(self, life: Life, number: int, shown: str) -> None:
+        """Check that a message which `life` has sent or got has the id that its sender saw, and that no other has it.
+
+        Outside the overlays, an id comes again in a group that is founded anew, and after a loss of power has undone
+        its message. No life has both messages then.
+        """
+        bit = 1 << number
+        if shown != (original := self.messages[number].id):
+            self.fail("id", f"{self.describe(bit)} has the id {shown} at {life.identity}, and {original} at its sender")
+        others = self._with_id[shown] & ~bit
+        if not self._never_repeats_ids:
+            others &= life.has & ~life.doubtful
+        if others:
+            self.fail("id", f"at {life.identity}, {self.describe(bit)} has the id {shown} of {self.describe(others)}")
 
     def _lacks_beside(self, life: Life, topic: str) -> int:
         """Return what `life` lacks of the topics that it reads in one stream with `topic`."""

@@ -110,7 +110,8 @@ def _line_about(event: str, tag: Tag | Dot, topic: str, **more: object) -> bytes
     fields: dict[str, object] = {"event": event, "origin": tag.origin, "counter": tag.counter}
     if topic:
         fields["topic"] = topic
-    return msgspec.json.encode({**fields, **more, "id": message_id(tag.origin, tag.counter, topic)})
+    sender = tag.origin if isinstance(tag, tuple) else tag.roster.unique_name(tag.origin)
+    return msgspec.json.encode({**fields, **more, "id": message_id(sender, tag.counter, topic)})
 
 
 def _message_line(event: str, tag: Tag, payload: bytes, topic: str = "") -> bytes:

@@ -18,6 +18,8 @@ from causalcast.protocols.ordering import Ordering
 from causalcast.protocols.port import BroadcastMessage, CarriedMessage
 
 if TYPE_CHECKING:
+    from collections.abc import Mapping
+
     from causalcast.model import Event, ProcessId
     from causalcast.protocols.layers import Dissemination
     from causalcast.protocols.membership.overlay import Overlay
@@ -37,7 +39,7 @@ class PathMessage(BroadcastMessage, frozen=True, array_like=True, gc=False, tag=
 class Path(Ordering):
     """Numbers what is broadcast, delivers what arrives."""
 
-    __slots__ = ("_dissemination", "_membership", "_port", "_roster", "_sent")
+    __slots__ = ("_dissemination", "_membership", "_port", "_roster", "_sent", "rosters")
 
     wire_types: ClassVar[tuple[type[BroadcastMessage], ...]] = (PathMessage,)
 
@@ -47,6 +49,8 @@ class Path(Ordering):
         self._dissemination = dissemination
         self._sent = 0
         self._roster = Roster((), group=membership.group)
+        self.rosters: Mapping[ProcessId, Roster] = {}
+        """By origin, the `RunRoster` for its tags. A host sets this if two processes can have the same name."""
 
     def start(self) -> None:
         """Nothing to do."""
@@ -57,13 +61,14 @@ class Path(Ordering):
         self._sent += 1
         message = PathMessage(self._port.name, self._sent, payload)
         self._dissemination.broadcast(message)
-        return Tag(message.origin, message.counter, (), (), self._roster)
+        return Tag(message.origin, message.counter, (), (), self.rosters.get(message.origin, self._roster))
 
     def receive(self, message: BroadcastMessage) -> None:
         """Deliver: what is new and in order is the dissemination's to know."""
         if not isinstance(message, PathMessage) or message.counter < 1:
             raise ProtocolViolationError(f"{message} is no message of this ordering")
-        self._port.deliver(Message(message.payload, Tag(message.origin, message.counter, (), (), self._roster)))
+        roster = self.rosters.get(message.origin, self._roster)
+        self._port.deliver(Message(message.payload, Tag(message.origin, message.counter, (), (), roster)))
 
     def take(self, event: Event) -> None:
         """Nothing depends on what was taken."""

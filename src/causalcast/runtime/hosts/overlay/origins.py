@@ -11,58 +11,110 @@ differ, the peer renames what comes on that session. A healthy group thus sends 
 For example, paris takes `seed` for run 1 and tokyo for run 2. Tokyo tells paris `(seed, 2)`. From then on, paris reads
 tokyo's `seed` as `seed+00000002`, and tokyo's `seed+00000001` as `seed`.
 
+A message's id always has the long form, `seed+00000001:7`, on which all members agree.
+
 Release 0.4 tells no runs. Its names are taken to mean the same as this member's.
 """
 
 from __future__ import annotations
 
+from collections import deque
 from typing import TYPE_CHECKING, Any, Final
 
 from msgspec.structs import replace
 
-from causalcast.runtime.limits import ORIGIN_RUNS
+from causalcast.model.roster import RunRoster
+from causalcast.runtime.limits import ORIGIN_RUNS, TOLD_NAMES
 from causalcast.runtime.transport.identity import member_name
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping
+    from collections.abc import Callable, Iterable, Mapping
 
     from causalcast.model import ProcessId
     from causalcast.protocols import WireMessage
 
 _RUN_BITS: Final = 32
+_FORGET_TRIES: Final = 4
+"""For each new name, at most so many old ones are considered for being forgotten."""
 _COUNTS: Final = ("counts", "dormant")
 """The fields of a protocol's messages that pair origins with numbers."""
 
 
+class SessionOrigins:
+    """What the two sides of one session have told each other of their runs."""
+
+    __slots__ = ("aliases", "heard", "told")
+
+    def __init__(self) -> None:
+        self.aliases: dict[ProcessId, ProcessId] = {}
+        """For each origin that the peer calls otherwise than this member does, this member's name for it."""
+        self.told: set[ProcessId] = set()
+        """At most `TOLD_NAMES` origins whose run the peer was told."""
+        self.heard: deque[ProcessId] = deque(maxlen=TOLD_NAMES)
+        """The latest names whose run the peer has told. They cover its `told`, which it will not tell again."""
+
+    def uses(self, name: ProcessId) -> bool:
+        """Return whether a side may mention `name` without telling its run first."""
+        return name in self.told or name in self.aliases or name in self.heard
+
+
 class OriginRuns:
-    """The run that each plain name stands for at one member. Beyond `ORIGIN_RUNS`, the oldest names are forgotten."""
+    """The run that each plain name stands for at one member.
 
-    def __init__(self, me: ProcessId, incarnation: int) -> None:
-        self._own = {me: incarnation >> 2 & (1 << _RUN_BITS) - 1} if me == member_name(me) else {}
-        self._runs: dict[ProcessId, int] = {}
+    Beyond `ORIGIN_RUNS`, the oldest names are forgotten, apart from those that are in use: their next message would
+    get another id here than elsewhere.
+    """
 
-    def to_tell(self, origins: Iterable[ProcessId], told: set[ProcessId]) -> dict[ProcessId, int]:
-        """Return the runs that a peer must know to read `origins`, and add these origins to `told`."""
+    def __init__(self, me: ProcessId, incarnation: int, group: str, is_used: Callable[[ProcessId], bool]) -> None:
+        """`is_used` says whether a session or the protocol still relies on the run of a name."""
+        self.rosters: dict[ProcessId, RunRoster] = {}
+        """For each plain name, the roster of its tags, which has its run."""
+        if me == member_name(me):
+            self.rosters[me] = RunRoster(group, incarnation >> 2 & (1 << _RUN_BITS) - 1)
+        self._group = group
+        self._is_used = is_used
+        self._others: deque[ProcessId] = deque()
+        """The names of other members in `rosters`, in the order in which they may be forgotten."""
+
+    def to_tell(self, origins: Iterable[ProcessId], session: SessionOrigins) -> dict[ProcessId, int]:
+        """Return the runs that the peer of `session` must know to read `origins`, and count these as told."""
         runs = {}
         for origin in origins:
             name = member_name(origin)
-            run = self._own.get(name, self._runs.get(name))
-            if run is not None:
-                runs[name] = run
+            roster = self.rosters.get(name)
+            if roster is not None:
+                runs[name] = roster.run
             # A plain name may get its run later, if it has first come through a member of release 0.4.
-            if run is not None or name != origin:
-                told.add(origin)
+            if roster is not None or name != origin:
+                session.told.add(origin)
+        if len(session.told) > TOLD_NAMES:
+            session.told.clear()
         return runs
 
-    def learn(self, runs: Mapping[ProcessId, int], aliases: dict[ProcessId, ProcessId]) -> None:
-        """Take note of a peer's `runs`, and update the `aliases` by which that peer's origins become this member's."""
+    def learn(self, runs: Mapping[ProcessId, int], session: SessionOrigins) -> None:
+        """Take note of a peer's `runs`, and update the aliases by which that peer's origins become this member's."""
         for name, theirs in runs.items():
-            mine = self._own[name] if name in self._own else self._runs.setdefault(name, theirs)
-            if mine != theirs:
-                aliases[name] = f"{name}+{theirs:08x}"
-                aliases[f"{name}+{mine:08x}"] = name
-        while len(self._runs) > ORIGIN_RUNS:
-            del self._runs[next(iter(self._runs))]
+            if name not in self.rosters:
+                self._make_room()
+                self.rosters[name] = RunRoster(self._group, theirs)
+                self._others.append(name)
+            session.heard.append(name)
+            mine = self.rosters[name]
+            if mine.run == theirs:
+                session.aliases.pop(name, None)
+            else:
+                session.aliases[name] = RunRoster(self._group, theirs).unique_name(name)
+                session.aliases[mine.unique_name(name)] = name
+
+    def _make_room(self) -> None:
+        for _ in range(_FORGET_TRIES):
+            if len(self._others) < ORIGIN_RUNS:
+                return
+            name = self._others.popleft()
+            if self._is_used(name):
+                self._others.append(name)
+            else:
+                del self.rosters[name]
 
 
 def origins_in(message: Any) -> Iterable[ProcessId]:
