@@ -5,6 +5,8 @@ import pickle
 import re
 from asyncio import sleep
 
+import pytest
+
 from causalcast import Delivered, Message, Tag
 from causalcast.cli.members.node_output import event_line
 from causalcast.runtime.hosts.overlay.origins import OriginRuns, SessionOrigins
@@ -84,3 +86,34 @@ def test_the_run_shows_in_the_id_and_not_in_the_tag():
     assert json.loads(event_line(Delivered(message)))["id"] == pickle.loads(pickle.dumps(message)).id == message.id
     assert tag == Tag.from_json(tag.to_json()) == message.tag
     assert "+" not in repr(message) + message.tag.to_json()
+
+
+@pytest.mark.parametrize(("stack", "keeps_identity"), [("pc", False), ("pc", True), ("prc", True), ("cptcast", True)])
+def test_former_neighbours_learn_of_replacements_at_other_addresses(stack, keeps_identity):
+    def silent(peers):
+        return {name for peer in peers for name in peer.group.status().silent}
+
+    async def story(fleet):
+        peers = await fleet.begin(*(f"m{number}" for number in range(23)))
+        await sleep(60)
+        lost = {peer.host: peer for peer in peers[2::3]}
+        for peer in lost.values():
+            fleet.kill(peer)
+            peers.remove(peer)
+        await sleep(1)
+        fleet.apart(*lost)  # so that calls to the old addresses time out
+        await sleep(30)
+        assert silent(peers) == lost.keys()
+        if keeps_identity:
+            await fleet.start("new-seed", join=())
+            for name in lost:
+                fleet.network.cut(f"new-{name}", "seed")
+        for name in lost:
+            peer = await fleet.start(name, ("seed", "new-seed") if keeps_identity else ("seed",), f"new-{name}")
+            assert (peer.group.identity == name) == keeps_identity
+        fleet.network.mend_all()
+        fleet.apart(*lost)
+        await sleep(40)
+        assert silent(peers) == set()
+
+    play(story, stack)
