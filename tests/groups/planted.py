@@ -3,7 +3,7 @@
 import json
 from unittest.mock import patch
 
-from causalcast import Gap, MembershipChanged
+from causalcast import Gap, MembershipChanged, Message
 from causalcast.protocols.dissemination.ledger import Ledger
 from causalcast.runtime.hosts.base import BaseHost
 from causalcast.runtime.hosts.durable import DurableHost
@@ -17,6 +17,7 @@ OVERLAY = Plan(1, "pc", NAMES, seeds=NAMES[:1])
 KILL = Fault("kill", 8, 40, ("m2",))
 CUBE = Plan(1, "vcube-ps", NAMES, (Fault("reset", 5, 1, ("m0",)), KILL, Fault("stuck", 9, 1, ("m1",))), NAMES)
 WITH_STATE = Plan(1, "pc", NAMES, (Fault("partition", 5, 60, ("m2",)),), (), NAMES[:1], kept_messages=4, has_state=True)
+NEW_SEED = Plan(1, "pc", NAMES, (Fault("partition", 6, 20, ("m0",)), Fault("kill", 8, 1, ("m0",))), seeds=NAMES[:1])
 TREE = Plan(1, "locamu", ("r", "r.1"), keeps_topics=True)
 callbacks = StateKeeper.callbacks.fget
 deliver = BaseHost.deliver
@@ -72,6 +73,7 @@ PLANTED = {
     "false gap": (OVERLAY, patch.object(BaseHost, "deliver", report_a_gap_too).start),
     "order": (OVERLAY, patch.object(BaseHost, "deliver", swap).start),
     "order of topics": (TREE, patch.object(BaseHost, "deliver", delay_a_topic).start),
+    "id": (NEW_SEED, patch.object(Message, "id", property(lambda message: str(message.tag.dot))).start),
     "memory": (OVERLAY, patch.object(Ledger, "age", lambda *_: False).start),
     "state": (WITH_STATE, patch.object(StateKeeper, "callbacks", property(emptying_rows)).start),
     "status": (CUBE, call_all_up),

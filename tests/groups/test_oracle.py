@@ -12,7 +12,7 @@ def test_planted_faults_are_found_and_a_failure_shrinks():
     outcome = json.loads(subprocess.run(line, cwd=ROOT, capture_output=True, text=True, check=True).stdout)
     found = outcome["found"]
     assert found.pop("nothing") == []
-    assert len(found) == 8
+    assert len(found) == 9
     assert {name: kinds for name, kinds in found.items() if name not in kinds} == {}
     assert outcome["faults"] == ["kill"]
     assert outcome["names"] == ["m0", "m2"]
