@@ -14,9 +14,12 @@ from __future__ import annotations
 import hashlib
 import zlib
 from collections import defaultdict
+from itertools import chain
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 import msgspec
+
+from causalcast.model import Gap
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
@@ -122,14 +125,10 @@ class CountArchive:
                 digests[number] = bucket.digest
                 yield number, bucket.data
 
-    def higher_in(self, number: int, data: bytes) -> dict[ProcessId, int]:
-        """Return the counts in another archive's bucket that are higher than those here."""
-        return self._higher(number, _decode(data))
-
     def merge_bucket(self, number: int, data: bytes) -> None:
         """Take over the higher counts of another archive's bucket."""
         if number in self._buckets:
-            self._change(number, self.higher_in(number, data))
+            self._change(number, self._higher(number, _decode(data)))
         else:
             self._put(number, _packed(_decode(data)))
 
@@ -156,6 +155,66 @@ class CountArchive:
         self._digest ^= before.digest ^ bucket.digest
         self._messages += bucket.messages - before.messages
         self._origins += bucket.origins - before.origins
+
+
+class _StagedBucket(NamedTuple):
+    before: _Bucket
+    merged: _Bucket
+    gaps: tuple[Gap, ...]
+
+
+class StagedCounts:
+    """The counts of another archive that exceed those of `archive`, set aside until the rows with their effects count.
+
+    Rows and counts must change in one step. So each bucket is compared and merged into a copy when it comes, and
+    `commit` only puts the copies in place.
+    """
+
+    __slots__ = ("_archive", "_staged")
+
+    def __init__(self, archive: CountArchive) -> None:
+        self._archive = archive
+        self._staged: dict[int, _StagedBucket] = {}
+
+    def __len__(self) -> int:
+        return sum(len(staged.gaps) for staged in self._staged.values())
+
+    def origins(self) -> Iterable[ProcessId]:
+        """Return the origins that have a staged count."""
+        return (gap.origin for staged in self._staged.values() for gap in staged.gaps)
+
+    def count(self, origin: ProcessId) -> int:
+        """Return the staged count of `origin`, or 0."""
+        staged = self._staged.get(_number_of(origin))
+        return 0 if staged is None else next((gap.last for gap in staged.gaps if gap.origin == origin), 0)
+
+    def add(self, number: int, data: bytes) -> None:
+        """Stage a bucket of the other archive, in place of its earlier version. Raises `msgspec.DecodeError`."""
+        before = self._archive._bucket(number)
+        counts = _decode(before.data)
+        gaps = []
+        for origin, end in _decode(data).items():
+            if end > (mine := counts.get(origin, 0)):
+                gaps.append(Gap(origin, mine + 1, end))
+                counts[origin] = end
+        self._staged[number] = _StagedBucket(before, _packed(counts), tuple(gaps))
+
+    def commit(self, unreported: Iterable[ProcessId]) -> Iterator[Gap]:
+        """Raise the archive's counts. Return the messages that this skips, but for those of the `unreported` origins.
+
+        A bucket is merged again only if the archive has changed it since `add`.
+        """
+        left_out = _by_bucket((origin, 0) for origin in unreported)
+        skipped = []
+        for number, staged in self._staged.items():
+            if staged.before is not self._archive._bucket(number):
+                self.add(number, staged.merged.data)
+            _, merged, gaps = self._staged[number]
+            self._archive._put(number, merged)
+            if number in left_out:
+                gaps = tuple(gap for gap in gaps if gap.origin not in left_out[number])
+            skipped.append(gaps)
+        return chain.from_iterable(skipped)
 
 
 def _by_bucket(counts: Iterable[MessageId]) -> dict[int, dict[ProcessId, int]]:

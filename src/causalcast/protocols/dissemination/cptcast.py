@@ -319,9 +319,9 @@ class CPTCast(PRC):
                 if not links:
                     del expected[name]
 
-    def _skipped(self, sender: ProcessId, ends: dict[ProcessId, int]) -> None:
-        super()._skipped(sender, ends)
-        for name in [name for name in self._missing if name[1] <= ends.get(name[0], 0)]:
+    def _skipped(self, sender: ProcessId, end_of: Callable[[ProcessId], int]) -> None:
+        super()._skipped(sender, end_of)
+        for name in [name for name in self._missing if name[1] <= end_of(name[0])]:
             self._port.cancel_timer((MISSING_TIMER, name))
             self._port.send((*self._missing.pop(name), *self._grafted.pop(name, ())), Ack(*name))
 

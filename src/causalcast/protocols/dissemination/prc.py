@@ -50,6 +50,8 @@ from causalcast.protocols.ordering.path import PathMessage
 from causalcast.protocols.port import WireMessage
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from causalcast.model import ProcessId
     from causalcast.protocols.dissemination.identity import MessageId
     from causalcast.protocols.dissemination.retention import Retention
@@ -220,12 +222,12 @@ class PRC(SafeLinks):
         else:
             super().receive(sender, message)
 
-    def _skipped(self, sender: ProcessId, ends: dict[ProcessId, int]) -> None:
-        for name in [name for name in self._expected if name[1] <= ends.get(name[0], 0)]:
+    def _skipped(self, sender: ProcessId, end_of: Callable[[ProcessId], int]) -> None:
+        for name in [name for name in self._expected if name[1] <= end_of(name[0])]:
             self._came(sender, name)
         incoming = self._incoming.get(sender)
         if incoming is not None and incoming.since:
-            incoming.since = {name: None for name in incoming.since if name[1] > ends.get(name[0], 0)}
+            incoming.since = {name: None for name in incoming.since if name[1] > end_of(name[0])}
         for peer, ahead in list(self._ahead.items()):
             self._ahead[peer] = {origin: last for origin, last in ahead.items() if last > self._ledger.count(origin)}
             if not self._ahead[peer]:

@@ -35,6 +35,7 @@ of their messages gives its state, and then the other side if they still differ.
 
 from __future__ import annotations
 
+from itertools import chain
 from typing import TYPE_CHECKING, ClassVar, Final, Protocol
 
 import msgspec
@@ -49,7 +50,9 @@ from causalcast.protocols.ordering.path import PathMessage
 from causalcast.protocols.port import WireMessage
 
 if TYPE_CHECKING:
-    from causalcast.protocols.dissemination.archive import CountArchive
+    from collections.abc import Callable
+
+    from causalcast.protocols.dissemination.archive import CountArchive, StagedCounts
     from causalcast.protocols.membership.overlay import Overlay
     from causalcast.protocols.port import BroadcastMessage, Port, Timer
 
@@ -89,7 +92,7 @@ class Rows(Protocol):
     def has_archive(self, peer: ProcessId) -> bool:
         """Return whether `peer` keeps an archive too. One before release 0.7 needs all counts in each list."""
 
-    def counts_from(self, peer: ProcessId) -> dict[ProcessId, int]:
+    def counts_from(self, peer: ProcessId) -> StagedCounts:
         """Return the counts that `peer` has sent ahead with its rows, as far as they exceed the archive's."""
 
     def prepare(self, peer: ProcessId) -> bool:
@@ -362,8 +365,8 @@ class SafeLinks(Dissemination):
     def _will_receive(self, peer: ProcessId, number: int) -> None:
         """Prepare for a link from `peer`, which is told the counts now and will send all beyond them."""
 
-    def _skipped(self, sender: ProcessId, ends: dict[ProcessId, int]) -> None:
-        """Record that no message up to `ends` is new from now on, and that none will come from `sender`."""
+    def _skipped(self, sender: ProcessId, end_of: Callable[[ProcessId], int]) -> None:
+        """Record that no message up to `end_of(origin)` is new from now on, and that none will come from `sender`."""
 
     def _at_once(self, peer: ProcessId) -> None:
         """Record that the links to and from `peer` are safe at once, because one of the two has no messages."""
@@ -388,7 +391,7 @@ class SafeLinks(Dissemination):
         """Hand a new message to the application, and pass it on."""
         known = self._ledger.count(message.origin)
         if known and message.counter > known + 1:
-            self._lapse({message.origin: message.counter - 1})
+            self._lapse((Gap(message.origin, known + 1, message.counter - 1),))
         self.upward(message)
         self._remember(message)
         self._pass_on(message, sender)
@@ -705,25 +708,34 @@ class SafeLinks(Dissemination):
 
     # ------------------------------------------------------------------ loss
 
-    def _lapse(self, ends: dict[ProcessId, int]) -> None:
-        """Tell the application that it has missed the messages up to these counts."""
-        gaps = tuple(Gap(origin, self._ledger.count(origin) + 1, end) for origin, end in ends.items())
+    def _lapse(self, gaps: tuple[Gap, ...]) -> None:
+        """Tell the application that it has missed these messages."""
         self._port.announce(MembershipChanged(left=(self._port.name,), missed=gaps))
         self._port.announce(MembershipChanged(joined=(self._port.name,)))
 
     def _skip(self, sender: ProcessId, counts: tuple[tuple[str, int], ...], rows: bytes) -> None:
         """Count lost messages as delivered, and tell the application and the neighbours of the gap."""
+        ledger = self._ledger
         ends = dict(counts)
+        bulk = None
         if self._rows is not None and not rows:
-            ends = self._rows.counts_from(sender) | ends
-        lost = {origin: end for origin, end in sorted(ends.items()) if end > self._ledger.count(origin)}
-        # Without `lost` a merge changes nothing, and only frees what was sent ahead.
+            assert isinstance(ledger, ArchivingLedger)
+            staged = self._rows.counts_from(sender)
+            # Many counts go straight into the archive. Only the active origins among them are handled one by one.
+            bulk = staged if len(staged) > LISTED_ORIGINS else None
+            origins = staged.origins() if bulk is None else ledger.listed()
+            ends = {origin: staged.count(origin) for origin in origins} | ends
+        lost = {origin: end for origin, end in sorted(ends.items()) if end > ledger.count(origin)}
+        gaps = tuple(Gap(origin, ledger.count(origin) + 1, end) for origin, end in lost.items())
+        # Without a gap a merge changes nothing, and only frees what was sent ahead.
         changed = b"" if self._rows is None else self._rows.merge(sender, rows)
-        if self._rows is not None and len(lost) > LISTED_ORIGINS:
+        if bulk is not None:
+            gaps = tuple(chain(gaps, bulk.commit(unreported=ends)))
+        if bulk is not None or (self._rows is not None and len(lost) > LISTED_ORIGINS):
             changed = None
-        if lost:
-            self._lapse(lost)
-            self._ledger.skip(lost)
+        if gaps:
+            self._lapse(gaps)
+            ledger.skip(lost)
             self._age_later()
             for peer in list(self._safe):
                 if changed is not None:
@@ -731,9 +743,11 @@ class SafeLinks(Dissemination):
                 else:
                     # Later messages must not overtake so many rows, so the link is opened anew with the whole state.
                     self._reopen(peer)
-        self._skipped(sender, ends)
+        self._skipped(
+            sender, lambda origin: ends.get(origin, 0) if bulk is None or origin in ends else bulk.count(origin)
+        )
         # A buffer cannot tell of the gap inside it.
-        for peer in [peer for peer, opening in self._opening.items() if lost and opening.buffer is not None]:
+        for peer in [peer for peer, opening in self._opening.items() if gaps and opening.buffer is not None]:
             self._attempt(peer)
 
     # ------------------------------------------------------------------ time

@@ -5,7 +5,8 @@ from asyncio import sleep
 import msgspec
 import pytest
 
-from causalcast import JournalError
+from causalcast import Gap, JournalError
+from causalcast.protocols.dissemination.archive import CountArchive, StagedCounts
 from causalcast.runtime.journal.database import JournalFile, owner_of
 from harness.past_writers import MESSAGES, plant_past_writers
 from tests.runtime.hosts.overlay.counters import counting, each_stack, lose_power, start, total
@@ -62,6 +63,43 @@ def test_sides_whose_past_writers_differ_merge_while_writes_go_on(stack, writers
         assert [sum(gap.last == MESSAGES for gap in peer.gaps) for peer in peers[1:3]] == [*reversed(writers)]
 
     play(story, stack)
+
+
+@each_stack
+def test_a_large_gap_names_each_message_once_also_of_writers_that_wrote_again(stack):
+    async def story(fleet):
+        seed, near, far = await fleet.begin("near", "far", with_options=counting)
+        near.send(b"k ")
+        await sleep(1)
+        fleet.apart("far")
+        near.send(b"k ")
+        seed.send(b"k ")
+        await sleep(1300)
+        for peer in (seed, near):
+            plant_past_writers(peer.group, 1500)
+        seed.send(b"k ")
+        fleet.apart()
+        await sleep(60)
+        near.send(b"k ")
+        await sleep(5)
+        assert (total(far), len(far.gaps)) == (5, 1502)
+        assert {Gap(near.group.identity, 2, 2), Gap(seed.group.identity, 1, 2)} < set(far.gaps)
+
+    play(story, stack)
+
+
+def test_staged_counts_take_effect_together_and_keep_what_has_changed_meanwhile():
+    mine, theirs = CountArchive(), CountArchive()
+    mine.assign([("behind", 2), ("ahead", 9)])
+    theirs.assign((origin, 5) for origin in ("behind", "ahead", "new", "overtaken", "raised", "active"))
+    staged = StagedCounts(mine)
+    for number, data in theirs.buckets_unlike(mine.digests()):
+        staged.add(number, data)
+    assert (len(staged), staged.count("new"), staged.count("ahead"), mine.count("new")) == (5, 5, 0, 0)
+    mine.assign([("overtaken", 7), ("raised", 3)])
+    assert set(staged.commit(unreported=["active"])) == {Gap("behind", 3, 5), Gap("new", 1, 5), Gap("raised", 4, 5)}
+    theirs.assign([("ahead", 9), ("overtaken", 7)])
+    assert mine.summary(()) == theirs.summary(())
 
 
 def test_the_counts_of_recent_writers_may_exceed_a_frame():

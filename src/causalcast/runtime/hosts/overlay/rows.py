@@ -30,7 +30,7 @@ import msgspec
 
 from causalcast.model import UnsupportedByStackError
 from causalcast.protocols import WireMessage
-from causalcast.protocols.dissemination.archive import CountArchive
+from causalcast.protocols.dissemination.archive import CountArchive, StagedCounts
 from causalcast.runtime.hosts.overlay.round_trip import begin_round_trip
 from causalcast.runtime.hosts.state import State, StateTable, TableCopy
 from causalcast.runtime.limits import BUSY_CONTACT_S, FORWARDED_ROWS_BYTES, STATE_CHUNK_BYTES, STATE_CHUNK_ROWS
@@ -128,11 +128,11 @@ class _OutgoingCopy:
 class _IncomingCopy:
     """What has come of one peer's copy."""
 
-    def __init__(self, session: Session) -> None:
+    def __init__(self, session: Session, archive: CountArchive) -> None:
         self.session = session
         self.pieces: list[bytes] = []
         self.differing: dict[str, bytes] = {}
-        self.higher_counts: dict[ProcessId, int] = {}
+        self.counts = StagedCounts(archive)
 
 
 class ReplicatedRows:
@@ -311,7 +311,7 @@ class ReplicatedRows:
             case OfferRows() | AcceptRows() | WithdrawRows():
                 self._negotiate(session, message)
             case RowsBegin():
-                self._incoming[session.peer] = _IncomingCopy(session)
+                self._incoming[session.peer] = _IncomingCopy(session, self.archive)
             case RowsSent():
                 self.is_fetched = True
             case ArchivePiece(buckets):
@@ -366,11 +366,11 @@ class ReplicatedRows:
             if self.is_joining:
                 self.archive.merge_bucket(number, data)
             else:
-                incoming.higher_counts |= self.archive.higher_in(number, data)
+                incoming.counts.add(number, data)
 
-    def counts_from(self, peer: ProcessId) -> dict[ProcessId, int]:
+    def counts_from(self, peer: ProcessId) -> StagedCounts:
         """Return the counts that were set aside of the copy from `peer`. Raises `LinkError`."""
-        return self._copy_from(peer).higher_counts
+        return self._copy_from(peer).counts
 
     def merge(self, peer: ProcessId, rows: bytes) -> bytes | None:
         """Merge `rows`, or the copy from `peer` if they are empty. Raises `ApplyError` and `LinkError`.
