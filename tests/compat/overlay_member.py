@@ -1,7 +1,7 @@
 """A member of an overlay, for any release: `overlay_member.py NAME STACK LISTEN JOIN`.
 
 It prints `in IDENTITY`, then `ORIGIN PAYLOAD` for each delivery and `gap` for each gap. It broadcasts each line of its
-input, and leaves at the end of that.
+input, and leaves at the end of that. From release 0.7 on, it also logs `id ORIGIN ID` for each delivery.
 """
 
 import asyncio
@@ -13,6 +13,8 @@ import causalcast
 async def show(group):
     async for event in group:
         if isinstance(event, causalcast.Delivered):
+            if hasattr(event.message, "id"):
+                print("id", event.message.tag.origin, event.message.id, file=sys.stderr, flush=True)
             print(event.message.tag.origin, event.message.payload.decode(), flush=True)
         elif getattr(event, "missed", ()):
             print("gap", flush=True)
