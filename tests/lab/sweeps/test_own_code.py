@@ -440,3 +440,13 @@ def test_latex_keeps_text_and_rounds_to_the_interval() -> None:
         "$0.01235$",
         "$100$",
     ]
+
+
+@pytest.mark.parametrize("library", ["pyspark", "py4j", "numpy", "pandas", "pyarrow"])
+def test_sparks_libraries_are_not_the_users_code_even_outside_site_packages(library, tmp_path, monkeypatch):
+    (tmp_path / "my_probe.py").write_text(f"import my_helper, {library}\n")
+    (tmp_path / "my_helper.py").touch()
+    (tmp_path / f"{library}.py").touch()
+    monkeypatch.syspath_prepend(tmp_path)
+    monkeypatch.delitem(sys.modules, library, raising=False)
+    assert [each.module for each in code.sources(["my_probe"])] == ["my_helper", "my_probe"]

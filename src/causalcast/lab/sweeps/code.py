@@ -31,8 +31,11 @@ SIMULATING: Final = (
 )
 """The parts of causalcast that decide every run, whatever is measured of it."""
 MEASURING: Final = ("lab/metrics",)
-_LIBRARIES: Final = ("causalcast", "msgspec")
-"""Never the user's code, although every wire type has base classes in both."""
+_LIBRARIES: Final = ("causalcast", "msgspec", "numpy", "pandas", "py4j", "pyarrow", "pyspark")
+"""Never the user's code, wherever they lie. Every executor has its own, which must not be imported a second time.
+
+For example, a distribution of Spark has PySpark outside `site-packages`.
+"""
 
 
 class UserModule(NamedTuple):
