@@ -17,6 +17,7 @@ import asyncio
 import itertools
 import math
 from collections import deque
+from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
 from causalcast import member_name
@@ -139,11 +140,18 @@ class EvictionReasons:
                 if self._is_claimed_at(judge, identity) or (has_votes and self._is_outvoted(identity, judge, known)):
                     self.allow(identity, known)
 
+    def _reached_in_a_cube(self) -> Iterator[tuple[str, set[str]]]:
+        """Yield each running member with the names that it reaches. One that recovers a journal runs already."""
+        for name, member in self._world.members.items():
+            group = member.run and member.run.group
+            if group is not None and member.life is not None:
+                with suppress(RuntimeError):  # It has not opened its journal yet.
+                    if not group.evicted:
+                        yield name, {*map(member_name, group.reachable())}
+
     def _note_sides(self) -> None:
         """Divide the running members of a cube by their connections."""
-        runs = {name: member.run for name, member in self._world.members.items()}
-        groups = {name: run.group for name, run in runs.items() if run and run.life and run.group}
-        running = {name: {*map(member_name, group.reachable())} for name, group in groups.items() if not group.evicted}
+        running = dict(self._reached_in_a_cube())
         sides: list[set[str]] = []
         for name, reached in running.items():
             # Both ends must agree, since a frozen member still lists the peers that it had.
