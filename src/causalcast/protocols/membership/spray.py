@@ -30,8 +30,8 @@ views. With `seeds=True`, three rules keep the size of views from drifting with 
 * A join copies neither doubled arcs nor those just taken for other joiners, which pile up at the seeds in a burst.
   If fewer than `FEWEST_INTRODUCTIONS` arcs remain, other neighbours take their place.
 
-Views thus grow with ln(n) while members join one by one. A burst of joins, or the replacement of most members, leaves
-two to five arcs in each.
+Views thus grow with ln(n) while members join one by one. A quick burst of joins, or the replacement of most members,
+leaves two to five arcs in each.
 
 On a congested link, an exchange can take longer than a round. With `seeds=True`, the next exchange waits for its end,
 or until the link counts as failed after `REPLY_NS`.
