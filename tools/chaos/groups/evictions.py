@@ -143,7 +143,7 @@ class EvictionReasons:
     def _reached_in_a_cube(self) -> Iterator[tuple[str, set[str]]]:
         """Yield each running member with the names that it reaches. One that recovers a journal runs already."""
         for name, member in self._world.members.items():
-            group = member.run and member.run.group
+            group = None if member.run is None else member.run.group
             if group is not None and member.life is not None:
                 with suppress(RuntimeError):  # It has not opened its journal yet.
                     if not group.evicted:

@@ -219,7 +219,7 @@ class Oracle:
         bit = 1 << number
         unseen = self.lacks(life, topic)
         past = life.past
-        key = Message(payload, tag, topic).id
+        key = _id_of(Message(payload, tag, topic), number)
         self.messages.append(
             Sent(topic, past[topic], tag.origin, tag.counter, unseen, len(payload), self._now(), past[ALL_TOPICS], key)
         )
@@ -276,7 +276,7 @@ class Oracle:
             self.fail("changed", f"{what} as {message.tag} in {message.topic!r}, with {len(message.payload)} bytes")
         if message.tag.origin != sent.origin and self._runs[sent.origin] < 2:
             self.fail("changed", f"{what} as {message.tag}, although only one run has had that name")
-        self._judge_id(life, number, message.id)
+        self._judge_id(life, number, _id_of(message, number))
         if (life.has & ~life.doubtful | life.own) & bit:
             self.fail("twice", f"{what} a second time")
         elif life.past[sent.topic] & bit:
@@ -348,3 +348,8 @@ class Oracle:
 def _is_origin(shown: str, sent: Sent) -> bool:
     """Return whether `shown` may be the origin of `sent`. Of two runs with one identity, one is shown with a suffix."""
     return sent.origin in (shown, member_name(shown))
+
+
+def _id_of(message: Message, number: int) -> str:
+    """Return `message.id`. Release 0.6.0, on which the fleets run too, has none, so the serial `number` stands in."""
+    return message.id if hasattr(Message, "id") else str(number)
