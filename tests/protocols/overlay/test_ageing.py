@@ -8,7 +8,7 @@ import pytest
 
 from causalcast.model import Roster
 from causalcast.protocols.membership.spray import Spray
-from tests.protocols.overlay.test_slow_exchanges import Port, SlowGroup
+from tests.protocols.overlay.slow_group import Port, SlowGroup
 
 SEEDS = "abc"
 SIZE = 24
