@@ -47,6 +47,8 @@ STEP = re.compile(
     r"|^<!-- (?P<action>type at|stop|kill) (?P<name>[\w.-]+)(?:: (?P<text>.*))? -->$",
     re.MULTILINE,
 )
+RANDOM_SUFFIX = r"\+[0-9a-f]{8}"
+"""A member draws this part of its identity, so a page can show only an example."""
 PORT = re.compile(r"(?:127\.0\.0\.1:|localhost:|--port | -p )(\d{4,5})\b")
 INSTALL = re.compile(r"(?:\w+=\S+ )*pip install ")
 MEMBER = re.compile(r"causalcast (?:node|store(?=.*--listen)) (\S+)")
@@ -71,7 +73,8 @@ def shows(output, lines):
     for line in filter(None, map(flat, lines)):
         before = r"(?<![\w-])(?<!\d\.)" if re.match(r"\w", line) else ""
         after = r"(?!\w|\.\d)" if re.search(r"\w$", line) else ""
-        found = re.compile(before + re.escape(line) + after).search(output, position)
+        text = RANDOM_SUFFIX.join(map(re.escape, re.split(RANDOM_SUFFIX, line)))
+        found = re.compile(before + text + after).search(output, position)
         if not found:
             return False
         position = found.end()
