@@ -50,7 +50,6 @@ def test_a_gateway_is_replaced_before_its_sensor_has_met_the_hub(stack, tmp_path
     play(scene, stack, tmp_path)
 
 
-@pytest.mark.sampled(4)
 @pytest.mark.parametrize("later_s", [0, 0.5, 1, 1.5, 2, 2.5])
 @pytest.mark.parametrize("stack", STACKS)
 def test_a_sensor_is_replaced_at_any_moment_of_its_new_gateways_join(stack, later_s, tmp_path):

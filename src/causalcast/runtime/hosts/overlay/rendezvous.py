@@ -1,12 +1,13 @@
-"""Where the neighbours of a lost seed meet, so that the group stays in one piece. It has no input or output.
+"""Where the neighbours of a lost seed meet, so that the group stays in one piece.
 
 Joiners spread over the seeds. Until the protocol has mixed their views, those of one seed may know only each other, and
 be linked to the rest only through that seed. Each part that the loss of seeds leaves behind contains a former neighbour
 of a seed. So the parts merge if all those neighbours link to the same member, their *rendezvous*.
 
-The rendezvous is the remaining seed with the smallest name. For the case that none remains, a joiner calls all seeds
-before it enters, and each seed names its earliest callers of the last `MIXING_S`. The first of them that answers is the
-rendezvous. Members that have joined together get the same names, and earlier members have had time to mix.
+The rendezvous is the remaining seed with the smallest name. For the case that none remains, a joiner calls the
+first `SEEK_ADDRESSES` seeds before it enters, and each names its earliest callers of the last `MIXING_S`. The first of
+them that answers is the rendezvous. Members that have joined together get the same names, and earlier members have had
+time to mix. If the named members go together with all seeds, the parts can stay apart until a seed returns.
 
 For example, m1 and m3 join through seed a, and m2 and m4 through seed b. Both seeds name m1 first to all four. When the
 seeds crash, m2 and m4 link to m1.
