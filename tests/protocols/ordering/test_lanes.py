@@ -36,6 +36,15 @@ def test_packed_vectors_join_and_meet_like_tuples(data: st.DataObject, lanes: La
         assert lanes.unpack(low) == tuple(map(min, first, each))
 
 
+@given(st.data(), LANES)
+def test_counts_are_moved_added_and_dropped_as_in_tuples(data: st.DataObject, lanes: Lanes) -> None:
+    counts = data.draw(st.lists(st.integers(0, lanes.limit - 1), min_size=lanes.size, max_size=lanes.size))
+    sources = data.draw(st.lists(st.none() | st.integers(0, lanes.size - 1), min_size=1, max_size=12))
+    target = Lanes(len(sources), data.draw(st.sampled_from([lanes.width, 64])))
+    converted = lanes.converter(target, sources)(lanes.pack(counts))
+    assert target.unpack(converted) == tuple(0 if source is None else counts[source] for source in sources)
+
+
 def test_a_wider_lane_holds_what_was_at_the_limit() -> None:
     lanes = Lanes(3)
     assert (lanes.limit, lanes.words, lanes.wider().limit, lanes.wider().wider().words) == (128, 1, 2**15, 2)

@@ -13,6 +13,7 @@ Among 128 members a message has about 80 predecessors, and joining their vectors
 from __future__ import annotations
 
 import struct
+from collections import defaultdict
 from functools import lru_cache
 from sys import byteorder
 from typing import TYPE_CHECKING, Final
@@ -82,6 +83,25 @@ class Lanes:
     def head(self, vector: int) -> tuple[int, ...]:
         """The counts of the first half."""
         return self._head(vector.to_bytes(self._bytes, byteorder))
+
+    def converter(self, target: Lanes, sources: Iterable[int | None]) -> Callable[[int], int]:
+        """Return a function that packs a vector anew for `target`, whose lanes must be at least as wide.
+
+        `sources` has, for each count of the result, its index in the given vector, or `None` for a count of 0.
+        Lanes that move equally far move together, so inserting or removing a count costs a few operations.
+        """
+        masks: defaultdict[int, int] = defaultdict(int)
+        for shift, source in zip(target.shifts, sources, strict=True):
+            if source is not None:
+                masks[shift - self.shifts[source]] |= self.mask << self.shifts[source]
+
+        def converted(vector: int) -> int:
+            result = 0
+            for distance, mask in masks.items():
+                result |= (vector & mask) << distance if distance >= 0 else (vector & mask) >> -distance
+            return result
+
+        return converted
 
     def join(self, vector: int, others: Iterable[int]) -> int:
         """In each lane the largest count of all."""

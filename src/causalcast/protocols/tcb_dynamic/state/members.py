@@ -54,6 +54,10 @@ class OpenEviction(msgspec.Struct, eq=False):
     excused: set[str]
     """The members that need not report: each joined through a member that had reported already, or was excused."""
 
+    def awaits_none_of(self, names: set[str]) -> bool:
+        """Whether each of `names` has reported or is excused. This costs O(1) while too few have."""
+        return len(self.reporters) + len(self.excused) >= len(names) and names - self.reporters <= self.excused
+
 
 class MemberTable:
     """Who is in the group, as one process sees it.

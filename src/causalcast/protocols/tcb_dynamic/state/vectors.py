@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, TypeAlias
 from causalcast.protocols.ordering.lanes import Lanes, Minima
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Mapping
+    from collections.abc import Iterable, Mapping
 
     from causalcast.model import ProcessId
     from causalcast.model.view import View
@@ -134,15 +134,7 @@ class Vectors:
 
     def _reshape(self, view: View, lanes: Lanes, nodes: Iterable[DotNode]) -> None:
         old_columns = self.view.columns
-        old_lanes = self.lanes
-        positions = [old_columns.get(column) for column in view.columns]
-
-        def reshaped(counts: tuple[int, ...]) -> Iterator[int]:
-            return (0 if position is None else counts[position] for position in positions)
-
-        def repacked(past: int) -> int:
-            return lanes.pack(reshaped(old_lanes.unpack(past)))
-
+        repacked = self.lanes.converter(lanes, [old_columns.get(column) for column in view.columns])
         for node in nodes:
             if node.past:
                 node.past = repacked(node.past)
