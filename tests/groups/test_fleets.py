@@ -31,6 +31,7 @@ def test_a_fleet_lives_through_an_ordinary_day(stack, day):
 @pytest.mark.parametrize(
     ("stack", "day", "kind"),
     [
+        ("tcb-dynamic", "deploy-with-journals", "status"),
         ("vcube-ps", "replace-a-third", "start"),
         ("vcube-ps", "restart-without-journals", "evicted"),
         ("vcube-ps", "costs", "growth"),

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from causalcast.runtime.limits import GRACE_S
 from chaos.fleets.meter import counting_lines, measuring
-from chaos.fleets.world import HUB, ROOM_SIZE, ROOT, SEEDS
+from chaos.fleets.world import HUB, ROOM_SIZE, ROOT, SEEDS, SITE_SIZE
 from chaos.groups.members import links_between
 from chaos.groups.plan import OVERLAYS, SYSTEMS, parent
 from harness.past_writers import plant_past_writers
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from chaos.fleets.fleet import Fleet
 
 STEPS: Final = 24
-"""A rolling deploy has about so many steps. A fleet with more members restarts several in each."""
+"""After the seeds, a deploy has at most so many steps. Each moves several members, which must find each other."""
 OUTAGE_S: Final = GRACE_S + 15
 NOTICED_S: Final = 15.0
 """How long it takes until a lost machine is noticed and replaced."""
@@ -84,7 +84,7 @@ async def deploy(fleet: Fleet) -> None:
 
 def _steps(names: list[str]) -> Iterator[list[str]]:
     """Yield the steps of a deploy. No step has two seeds, or a node and its parent."""
-    count = min(STEPS, len(names))
+    count = min(STEPS, max(SITE_SIZE, len(names) // 3))
     yield from ([name] for name in names[:SEEDS])
     yield from filter(None, (names[SEEDS + step :: count] for step in range(count)))
 

@@ -202,6 +202,8 @@ class Fleet:
                 world.oracle.fail("split", f"{name} cannot send")
         await demand("split", self._lacking)
         await demand("status", lambda: checks.untrue_at_rest(world, self._spare))
+        if self.system == "tcb-dynamic":
+            await demand("status", lambda: checks.only_relayed(world))
         await demand("backlog", checks.MemoryCheck(world, (*BACKLOGS, "kept") if self.system == "locamu" else BACKLOGS))
         if self.system == "tcb-dynamic":
             await demand("stable", lambda: tags.never_stable(world.oracle, world.lives))

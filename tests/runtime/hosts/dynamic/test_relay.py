@@ -4,8 +4,10 @@ import asyncio
 
 import pytest
 
+import causalcast
 from causalcast.protocols.tcb_dynamic.delivery.repair import DotRepair
 from causalcast.runtime.hosts.dynamic.reachability.repair_pacing import RepairPacing
+from causalcast.runtime.transport.address import Address
 from causalcast.testing import Cluster
 from tests.runtime.internals import host_of
 from tests.runtime.takers import Takers, noise
@@ -26,6 +28,42 @@ def test_messages_stability_and_liveness_go_around_a_dead_link():
         cluster.advance(10)
         assert cluster["c"].link_health("a").relayed_by == ""
         assert trio.longest_delay(trio.send("a", 3), "c") < 0.5
+
+
+@pytest.mark.parametrize("moved", ["bc", "bcde"])
+def test_members_that_move_at_the_same_time_connect_to_each_other(moved, tmp_path):
+    async def start(name, host):
+        return await causalcast.open(name, listen=f"{host}:7400", join=["a:7400"], journal=tmp_path / name).__aenter__()
+
+    async def story():
+        groups = {name: await start(name, name) for name in "abcde"}
+        await asyncio.sleep(2)
+        for name in moved:
+            await groups[name].close()
+        for name in moved:
+            groups[name] = await start(name, f"new-{name}")
+        await asyncio.sleep(15)
+        states = [peer.state for group in groups.values() for peer in group.status().peers.values()]
+        for group in groups.values():
+            await group.close()
+        return states
+
+    with Cluster(1) as cluster:
+        assert cluster.run(story()) == ["up"] * 20
+
+
+@pytest.mark.parametrize("listener", ["nobody", "a", "b"])
+def test_an_address_that_works_only_for_the_supplier_does_not_replace_the_known_one(listener):
+    with Cluster(1) as cluster:
+        trio = Takers(cluster)
+        cluster.advance(2)
+        meshes = {name: host_of(cluster[name]).mesh for name in "abc"}
+        known = meshes["a"].address_of("c")
+        meshes["b"].links["c"].where = meshes[listener].address if listener in meshes else Address("nobody", 1)
+        trio.cut("a", "c")
+        cluster.advance(20)
+        assert cluster["a"].link_health("c").relayed_by == "b"
+        assert meshes["a"].address_of("c") == known
 
 
 def test_a_relay_does_not_keep_a_dead_member_alive():

@@ -13,7 +13,8 @@ supplier, which may have forgotten the question, leads to another question.
 
 In a large group one member relays the phantoms and the liveness of all, see `collector`.
 
-Calls, joins and votes are not relayed: they need the link itself.
+Calls, joins and votes are not relayed: they need the link itself. Two members that have moved at the same time dial
+each other's old addresses in vain. So the supplier also says where it reaches the origin, see `Relays._look_for`.
 
 The receiver treats what is relayed as if it came from the origin. That is safe because dots and phantoms are numbered
 and wait for their context. A link counts as far behind when others' dots have waited for its dots for `LATE_S`, or
@@ -49,8 +50,10 @@ from causalcast.runtime.limits import (
     SEARCH_S,
     STATE_WINDOW_BYTES,
 )
-from causalcast.runtime.links.rpc import OpenRelay
+from causalcast.runtime.links.rpc import OpenRelay, PeerAnswer, Question
+from causalcast.runtime.transport.address import Address, InvalidAddressError
 from causalcast.runtime.transport.frames import LinkError
+from causalcast.runtime.transport.identity import member_name
 from causalcast.waiting import SLOW_POLL_S, Backoff, poll_until
 
 if TYPE_CHECKING:
@@ -76,6 +79,8 @@ class RelayPart(msgspec.Struct, array_like=True, gc=False):
     """The supplier's monotonic clock. Only differences count: they show how long parts have queued."""
     echoing: tuple[str, ...] = ()
     """Those of the origins in `quiet_s` whose release answers probes."""
+    addresses: dict[str, str] = {}
+    """Where the origins in `quiet_s` listen, if that differs from the part before. Releases before 0.7 ignore it."""
 
 
 RELAY_PART: Final = msgspec.msgpack.Decoder(RelayPart)
@@ -101,6 +106,12 @@ class _Route:
         """The loop time at which the last part would have come over an empty connection."""
         self.received = 0
         """The bytes of all batches."""
+        self.search: asyncio.Task[None] | None = None
+        """The task that looks for the origin at the address that a supplier has named last."""
+
+    def end_search(self) -> None:
+        if self.search is not None:
+            self.search.cancel()
 
 
 class Relays:
@@ -243,6 +254,7 @@ class Relays:
                 pass
         finally:
             fetching.cancel()
+            route.end_search()
             del self._routes[route.origin]
             self._last_heard.forget_relayed(route.origin)
 
@@ -358,11 +370,29 @@ class Relays:
         route.supplier = supplier if hears_origin else ""
         route.origin_echoes = route.origin in part.echoing
         route.received += len(part.batch)
+        if route.origin in part.addresses and member_name(route.origin) not in self._mesh.listed:
+            route.end_search()
+            with suppress(InvalidAddressError):
+                address = Address.parse(part.addresses[route.origin])
+                route.search = self._mesh.spawn(self._look_for(route.origin, address))
         if part.batch:
             await poll_until(self._takes_messages)
             if host.is_member:
                 host.perform(Relayed(supplier, part.batch))
         self._mesh.update_reading()
+
+    async def _look_for(self, origin: ProcessId, address: Address) -> None:
+        """Ask at `address` every `SEARCH_S` while the link to `origin` is down, and dial there once `origin` answers.
+
+        The known address stays until then, because the supplier's may be valid only in the supplier's own network.
+        """
+        mesh = self._mesh
+        while not mesh.is_connected(origin) and mesh.address_of(origin) != address:
+            answer = await mesh.ask(address, Question(self._host.name))
+            if isinstance(answer, PeerAnswer) and answer.identity == origin:
+                mesh.found_at(origin, answer.incarnation, address)
+                return
+            await asyncio.sleep(SEARCH_S)
 
     # ------------------------------------------------------------------ the supplier
 
@@ -383,6 +413,7 @@ class Relays:
         host = self._host
         mesh = self._mesh
         cursor = host.protocol.relay_cursor(request.origins, request.delivered)
+        told: dict[str, str] = {}
         while host.is_member and mesh.is_linked(rpc) and host.protocol.listens_to(rpc.peer):
             if rpc.error is not None:
                 raise rpc.error
@@ -391,8 +422,11 @@ class Relays:
             for name in {*request.origins[:RELAYS]} - quiet_s.keys():
                 self._askers.setdefault(name, set()).add(rpc.peer)
             echoing = tuple(name for name in quiet_s if mesh.links[name].peer_echoes)
+            addresses = {name: str(where) for name in quiet_s if (where := mesh.links[name].where)}
+            changed = {name: address for name, address in addresses.items() if told.get(name) != address}
+            told = addresses
             # Each dot and phantom is on its origin's disk, so this member's own disk is not waited for.
-            rpc.send(RelayPart(batch, quiet_s, self._loop.time(), echoing), early=True)
+            rpc.send(RelayPart(batch, quiet_s, self._loop.time(), echoing, changed), early=True)
             await rpc.until(lambda: rpc.resend_bytes < STATE_WINDOW_BYTES)
             await asyncio.sleep(0)
             await host.until(lambda: cursor.has_news, RELAY_BEAT_S)
