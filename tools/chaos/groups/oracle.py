@@ -257,13 +257,13 @@ class Oracle:
                     life.missed |= named
 
     def _within(self, gap: Gap) -> int:
-        # A suffix may stand for a run with the plain name, but not if a life has had that very identity.
+        # A suffix that no life has had stands for one of the runs with the plain name. The ids tell which one.
         is_exact = gap.origin in self._runs
         return sum(
             1 << number
             for number, each in enumerate(self.messages)
-            if not is_exact or each.origin == gap.origin
-            if _is_origin(gap.origin, each) and each.topic == gap.topic and gap.first <= each.counter <= gap.last
+            if (each.origin == gap.origin if is_exact else each.id.startswith(f"{gap.origin}:"))
+            if each.topic == gap.topic and gap.first <= each.counter <= gap.last
         )
 
     def _delivered(self, life: Life, message: Message) -> None:
