@@ -223,15 +223,19 @@ class Figure(NamedTuple):
         return " to ".join(ends)
 
 
-HEADLINES = {
-    "TCB, four members, in bursts": Figure("peers_mesh", "times_the_peer", "bursts: tcb-dynamic"),
-    "The same with a journal": Figure("peers_mesh", "times_the_peer", "bursts: tcb-dynamic, journal"),
-    "TCB, four members, 20 down to 1 messages/s": Figure("peers_mesh", "times_the_peer", ".*second: tcb-dynamic"),
-    "TCB, fifty members, all or one sending once a second": Figure("quiet", "ratio_to_nats", "all .*|one sends"),
-    "VCube-PS, four members, 20 down to 1 messages/s": Figure("peers_topics", "times_the_peer", ".*second: vcube-ps"),
-    "LoCaMu, four nodes, 20 down to 1 messages/s": Figure("peers_topics", "times_the_peer", ".*second: locamu"),
-}
-"""The README's figures about speed, by the case that each is from. All are ratios to the CPU time of NATS."""
+def of_fifty_members(stack: str) -> list[str]:
+    """The README's figures for a stack: its messages a second, and its median latency."""
+    return [Figure("groups", column, f"50 members, {stack}").text() for column in ("messages_a_second", "median_ms")]
+
+
+def beside_nats() -> str:
+    """The README's sentence with the best and the worst measured case of TCB against NATS."""
+    best = Figure("peers_mesh", "times_the_peer", "bursts: tcb-dynamic")
+    worst = Figure("quiet", "ratio_to_nats", "one sends")
+    return (
+        f"Against a NATS broker with Python clients, TCB takes {best.text()} times the CPU time when four members send "
+        f"in bursts, and {worst.text()} times when one of fifty sends once a second."
+    )
 
 
 def sections() -> Iterator[tuple[str, str, str]]:

@@ -28,6 +28,7 @@ from causalcast.protocols import PROPERTIES
 from causalcast.protocols.capabilities import CAPABILITIES
 from causalcast.runtime import limits
 from causalcast.simulation import AnyWorkload, Fault
+from chaos.fleets.run import LARGE_SIZES
 from marked import keep_current, table
 
 if TYPE_CHECKING:
@@ -166,11 +167,12 @@ def probes() -> str:
 
 def readme_figures(compared: PaperComparison) -> str:
     """The README's table of speed, and its paragraph on the works' claims."""
-    rows = [(case, figure.text()) for case, figure in performance.HEADLINES.items()]
-    speed = table(("Case", "Total CPU time; the NATS broker with Python clients = 1"), rows)
+    rows = [(title, *performance.of_fifty_members(stack), LARGE_SIZES[stack]) for title, stack in FIVE_SYSTEMS.items()]
+    speed = table(("System", "Messages a second", "Median latency (ms)", "Members in simulated fleets"), rows)
     verdicts = Counter(claim.verdict for claim in claims(compared))
     return (
-        f"{speed}\nWe [repeat the papers' experiments](docs/research/reproduction.md). "
+        f"{speed}\n{performance.beside_nats()}\n\n"
+        "We [repeat the papers' experiments](docs/research/reproduction.md). "
         f"Of {verdicts.total()} claims that a language model drew from them, {verdicts['holds']} hold in our "
         f"simulator or by calculation, {verdicts['holds in part']} hold in part, {verdicts['does not hold']} do not, "
         f"and {verdicts['not comparable']} could not be compared.\n"
