@@ -14,7 +14,7 @@ from benchmarks.audit_traces import write_relay
 from benchmarks.spark_cluster import SPARK, cluster
 from causalcast.lab.experiment import load
 from causalcast.lab.sweeps import grid, summary
-from causalcast.lab.sweeps.task import measure
+from causalcast.lab.sweeps.task import judged
 from harness.processes import ROOT
 from tests.lab.tiny import write_tiny
 
@@ -89,6 +89,6 @@ def test_a_cluster_with_its_own_configuration_says_what_one_process_says(tmp_pat
     assert "Computing the clock in 4 blocks" in steps
     assert "Reading what is new (1 of 132 pieces)" in steps
     assert len({line for line in (tmp_path / "started").read_text().splitlines() if "/work/" in line}) == 2
-    records = map(measure, grid.runs(load(experiment), experiment))
+    records = map(judged, grid.runs(load(experiment), experiment))
     here = summary.summarize(load(experiment), records, (1,), name="tiny", command="", version="")
     assert summary.read(tmp_path / "sweep", "tiny").cells == here.cells
