@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import itertools
 import random
+import statistics
 
 import pytest
 
@@ -82,14 +83,26 @@ def test_a_joiner_sends_its_requests_over_one_connection_while_that_lasts(contac
 OVERLAYS = ("pc", "prc", "cptcast", "flood", "plumtree")
 FIXED = ("tcb", "causal-aggregation", "vcube-tree-tcb", "vcube-ps", "tcb-plumtree")
 COPIES = {"pc": 4, "prc": 4, "flood": 4, "plumtree": 2, "locamu": 2}
-"""How often a stack sends a payload to the far member, at most. The other stacks send it once."""
+"""How often a stack usually sends a payload to the far member, at most. The other stacks send it once."""
 
 
 @pytest.mark.sampled(6)
 @pytest.mark.parametrize("stack", ["tcb-dynamic", "locamu", *OVERLAYS, *FIXED])
 def test_no_stack_takes_a_member_behind_a_full_link_for_dead(stack, monkeypatch):
-    """The burst needs 40 s of the link, and each of its messages 4 s."""
+    """The burst needs 40 s of the link, and each of its messages 4 s.
+
+    An overlay's copies depend on its shape, and so on the seed: if an announcement overtakes its payload, the far
+    member asks for that payload again. At worst, each of its four neighbours sends a copy.
+    """
     monkeypatch.setattr(bottleneck, "SEGMENT_BYTES", 1448)
+    seeds = range(1, 6) if stack in OVERLAYS else [1]
+    seconds = [burst_over_a_full_link(stack, seed) for seed in seeds]
+    assert all(40 < each < 44 * 4 for each in seconds), seconds
+    assert statistics.median(seconds) < 44 * COPIES.get(stack, 1), seconds
+
+
+def burst_over_a_full_link(stack, seed):
+    """Return the seconds that a burst takes to the far member. Assert that all get it, and that nobody is suspected."""
     names = ["r", "r.a", "r.b", "r.c", "r.c.far"]
     far = names[-1]
     got = {name: [] for name in names}
@@ -127,16 +140,15 @@ def test_no_stack_takes_a_member_behind_a_full_link_for_dead(stack, monkeypatch)
             await asyncio.sleep(400)
             assert not changes
             assert [len(got[name]) for name in names[1:]] == [30] * 4
-            burst_s = got[far][-1] - got["r.a"][20]
-            assert 40 < burst_s < 44 * COPIES.get(stack, 1)
+            return got[far][-1] - got["r.a"][20]
 
-    with Cluster(1) as cluster:
+    with Cluster(seed) as cluster:
         network = cluster.network
         inward, outward = (Bottleneck(network.loop, 25_000, 2**20) for _ in range(2))
         for name in names[:-1]:
             network.bottlenecks |= {(name, far): inward, (far, name): outward}
             network.latency_s |= dict.fromkeys(((name, far), (far, name)), ROUND_TRIP_S / 2)
-        cluster.run(main(), timeout=1000)
+        return cluster.run(main(), timeout=1000)
 
 
 @pytest.mark.parametrize("size", [3, 9])
