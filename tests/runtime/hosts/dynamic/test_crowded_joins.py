@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextvars
 import logging
+import re
 
 import pytest
 
@@ -15,7 +16,6 @@ from causalcast.runtime.links.dynamic_mesh import DynamicMesh
 from causalcast.runtime.transport.frames import LinkError
 from causalcast.testing import Cluster
 from causalcast.testing.process import VirtualMachine, VirtualProcess
-from tests.effort import examples
 from tests.runtime.internals import RUN_CALLBACK
 
 CALLBACK_S = 150e-6
@@ -75,8 +75,17 @@ class SmallMachine:
 
 
 @pytest.mark.long
-def test_many_join_at_once_and_no_link_breaks(monkeypatch, caplog):
-    size = examples(gate=25, full=50)
+@pytest.mark.parametrize(
+    ("size", "slowness", "is_collector_saturated"),
+    [
+        (25, 70, False),
+        pytest.param(50, 50, False, marks=pytest.mark.thorough),
+        pytest.param(50, 70, True, marks=pytest.mark.thorough),
+    ],
+)
+def test_many_join_at_once_and_no_link_breaks(size, slowness, is_collector_saturated, monkeypatch, caplog):
+    """A collector of fifty that has a seventieth of a core falls so far behind that it can be silent for a moment."""
+    expected = "waits to join|is silent|is back" if is_collector_saturated else "waits to join"
 
     async def main():
         await machine.start("m0")
@@ -85,10 +94,10 @@ def test_many_join_at_once_and_no_link_breaks(monkeypatch, caplog):
         await machine.switch_off()
 
     with Cluster(seed=1) as cluster:
-        machine = SmallMachine(cluster, monkeypatch, slowness=70)
+        machine = SmallMachine(cluster, monkeypatch, slowness)
         cluster.run(main(), timeout=120)
         assert {group.members.names for group in machine.groups} == {tuple(sorted(f"m{each}" for each in range(size)))}
-        assert [record.message for record in caplog.records if "waits to join" not in record.message] == []
+        assert [record.message for record in caplog.records if not re.search(expected, record.message)] == []
 
 
 def test_a_member_that_misses_many_asks_a_few_at_a_time_and_all_in_turn(monkeypatch, caplog):
