@@ -38,7 +38,7 @@ def test_a_fleet_lives_through_an_ordinary_day(stack, day):
         ("vcube-ps", "spare-names", "backlog"),
         ("vcube-ps", "quiet-topics", "growth"),
         ("locamu", "sensors-behind-gateways", "status"),
-        ("locamu", "sleeping-site", "start"),
+        ("locamu", "sleeping-site", "lost"),  # the new root founds a second tree
         ("cptcast", "a-year-of-members", "growth"),
     ],
 )
