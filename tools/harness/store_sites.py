@@ -56,6 +56,22 @@ def until(holds: Callable[[], object], what: str = "a condition", seconds: float
     raise TimeoutError(f"waited {seconds:g} s for {what}")
 
 
+def master_address(sentinel: redis.Redis, name: str) -> tuple[str, int]:
+    """Return the host and port of the master `name`.
+
+    A site that has just met another replies `IDONTKNOW`. It is then asked again, for at most `PATIENCE_S`.
+    """
+    limit = time.monotonic() + PATIENCE_S
+    while True:
+        try:
+            host, port = sentinel.execute_command("SENTINEL", "GET-MASTER-ADDR-BY-NAME", name)  # type: ignore[no-untyped-call]
+            return host.decode(), int(port)
+        except redis.ResponseError as error:
+            if not str(error).startswith("IDONTKNOW") or time.monotonic() > limit:
+                raise
+        time.sleep(0.03)
+
+
 @contextlib.contextmanager
 def redis_server(*options: str, program: str = "redis-server", port: int = 0) -> Iterator[int]:
     """A `redis-server` that saves only when it is told to; gives its port, which by default is a free one."""

@@ -11,6 +11,7 @@ import redis.asyncio
 from causalcast.store.engine.places.confirming import LAST_WAIT_S
 from causalcast.store.server.clients.connection import LAST_PIPELINE_S, LAST_REPLY_S
 from causalcast.store.table import every_command
+from harness.store_sites import master_address
 from tests.store.server.peers.support import EXACT, NAMES, ask, store
 from tests.waiting import wait_until
 
@@ -182,9 +183,7 @@ def test_a_real_socket_is_not_reset_while_its_client_still_sends(cluster):
     paris = cluster.add("paris")
     tokyo = cluster.add("tokyo")
     tokyo.end()
-    wait_until(
-        lambda: int(paris.client.execute_command("SENTINEL", "GET-MASTER-ADDR-BY-NAME", "tokyo")[1]) == paris.port
-    )
+    wait_until(lambda: master_address(paris.client, "tokyo")[1] == paris.port)
     link = socket.create_connection(("127.0.0.1", paris.port), timeout=60)
     with link, link.makefile("rb") as file, ThreadPoolExecutor() as threads:
         reading = threads.submit(lambda: file.read().count(b":"))

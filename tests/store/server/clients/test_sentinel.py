@@ -9,7 +9,7 @@ import pytest
 from redis.asyncio import Sentinel
 
 from harness.ports import free_port
-from harness.store_sites import connect, until
+from harness.store_sites import connect, master_address, until
 from tests import clock
 from tests.store.server.nearby import run
 
@@ -197,5 +197,4 @@ def test_at_sentinels_port_the_sites_are_sentinels_that_agree(cluster):
         (other,) = sentinel.execute_command("SENTINEL", "SENTINELS", "mymaster")
         assert {int(other[5]), port} == set(ports.values())
         assert (sentinel.info("server")["redis_mode"], sentinel.role()[0]) == ("sentinel", b"sentinel")
-        address = sentinel.execute_command("SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster")
-        assert address == [b"127.0.0.1", b"%d" % paris.port]
+        assert master_address(sentinel, "mymaster") == ("127.0.0.1", paris.port)
