@@ -77,8 +77,8 @@ test: $(VENV)/.has-dev $(VENV)/.has-java ## The short run: ruff, the quick tests
 	@$(MAKE) --no-print-directory test-quick
 
 # Each worker collects all tests, and few of these wait, so a third worker would only add work on two cores.
-test-quick: $(VENV)/.has-dev $(VENV)/.has-java ## The short run's tests alone; TESTS=tests/runtime for a part
-	CAUSALCAST_PURE=1 $(BIN)/pytest --short -n 2 --dist worksteal $(TESTS)
+test-quick: $(VENV)/.has-dev $(VENV)/.has-java ## The short run's tests alone; TESTS=FOLDER for a part of them, TESTS=FILE for all tests of a file
+	CAUSALCAST_PURE=1 $(BIN)/pytest $(if $(findstring .py,$(TESTS)),,--short) -n 2 --dist worksteal $(TESTS)
 
 test-selection: $(VENV)/.has-dev ## Renew the list of tests that the short run leaves out, from the times of the last test-full or TIMES=FILE
 	@$(BIN)/python -m tests.selection.renew $(TIMES)
