@@ -1,7 +1,7 @@
 """Three members of any of the five systems in virtual time, for tests that state a promise once for all of them.
 
 `@promise("journal")` runs a coroutine on each system that has these capabilities. So a system that gains a capability
-is held to its promises without a change here.
+is held to its promises without a change here. VCube-PS runs twice, since large cubes have a host of their own.
 """
 
 from __future__ import annotations
@@ -24,6 +24,13 @@ NAMES = ("r", "r.a", "r.b")
 
 def systems_with(*capabilities):
     return [each for each in SYSTEMS if set(capabilities) <= stack_named(each).capabilities]
+
+
+def hosts_with(*capabilities):
+    """The stacks with `capabilities`, each with the limits that choose its host. Three names give a small cube's."""
+    stacks = systems_with(*capabilities)
+    large = [pytest.param("vcube-ps", {"DENSE_MEMBERS": 2}, id="vcube-ps-large")] if "vcube-ps" in stacks else []
+    return [*(pytest.param(each, {}, id=each) for each in stacks), *large]
 
 
 def way_in(stack, name, addresses):
@@ -116,8 +123,10 @@ def promise(*capabilities):
     """Make a test of a coroutine that takes a `Scene`, for each system with all of `capabilities`."""
 
     def decorate(story):
-        @pytest.mark.parametrize("stack", systems_with(*capabilities))
-        def test(stack, tmp_path, limits, caplog):
+        @pytest.mark.parametrize(("stack", "host_limits"), hosts_with(*capabilities))
+        def test(stack, host_limits, tmp_path, limits, caplog):
+            limits(**host_limits)
+
             async def main():
                 scene = Scene(stack, tmp_path, cluster.network, limits, caplog)
                 try:
