@@ -10,7 +10,7 @@ from typing import NamedTuple
 from websockets.frames import Frame, Opcode
 
 import causalcast
-from causalcast.mqtt.access import MqttAccess
+from causalcast.mqtt.auth.access import MqttAccess
 from causalcast.mqtt.server import MqttServer
 from causalcast.mqtt.settings import MqttPort, MqttSettings
 from harness import mqtt_packets

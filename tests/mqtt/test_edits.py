@@ -9,8 +9,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from causalcast.mqtt import edited_file, file_changes
-from causalcast.mqtt.access import MqttAccess
+from causalcast.mqtt.auth import edited_file, file_changes
+from causalcast.mqtt.auth.access import MqttAccess
 from harness.mqtt import mqtt_node, password_line
 from harness.mqtt_packets import connect, framed
 from harness.ports import HOST, free_port

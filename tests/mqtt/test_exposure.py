@@ -13,7 +13,7 @@ from causalcast.cli.common.errors import CommandError
 from causalcast.cli.members.mqtt import parse_ports
 from causalcast.client_tls import renewing_context
 from causalcast.mqtt import limits as bounds
-from causalcast.mqtt.access import MqttAccess
+from causalcast.mqtt.auth.access import MqttAccess
 from causalcast.mqtt.filters import FilterTree, is_filter
 from fuzz import mqtt as fuzzed
 from harness.mqtt_packets import connect, field, framed, publish, subscribe

@@ -9,8 +9,8 @@ import threading
 import pytest
 
 from causalcast.mqtt import limits as bounds
-from causalcast.mqtt.access import MqttAccess
-from causalcast.mqtt.passwords import PasswordHash
+from causalcast.mqtt.auth.access import MqttAccess
+from causalcast.mqtt.auth.passwords import PasswordHash
 from harness.mqtt import password_line
 from harness.mqtt_packets import connect, framed, publish
 from tests.mqtt.edits import replace

@@ -8,7 +8,7 @@ import ssl
 import pytest
 
 from causalcast.client_tls import renewing_context
-from causalcast.mqtt.access import MqttAccess
+from causalcast.mqtt.auth.access import MqttAccess
 from harness.mqtt import password_line
 from harness.mqtt_packets import connect, framed, publish, subscribe
 from harness.ports import HOST

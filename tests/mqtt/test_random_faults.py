@@ -14,9 +14,10 @@ from typing import NamedTuple
 
 import pytest
 
-from causalcast.mqtt import broker, edited_file
+from causalcast.mqtt import broker
 from causalcast.mqtt import limits as bounds
-from causalcast.mqtt.access import MqttAccess
+from causalcast.mqtt.auth import edited_file
+from causalcast.mqtt.auth.access import MqttAccess
 from causalcast.mqtt.broker import MqttBroker
 from causalcast.mqtt.copier import RetainedCopier
 from causalcast.mqtt.retained import RetainedMessages

@@ -7,7 +7,7 @@ import contextlib
 import random
 
 import causalcast
-from causalcast.mqtt.access import MqttAccess
+from causalcast.mqtt.auth.access import MqttAccess
 from causalcast.mqtt.messages import HERE, UP
 from causalcast.mqtt.server import MqttServer
 from causalcast.mqtt.settings import MqttPort, MqttSettings

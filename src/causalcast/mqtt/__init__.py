@@ -11,8 +11,7 @@ MQTT 3.1.1 (OASIS 2014). Sections and chapters are those of MQTT 5.0.
 | `server` | the group's events, and the rule that nothing leaves before it is on the disk |
 | `settings`, `listener` | the ports, and how many may connect |
 | `layers`, `tls`, `websocket` | what lies between a socket and its connection |
-| `logins`, `access`, `passwords`, `acl` | who may connect, read and write |
-| `edited_file`, `file_changes` | when an edit of the passwords or the ACL counts |
+| `auth` | who may connect, read and write |
 | `connection`, `packets` | one client's connection, and the wire format |
 | `broker`, `filters`, `reaches` | who gets a publication |
 | `sessions`, `session_table` | what each client has not acknowledged |

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Final, TypeAlias
 
 from msgspec.structs import replace
 
-from causalcast.mqtt.acl import WRITE
+from causalcast.mqtt.auth.acl import WRITE
 from causalcast.mqtt.copier import RetainedCopier
 from causalcast.mqtt.filters import FILTER_RULE, FilterTree, is_filter
 from causalcast.mqtt.limits import ABSENT_SHARE, BACKLOG_BYTES, RETAINED_BYTES, SESSION_BYTES, SESSIONS, SUBSCRIPTIONS
@@ -30,7 +30,7 @@ from causalcast.mqtt.sessions import MqttSession, SessionLedger, SharedMessage
 if TYPE_CHECKING:
     from collections.abc import Collection, Mapping, Sequence
 
-    from causalcast.mqtt.acl import TopicAcl
+    from causalcast.mqtt.auth.acl import TopicAcl
     from causalcast.mqtt.messages import NodeMessage, TreeAccess
     from causalcast.mqtt.packets import ConnectRequest
     from causalcast.mqtt.sessions import SessionClient

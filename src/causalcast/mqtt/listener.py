@@ -9,17 +9,17 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from causalcast import CausalcastError
+from causalcast.mqtt.auth.logins import MqttLogins
 from causalcast.mqtt.connection import VERIFYING, MqttConnection
 from causalcast.mqtt.layers import SocketReader
 from causalcast.mqtt.limits import CONNECTIONS, HANDSHAKE_BYTES, HANDSHAKE_S, HANDSHAKES, TLS_HANDSHAKE_S
-from causalcast.mqtt.logins import MqttLogins
 from causalcast.mqtt.packets import PacketError, Reason
 from causalcast.mqtt.tls import TlsLayer
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from causalcast.mqtt.access import MqttAccess
+    from causalcast.mqtt.auth.access import MqttAccess
     from causalcast.mqtt.broker import MqttBroker
     from causalcast.mqtt.packets import ConnectRequest
     from causalcast.mqtt.settings import MqttPort

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Protocol
 import msgspec
 
 from causalcast.mqtt import packets
-from causalcast.mqtt.acl import READ
+from causalcast.mqtt.auth.acl import READ
 from causalcast.mqtt.limits import DELIVERY_OVERHEAD, PACKET_IDS, SLICE_BYTES, WRITE_BYTES
 from causalcast.mqtt.messages import MqttPublication
 from causalcast.mqtt.packets import PUBACK, PUBREC, PUBREL, V5
@@ -26,7 +26,7 @@ from causalcast.mqtt.records import SavedDelivery, SavedSession
 from causalcast.mqtt.retained import rank
 
 if TYPE_CHECKING:
-    from causalcast.mqtt.acl import TopicRights
+    from causalcast.mqtt.auth.acl import TopicRights
     from causalcast.mqtt.messages import TreeAccess
     from causalcast.mqtt.packets import PacketError, SubscriptionOptions, WillRequest
     from causalcast.mqtt.records import BrokerRecords

@@ -10,16 +10,16 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final
 
 from causalcast import SecretError
-from causalcast.mqtt.acl import TopicAcl
-from causalcast.mqtt.edited_file import EditedFile
+from causalcast.mqtt.auth.acl import TopicAcl
+from causalcast.mqtt.auth.edited_file import EditedFile
+from causalcast.mqtt.auth.passwords import extend_passwords, parse_passwords
 from causalcast.mqtt.packets import PacketError, Reason
-from causalcast.mqtt.passwords import extend_passwords, parse_passwords
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
     from pathlib import Path
 
-    from causalcast.mqtt.passwords import PasswordHash, Passwords
+    from causalcast.mqtt.auth.passwords import PasswordHash, Passwords
     from causalcast.mqtt.settings import MqttPort
 
 logger = logging.getLogger("causalcast")

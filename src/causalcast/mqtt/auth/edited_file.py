@@ -14,7 +14,7 @@ import time
 from typing import TYPE_CHECKING, Final, Generic, TypeVar
 
 from causalcast import SecretError
-from causalcast.mqtt.file_changes import FileChange, FileChanges
+from causalcast.mqtt.auth.file_changes import FileChange, FileChanges
 from causalcast.secret_files import read_private
 
 if TYPE_CHECKING:

@@ -6,7 +6,7 @@ import asyncio
 import time
 from typing import TYPE_CHECKING
 
-from causalcast.mqtt.access import MqttLogin
+from causalcast.mqtt.auth.access import MqttLogin
 from causalcast.mqtt.connection import VERIFYING
 from causalcast.mqtt.limits import TAKEOVER_S
 from causalcast.mqtt.packets import PacketError, Reason
@@ -15,7 +15,7 @@ from causalcast.waiting import poll_until
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from causalcast.mqtt.access import MqttAccess
+    from causalcast.mqtt.auth.access import MqttAccess
     from causalcast.mqtt.broker import MqttBroker
     from causalcast.mqtt.connection import MqttConnection
     from causalcast.mqtt.packets import ConnectRequest
