@@ -246,3 +246,13 @@ def test_a_sensor_of_a_former_tree_is_told_so_and_evicts_nobody(tmp_path):
         assert [*plant.errors] == ["r.h.g.s"]
 
     play(scene, "locamu", tmp_path)
+
+
+@pytest.mark.parametrize("children", [("r.a", "r.b"), ("a", "b")], ids=["paths", "smaller names"])
+def test_a_root_that_lists_itself_and_its_children_founds_the_tree(children, tmp_path):
+    async def scene(plant):
+        listed = [f"{host(name)}:7400" for name in ("r", *children)]
+        await asyncio.gather(plant.start("r", join=listed), *(plant.start(name, join="r:7400") for name in children))
+        await plant.assert_whole()
+
+    play(scene, "locamu", tmp_path)

@@ -1,27 +1,23 @@
-"""This module finds the first contact that lets a node of a tree in, or tells the node to found the tree."""
+"""The errors of a join, and the round of questions by which overlays and trees find a contact."""
 
 from __future__ import annotations
 
 import asyncio
-from itertools import chain
+from collections import deque
 from typing import TYPE_CHECKING, Final
 
 from causalcast.model import CausalcastError
-from causalcast.runtime.limits import JOIN_S, REDIAL_FIRST_S, REDIAL_MOST_S
-from causalcast.runtime.transport.frames import EARLY, OUTDATED, REFUSED, LinkError, PeerClosedError
-from causalcast.waiting import Backoff
+from causalcast.runtime.transport.dialling import NEXT_ADDRESS_S
+from causalcast.runtime.transport.frames import OUTDATED, LinkError
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable
+    from collections.abc import Awaitable, Callable, Iterable
 
     from causalcast.model import ProcessId
     from causalcast.runtime.transport.address import Address
-    from causalcast.runtime.transport.join_list import JoinList
 
 NOT_IN_YET: Final = " is not in the tree yet"
 """Follows the name in the refusal of a node that is joining. Released peers parse it, so never reword it."""
-JOINING_PARENT_S: Final = 0.4
-"""The longest mean pause before a node asks a joining contact again. In a tree that starts, each level adds one."""
 
 
 class JoinError(CausalcastError, ConnectionError):
@@ -36,60 +32,42 @@ class NameUsedError(JoinError):
     """The contact knew an earlier member of this name: a new identity gets in."""
 
 
-async def find_contact(
-    name: ProcessId,
-    contacts: JoinList,
+async def first_to_answer(
+    addresses: Iterable[Address],
     introduce: Callable[[Address], Awaitable[ProcessId]],
-    *,
-    is_root: bool,
+    errors: dict[Address, LinkError],
+    on_late: Callable[[ProcessId], object] | None = None,
 ) -> ProcessId | None:
-    """Return the first of `contacts` that accepts the process `name`. Raises `JoinError`, after `JOIN_S` at most.
+    """Ask each address once, and return the first member that accepts this process. Raises `NameUsedError`.
 
-    It returns `None` if the process is to found the tree: it is the root, it is among its own contacts, and all of them
-    have answered that they are in no tree. `introduce` finds out who listens at an address, or raises `LinkError`.
+    An address that does not answer delays the next by `NEXT_ADDRESS_S` only. `introduce` returns who listens at an
+    address, or raises `LinkError`, which goes into `errors`. `on_late` gets the members that have accepted it too.
     """
-    through = str(contacts)
-    reasons: dict[Address, LinkError] = {}
-    try:
-        async with asyncio.timeout(JOIN_S):
-            return await _first_to_answer(contacts, introduce, reasons, name if is_root else "")
-    except TimeoutError:
-        # A member that says what it waits for tells more than an address at which nobody is.
-        waits = (error for error in reasons.values() if error.code == EARLY and NOT_IN_YET not in error.reason)
-        why = next(chain(waits, reasons.values())).reason if reasons else f"nobody answered within {JOIN_S:g} s"
-        raise JoinError(f"{name} cannot join the group through {through}: {why}") from None
-    except LinkError as error:
-        raise JoinError(f"{name} cannot join the group through {through}: {error.reason}") from None
 
-
-async def _first_to_answer(
-    contacts: JoinList,
-    introduce: Callable[[Address], Awaitable[ProcessId]],
-    reasons: dict[Address, LinkError],
-    founder: ProcessId,
-) -> ProcessId | None:
-    """Return the name of the first contact that answers, or `None` if `founder` is to found the tree.
-
-    Raises `LinkError` when all contacts refuse.
-    """
-    backoff = Backoff(REDIAL_FIRST_S, REDIAL_MOST_S)
-    brisk = Backoff(REDIAL_FIRST_S, JOINING_PARENT_S)
-    outside: dict[Address, ProcessId] = {}
-    while True:
-        await contacts.look_up(outside)
-        addresses = contacts.addresses
-        for contact in addresses:
-            try:
-                return await introduce(contact)
-            except LinkError as error:
-                if error.code == OUTDATED:
-                    raise NameUsedError(error.reason) from None
-                reasons[contact] = error
-        errors = {address: reasons[address] for address in addresses}
-        if all(isinstance(error, PeerClosedError) and error.code == REFUSED for error in errors.values()):
-            raise errors[addresses[0]]
-        early = {address: error.reason for address, error in errors.items() if error.code == EARLY}
-        outside = {address: text.removesuffix(NOT_IN_YET) for address, text in early.items() if NOT_IN_YET in text}
-        if founder in outside.values() and contacts.all_have_answered(addresses, outside):
+    async def ask(address: Address) -> ProcessId | None:
+        try:
+            return await introduce(address)
+        except LinkError as error:
+            if error.code == OUTDATED:
+                raise NameUsedError(error.reason) from None
+            errors[address] = error
             return None
-        await (brisk if outside else backoff).pause()
+
+    untried = deque(addresses)
+    contact = None
+    attempts: list[asyncio.Task[ProcessId | None]] = []
+    try:
+        while contact is None and (untried or attempts):
+            if untried:
+                attempts.append(asyncio.create_task(ask(untried.popleft()), name="causalcast asks a contact"))
+            await asyncio.wait(attempts, timeout=NEXT_ADDRESS_S, return_when=asyncio.FIRST_COMPLETED)
+            if (ended := next((each for each in attempts if each.done()), None)) is not None:
+                attempts.remove(ended)
+                contact = ended.result()
+    finally:
+        for attempt in attempts:
+            attempt.cancel()
+        for late in await asyncio.gather(*attempts, return_exceptions=True):
+            if isinstance(late, str) and late != contact and on_late is not None:
+                on_late(late)
+    return contact

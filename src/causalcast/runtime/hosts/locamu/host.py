@@ -15,6 +15,7 @@ from causalcast.protocols.tree.locamu import KEPT_BYTES
 from causalcast.protocols.tree.messages import Children
 from causalcast.protocols.tree.shape import HERE, is_within, parent
 from causalcast.runtime.hosts.durable import DurableHost
+from causalcast.runtime.hosts.locamu.bootstrap import TreeBootstrap
 from causalcast.runtime.hosts.locamu.mesh import TreeMesh
 from causalcast.runtime.hosts.locamu.older_tree import OlderTree
 from causalcast.runtime.hosts.locamu.search import TreeSearch
@@ -27,8 +28,7 @@ from causalcast.runtime.limits import JOIN_S, LINGER_S, SUSPECT_S
 from causalcast.runtime.transport.address import Address
 from causalcast.runtime.transport.frames import EARLY, EVICTED, OUTDATED, PARTED, REFUSED, LinkError
 from causalcast.runtime.transport.identity import member_name
-from causalcast.runtime.transport.join_list import JoinList
-from causalcast.runtime.transport.joining import NOT_IN_YET, JoinError, NameUsedError, find_contact
+from causalcast.runtime.transport.joining import NOT_IN_YET, JoinError
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Sequence
@@ -97,6 +97,7 @@ class TreeHost(DurableHost):
         self._root_asks = (-math.inf, -math.inf)
         """When a new root has first asked to join here, and when last."""
         self._older = OlderTree(self, self._dynamic, lambda: self._tree)
+        self._bootstrap = TreeBootstrap(self, self._dynamic, self._older)
         self._search = TreeSearch(self, self._dynamic, lambda: self._tree, self._older)
         self._adopt_new()
 
@@ -143,40 +144,21 @@ class TreeHost(DurableHost):
             raise JoinError(f"{self.name} is no root: give the address of its parent {parent(self.name)} to join")
         if joins and self.name != member_name(self.name) and not self._lifecycle.identity:
             self.perform(inputs.Assumed(self.name, "", [], {}, applies=False))
-        self._dynamic.closed_because = LinkError(self.name + NOT_IN_YET, EARLY) if joins else None
+        if joins:
+            self._bootstrap.refuse_links()
         if not self._tree.view.stage:
             self.perform(inputs.Upgraded())
         if not self._dissemination.log.spares:
             self.perform(inputs.BeganSparing())
         await super().start()
         if joins:
-            contact = await self._find_contact()
+            contact = await self._bootstrap.find()
             if contact is not None:
                 self.perform(inputs.AskedToJoin(contact, takes_state=False))
             self._dynamic.closed_because = None
         if not self._lifecycle.begun:
             self.perform(inputs.Founded())
         await self._wait_until_in()
-
-    async def _find_contact(self) -> ProcessId | None:
-        """Return the node that lets this one in, or `None` if this one is to found the tree. Raises `JoinError`."""
-        mesh = self._dynamic
-        contact = None
-        if self._contacts:
-            contacts = JoinList(self._contacts, mesh.spawn)
-            try:
-                contact = await find_contact(self.name, contacts, mesh.introduce, is_root=not parent(self.name))
-            except NameUsedError:
-                raise
-            except JoinError:
-                # A root may be called by children that it cannot dial.
-                contact = await self._older.find_contact() if self._older.contact else None
-                if contact is None:
-                    raise
-        # No child can know a port that the system has just chosen.
-        if contact is None and (self.settings.listen.port or self.settings.advertise):
-            return await self._older.find_contact()
-        return contact
 
     async def _wait_until_in(self) -> None:
         """Wait for the end of a join, for as long as the contact hands down its backlog and `JOIN_S` beyond."""

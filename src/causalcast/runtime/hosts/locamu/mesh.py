@@ -132,6 +132,14 @@ class TreeMesh(DynamicMesh):
         if hello.addressee == self._name and hello.knows not in (0, self._me.incarnation):
             raise LinkError(f"{hello.sender} looks for the {self._name} of another tree", EARLY)
 
+    def keep_only(self, contact: ProcessId) -> None:
+        """Forget the other nodes that have accepted this joiner at the same moment. Their links are still unused."""
+        for peer in [each for each in self.links if each != contact]:
+            link = self.links.pop(peer)
+            link.yield_dialling()
+            if (connection := self._connections.get(link)) is not None:
+                connection.end(LinkError(f"{self._name} joins through {contact}", PARTED))
+
     async def locate(self, address: Address, question: Locate) -> tuple[Hello, Whereabouts]:
         """Return the hello and the answer of the node at `address`. Raises `LinkError` and `TimeoutError`."""
         async with asyncio.timeout(2 * HANDSHAKE_S):

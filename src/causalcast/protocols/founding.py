@@ -1,0 +1,67 @@
+"""The rule that decides which process founds a group, for TCB, the overlays and trees.
+
+A process without a state asks every address of its `join` list. If a member answers, it joins there. Otherwise it
+founds the group if all of this holds:
+
+1. It is on its own list.
+2. Every address of the list has answered. A majority is not enough: the silent address may be the last member.
+3. It ranks first among the processes that can found the group. The smallest name is first.
+4. No other process claims the role.
+
+A process *claims* the role while 1 and 3 hold, and before its first round of questions. It says so in its answers.
+Rule 4 matters if two lists differ, as they do for a moment when they are one DNS name. A founder has made its claim
+before it asks. So of two processes that ask each other, at least one hears the other's claim.
+
+For example, `hq` lists itself and its child `alpha`, and `alpha` lists only `hq`. After its first round, `alpha` says
+that it cannot found the group, by rule 1. So `hq` founds it, although `alpha` is the smaller name. If both list both,
+`alpha` founds it, and `hq` joins.
+
+Members of an overlay tell no claims, and need none: two overlays merge when they meet.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, NamedTuple
+
+if TYPE_CHECKING:
+    from collections.abc import Collection
+
+
+class Seeker(NamedTuple):
+    """The answer of a process that is in no group."""
+
+    name: str
+    is_me: bool
+    """Whether the process that asks has reached itself."""
+    claims: bool = False
+    """Whether it says that it is going to found the group."""
+    can_found: bool = True
+    """False if it is known not to found the group, whatever its rank."""
+    send_only: bool = False
+    """Such a process ranks last, since it would have no state to give to the others."""
+    incarnation: int = 0
+    """Ranks two processes of one name."""
+
+
+class Founding(NamedTuple):
+    """What a process concludes from one round of answers."""
+
+    founder: str
+    """The name that ranks first. It is empty if none of those that have answered can found the group."""
+    claims: bool
+    """Whether the process claims the role in its answers from now on."""
+    founds: bool
+    """Whether it founds the group now."""
+
+
+def who_founds(seekers: Collection[Seeker], *, all_have_answered: bool) -> Founding:
+    """Apply the module's rule to one round of answers, of which none came from a member.
+
+    `all_have_answered` says whether `seekers` covers the whole list.
+    """
+    able = [each for each in seekers if each.can_found]
+    first = min(able, key=lambda each: (each.send_only, each.name, each.incarnation), default=None)
+    if first is None:
+        return Founding("", claims=False, founds=False)
+    has_rival = any(each.claims and not each.is_me for each in seekers)
+    return Founding(first.name, claims=first.is_me, founds=first.is_me and all_have_answered and not has_rival)

@@ -1,0 +1,121 @@
+"""`TreeBootstrap` finds the contact of a node without state, or tells that node to found the tree.
+
+Only a node whose name has no dot can be a root. If it has a `join` list, `protocols.founding` decides whether it is.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from itertools import chain
+from typing import TYPE_CHECKING, Final
+
+from causalcast.protocols.founding import Seeker, who_founds
+from causalcast.protocols.tree.shape import parent
+from causalcast.runtime.limits import JOIN_S, REDIAL_FIRST_S, REDIAL_MOST_S
+from causalcast.runtime.transport.frames import EARLY, REFUSED, LinkError, PeerClosedError
+from causalcast.runtime.transport.join_list import JoinList
+from causalcast.runtime.transport.joining import NOT_IN_YET, JoinError, NameUsedError, first_to_answer
+from causalcast.waiting import Backoff
+
+if TYPE_CHECKING:
+    from causalcast.model import ProcessId
+    from causalcast.runtime.hosts.durable import DurableHost
+    from causalcast.runtime.hosts.locamu.mesh import TreeMesh
+    from causalcast.runtime.hosts.locamu.older_tree import OlderTree
+    from causalcast.runtime.transport.address import Address
+
+MAY_FOUND: Final = ", and may found it"
+"""Follows `NOT_IN_YET` in the refusal of a node that claims to be the founder. Peers parse it, so never reword it.
+
+A refusal is all that a caller gets, and it has no field besides its text and the code `EARLY`, which 0.7.0 expects.
+"""
+JOINING_PARENT_S: Final = 0.4
+"""The longest mean pause before a node asks a joining contact again. In a tree that starts, each level adds one."""
+
+
+class TreeBootstrap:
+    """One search for a contact."""
+
+    def __init__(self, host: DurableHost, mesh: TreeMesh, older: OlderTree) -> None:
+        self._host = host
+        self._mesh = mesh
+        self._older = older
+        self._contacts = JoinList(host.settings.contacts, mesh.spawn)
+        self._errors: dict[Address, LinkError] = {}
+        """Why each address has not let this node in, the last time that it was asked."""
+
+    def refuse_links(self, *, claims: bool = True) -> None:
+        """Tell all callers that this node is in no tree, and whether it `claims` to be the founder, if it can be."""
+        name = self._host.name
+        claim = MAY_FOUND if claims and not parent(name) else ""
+        self._mesh.closed_because = LinkError(name + NOT_IN_YET + claim, EARLY)
+
+    async def find(self) -> ProcessId | None:
+        """Return the node that lets this one in, or `None` if this one is to found the tree. Raises `JoinError`."""
+        settings = self._host.settings
+        contact = None
+        if settings.contacts:
+            try:
+                contact = await self._ask_list()
+            except NameUsedError:
+                raise
+            except JoinError:
+                # A root may be called by children that it cannot dial.
+                contact = await self._older.find_contact() if self._older.contact else None
+                if contact is None:
+                    raise
+        # No child can know a port that the system has just chosen.
+        if contact is None and (settings.listen.port or settings.advertise):
+            return await self._older.find_contact()
+        return contact
+
+    async def _ask_list(self) -> ProcessId | None:
+        """Return the first node of the `join` list that accepts this one. Raises `JoinError`, within `JOIN_S`."""
+        try:
+            async with asyncio.timeout(JOIN_S):
+                return await self._search()
+        except TimeoutError:
+            errors = self._errors.values()
+            # A member that says what it waits for tells more than an address at which nobody is.
+            waits = (error for error in errors if error.code == EARLY and NOT_IN_YET not in error.reason)
+            why = next(chain(waits, errors)).reason if errors else f"nobody answered within {JOIN_S:g} s"
+        except LinkError as error:
+            why = error.reason
+        raise JoinError(f"{self._host.name} cannot join the group through {self._contacts}: {why}")
+
+    async def _search(self) -> ProcessId | None:
+        """Ask all addresses, round after round. Raises `LinkError` when all refuse."""
+        backoff = Backoff(REDIAL_FIRST_S, REDIAL_MOST_S)
+        brisk = Backoff(REDIAL_FIRST_S, JOINING_PARENT_S)
+        seekers: dict[Address, Seeker] = {}
+        while True:
+            await self._contacts.look_up(seekers)
+            addresses = self._contacts.addresses
+            self._errors = {address: error for address, error in self._errors.items() if address in addresses}
+            contact = await first_to_answer(addresses, self._mesh.introduce, self._errors)
+            if contact is not None:
+                self._mesh.keep_only(contact)
+                return contact
+            if all(isinstance(error, PeerClosedError) and error.code == REFUSED for error in self._errors.values()):
+                raise self._errors[addresses[0]]
+            seekers = self._seekers()
+            names = {address: seeker.name for address, seeker in seekers.items()}
+            founding = who_founds(
+                seekers.values(), all_have_answered=self._contacts.all_have_answered(addresses, names)
+            )
+            # The others must have been able to hear the claim during the whole round.
+            if founding.founds and any(each.is_me and each.claims for each in seekers.values()):
+                return None
+            self.refuse_links(claims=founding.claims)
+            await (brisk if seekers else backoff).pause()
+
+    def _seekers(self) -> dict[Address, Seeker]:
+        """Return the nodes that have answered that they are in no tree. Those of release 0.7.0 never claim."""
+        seekers = {}
+        for address, error in self._errors.items():
+            name, is_outside, rest = error.reason.partition(NOT_IN_YET)
+            if error.code == EARLY and is_outside:
+                is_me = name == self._host.name
+                claims = rest == MAY_FOUND
+                seekers[address] = Seeker(name, is_me, claims, can_found=not parent(name) if is_me else claims)
+        return seekers
