@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, Final
 import msgspec
 
 from causalcast.daemon.errors import ControlError, ListenError
-from causalcast.model import CausalcastError
+from causalcast.model import CausalcastError, LastHolderError
 from causalcast.protocols import stack
 from causalcast.runtime.api.internals import GroupInternals
 from causalcast.runtime.hosts.status import status_from_wire, status_to_wire
@@ -55,8 +55,20 @@ class ControlAnswer(msgspec.Struct, frozen=True, omit_defaults=True):
     """For each silent member, whether its eviction is decided already."""
 
 
+class LeaveRequest(asyncio.Event):
+    """Is set when the node has agreed to leave its group."""
+
+    is_forced = False
+    """Whether the node is to leave even if it has the last copy of some data."""
+
+
+def leave_refusal(error: LastHolderError) -> str:
+    """Return the text of a refused leave for the user of `causalcast leave`, who has a flag and no argument."""
+    return str(error).replace("force=True", "--force")
+
+
 @contextlib.asynccontextmanager
-async def answering(group: Group, path: Path, leave: asyncio.Event) -> AsyncIterator[None]:
+async def answering(group: Group, path: Path, leave: LeaveRequest) -> AsyncIterator[None]:
     """Answer whoever asks at the Unix socket `path`, which only this user can reach; `leave` is set if somebody says
     so. Raises `ListenError`.
     """
@@ -97,7 +109,7 @@ def _make_way(path: Path) -> None:
     raise ListenError(f"another node answers at {path}")
 
 
-def _handler(group: Group, leave: asyncio.Event) -> Any:
+def _handler(group: Group, leave: LeaveRequest) -> Any:
     async def handle(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         try:
             async with asyncio.timeout(ANSWER_SECONDS):
@@ -124,7 +136,7 @@ def _handler(group: Group, leave: asyncio.Event) -> Any:
     return handle
 
 
-async def _answer(group: Group, leave: asyncio.Event, question: str) -> ControlAnswer:
+async def _answer(group: Group, leave: LeaveRequest, question: str) -> ControlAnswer:
     word, _, name = question.partition(" ")
     if question == "status":
         return ControlAnswer(status=status_to_wire(group.status()))
@@ -143,21 +155,32 @@ async def _answer(group: Group, leave: asyncio.Event, question: str) -> ControlA
     if word == "resync" and name:
         await group.resync(name)
         return ControlAnswer()
-    if question == "leave":
-        kind = group.status().stack
-        if "leave" not in stack(kind).capabilities:
-            return ControlAnswer(error=f"the members of {kind!r} are fixed: {group.name} cannot leave")
-        if group.status().phase == "joining":
-            return ControlAnswer(error=f"{group.name} is still starting: ask again when `status --check` says ready")
+    if question in ("leave", "leave-forced"):
+        return await _leave(group, leave, is_forced=question == "leave-forced")
+    return ControlAnswer(error=f"{question[:80]!r} is no question; ask status, found, evict NAME, resync NAME or leave")
+
+
+async def _leave(group: Group, leave: LeaveRequest, *, is_forced: bool) -> ControlAnswer:
+    """Set `leave` if the node can leave. Unless `is_forced`, another member must have all that this one has."""
+    kind = group.status().stack
+    if "leave" not in stack(kind).capabilities:
+        return ControlAnswer(error=f"the members of {kind!r} are fixed: {group.name} cannot leave")
+    if group.status().phase == "joining":
+        return ControlAnswer(error=f"{group.name} is still starting: ask again when `status --check` says ready")
+    if not is_forced:
         holdings = group.holdings if group.can_multicast and len(group.members) > 1 else {}
         if alone := sorted(topic for topic, holders in holdings.items() if holders == (group.identity,)):
             return ControlAnswer(
-                error=f"{group.name} is the last holder of {alone[0]!r}: have another member hold it first"
+                error=f"{group.name} is the last holder of {alone[0]!r}: have another member hold it first, "
+                "or leave with --force to give its data up"
             )
-        await GroupInternals(group).wait_to_be_heard(ANSWER_SECONDS / 2)
-        leave.set()
-        return ControlAnswer(leaves=True)
-    return ControlAnswer(error=f"{question[:80]!r} is no question; ask status, found, evict NAME, resync NAME or leave")
+        try:
+            await GroupInternals(group).wait_to_be_heard(ANSWER_SECONDS / 2)
+        except LastHolderError as error:
+            return ControlAnswer(error=leave_refusal(error))
+    leave.is_forced |= is_forced
+    leave.set()
+    return ControlAnswer(leaves=True)
 
 
 async def _evict_silent(group: Group) -> ControlAnswer:
@@ -219,12 +242,19 @@ def ask_to_resync(path: Path, name: str) -> None:
     _ask(path, f"resync {name}", RESYNC_SECONDS)
 
 
-def ask_to_leave(path: Path) -> bool:
+def ask_to_leave(path: Path, *, force: bool = False) -> bool:
     """Have the node whose control socket is `path` leave its group and end; whether it has within `LEAVE_SECONDS`.
 
-    Raises `ControlError`.
+    `force` is that of `Group.leave`. Raises `ControlError`.
     """
-    _ask(path, "leave")
+    try:
+        _ask(path, "leave-forced" if force else "leave")
+    except ControlError as error:
+        if "is no question" not in str(error):
+            raise
+        raise ControlError(
+            f"--force needs release 0.8 at the node at {path}: upgrade it, or end it by SIGTERM"
+        ) from error
     return block_until(lambda: not path.exists(), deadline=time.monotonic() + LEAVE_SECONDS)
 
 

@@ -10,6 +10,8 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+import pytest
+
 from causalcast.daemon.control import ask_status
 from causalcast.daemon.errors import ControlError
 from harness.ports import free_ports
@@ -218,6 +220,21 @@ def test_a_node_that_is_starting_does_not_pretend_to_leave(tmp_path: Path) -> No
         wait_until(Path(nodes.control("a")).exists)
         assert_one_line(run("leave", "--control", nodes.control("a")), 2, "still starting")
         assert node.process.poll() is None
+
+
+@pytest.mark.parametrize("stack", ["tcb-dynamic", "cptcast"])
+def test_the_last_node_leaves_by_force_after_a_crash(tmp_path: Path, stack: str) -> None:
+    with group(tmp_path, "") as nodes:
+        last = nodes.start("a", "--stack", stack)
+        nodes.start("b", "--stack", stack)
+        last.say(b"heard")
+        nodes.nodes["b"].wait_for(lambda events: any(event.get("payload") == "heard" for event in events))
+        nodes.nodes.pop("b").kill()
+        last.say(b"unheard")
+        assert_one_line(run("leave", nodes.control("a")), 2, "or with --force")
+        assert last.process.poll() is None
+        assert run("leave", "--force", nodes.control("a")).returncode == 0
+        assert last.process.wait(PATIENCE_S) == 0
 
 
 def test_a_node_that_ends_while_it_is_asked_prints_no_traceback(tmp_path: Path) -> None:

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-import asyncio
 import math
+import re
 from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal
 from pathlib import Path
@@ -11,8 +11,9 @@ from uuid import UUID
 
 import pytest
 
-from causalcast import LastHolderError, datatypes
+from causalcast import datatypes
 from causalcast.cli.members.keeper import Keeper
+from causalcast.daemon.control import LeaveRequest
 from causalcast.datatypes import FormatError, SyncReplica, VersionError
 from causalcast.datatypes.crdts.map import TYPES
 from causalcast.datatypes.recovery.handles import HANDLES
@@ -142,14 +143,20 @@ def test_a_node_exports_the_names_that_it_holds_and_says_which_it_lacks(tmp_path
         assert paris["eu"] == "Lisbon"
 
 
-def test_a_keeper_that_is_the_last_holder_refuses_to_leave(cluster) -> None:
-    keeper, other, asked = cluster.replica("keeper", holds=["eu"]), cluster.replica("other"), asyncio.Event()
-    assert "last holder of 'eu'" in cluster.run(internals.answer_request(keeper.group, asked, "leave")).error
+def test_a_keeper_that_is_the_last_holder_refuses_to_leave(cluster, capsys) -> None:
+    keeper, other, asked = cluster.replica("keeper", holds=["eu"]), cluster.replica("other"), LeaveRequest()
+
+    def ask(question):
+        return cluster.run(internals.answer_request(keeper.group, asked, question))
+
+    assert re.search("last holder of 'eu'.*--force", ask("leave").error)
     cluster.run(other.hold("eu")), cluster.settle(), cluster.kill("other")
-    with pytest.raises(LastHolderError, match="stays a member"):
-        cluster.run(internals.answer_request(keeper.group, asked, "leave"))
+    assert re.search("stays a member.*--force", ask("leave").error)
     cluster.replica("listener")
-    assert cluster.run(internals.answer_request(keeper.group, asked, "leave")).leaves
+    assert ask("leave").leaves
     with pytest.raises(TimeoutError):
         cluster.run(Keeper(keeper, None, None).wait_to_leave(asked), 7)
     assert (asked.is_set(), keeper.held) == (False, {"eu"})
+    assert "--force" in capsys.readouterr().err
+    assert ask("leave-forced").leaves
+    cluster.run(Keeper(keeper, None, None).wait_to_leave(asked), 1)

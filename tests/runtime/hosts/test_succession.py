@@ -358,6 +358,32 @@ def test_a_leave_needs_the_answer_of_a_subscriber(play):
     play(scene, "abc", spare="d")
 
 
+@pytest.mark.parametrize(("names", "is_together"), [("abcd", True), ("abcd", False), ("abcdefghijkl", False)])
+@pytest.mark.parametrize("is_evicted", [False, True])
+def test_leavers_that_a_dead_member_holds_up_are_told_to_evict_it(play, names, is_together, is_evicted):
+    async def scene(cube):
+        await cube.kill("d", wipe=True)
+        await asyncio.sleep(20)
+        for name in cube:
+            await cube.publish(name, [1])
+        if is_evicted:
+            cube["a"].evict("d")
+            await cube.agree_on_members()
+        batches = [list(cube)] if is_together else list(cube)
+        outcomes = []
+        for batch in batches:
+            outcomes += await asyncio.gather(*(cube[name].leave() for name in batch), return_exceptions=True)
+        refusals = [str(each) for each in outcomes if each]
+        assert bool(refusals) != is_evicted, refusals
+        assert all("No answer comes from d: evict" in each for each in refusals), refusals
+        if refusals and not is_together:
+            last = cube[batches[-1]]
+            last.evict("d")
+            await last.leave()
+
+    play(scene, names)
+
+
 def test_what_a_dead_forwarder_had_is_sent_again_once(play, monkeypatch):
     kinds = []
     receive = VCubePS.receive

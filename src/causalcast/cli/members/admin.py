@@ -175,19 +175,30 @@ def resync(
     print(f"it gives way to {name}")
 
 
-def leave(path: SocketArgument = None, control: SocketOption = None) -> None:
+def leave(
+    path: SocketArgument = None,
+    control: SocketOption = None,
+    *,
+    force: Annotated[
+        bool,
+        typer.Option("--force", help="Leave even if no other member has the node's messages, which are then lost."),
+    ] = False,
+) -> None:
     """Make a node leave its group for good and exit, on stacks whose members can join and leave.
 
     A node without a journal also leaves on SIGINT or SIGTERM. A node with a journal is expected back after a signal, so
     it needs this command. Its journal is of no use afterwards.
 
-    Exits with 2 if no node answers there, or its members are fixed.
+    Exits with 2 if no node answers there, or its members are fixed. Without `--force` it also does so, and the node
+    stays, if no other member answers and has all its messages.
 
     Examples:
 
     - `causalcast leave --control /run/paris.sock`
+
+    - `causalcast leave --force /run/paris.sock`
     """
-    if ask_to_leave(socket_path(path, control)):
+    if ask_to_leave(socket_path(path, control), force=force):
         print("it has left")
     else:
         print("it is leaving: not all other members have let go of it yet")

@@ -7,10 +7,10 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from causalcast.cli.common.errors import EXIT_FAILED, CommandError
+from causalcast.daemon.control import LeaveRequest, leave_refusal
 from causalcast.model import EvictedError, LastHolderError
 
 if TYPE_CHECKING:
-    import asyncio
     from collections.abc import Sequence
 
     from causalcast.datatypes import Replica
@@ -54,15 +54,21 @@ class Keeper(NamedTuple):
         except EvictedError:
             return  # the node says so, with its own status
 
-    async def wait_to_leave(self, asked: asyncio.Event) -> None:
-        """Return once the node is asked to leave and has handed its names over. A last holder stays, and says why."""
+    async def wait_to_leave(self, asked: LeaveRequest) -> None:
+        """Return once the node is asked to leave and has handed its names over. A last holder stays, and says why.
+
+        A forced leave hands nothing over.
+        """
         while True:
             await asked.wait()
+            if asked.is_forced:
+                return None
+            # Before the wait, so that a request which comes during it is not forgotten.
+            asked.clear()
             try:
                 return await self.replica.prepare_leave()
             except LastHolderError as error:
-                print(f"causalcast: does not leave: {error}", file=sys.stderr)
-                asked.clear()
+                print(f"causalcast: does not leave: {leave_refusal(error)}", file=sys.stderr)
 
     def check_ended_early(self) -> None:
         """Raise `CommandError` if the node was stopped before its load or export was done."""
