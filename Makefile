@@ -8,7 +8,7 @@ ifndef PARALLEL
 .NOTPARALLEL:
 endif
 TOGETHER := --no-print-directory --jobs=4 PARALLEL=1
-.PHONY: help compile test-pure demo demo-gossip demo-pubsub demo-store conformance chaos fleets simulate simulate-planted simulate-mutants simulate-unreached fuzz test test-full test-selection test-all test-thorough test-quick test-beside test-outside test-oldest test-newest test-spark pins lint bench bench-audit docs dist java browser clean
+.PHONY: help compile test-pure demo demo-gossip demo-pubsub demo-store conformance chaos fleets simulate simulate-planted simulate-mutants simulate-unreached groups-unreached fuzz test test-full test-selection test-all test-thorough test-quick test-beside test-outside test-oldest test-newest test-spark pins lint bench bench-audit docs dist java browser clean
 
 VENV := .venv
 BIN := $(VENV)/bin
@@ -56,6 +56,9 @@ simulate-mutants: $(VENV)/.has-dev $(VENV)/.has-redis compile ## Count how many 
 
 simulate-unreached: $(VENV)/.has-dev $(VENV)/.has-redis ## The lines of the store and its host that SEEDS=1-40 do not reach
 	@$(BIN)/python -m chaos.sites.unreached $(SEEDS)
+
+groups-unreached: $(VENV)/.has-dev ## The lines of the five protocols and their hosts that neither the plans nor the fleets reach; RUNS=0-9 for some
+	@$(BIN)/python -m chaos.groups.unreached $(RUNS)
 
 chaos: $(VENV)/.has-dev $(VENV)/.has-redis $(VENV)/.has-java compile ## Members killed, stopped, cut off, joining, leaving, evicted for SECONDS=600, and the audit on Spark
 	@$(BIN)/python -m chaos --seconds $(SECONDS)

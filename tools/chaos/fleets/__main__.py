@@ -16,15 +16,13 @@ from typing import TYPE_CHECKING, Final
 
 from chaos.fleets.days import DAYS
 from chaos.fleets.growth import COSTS
-from chaos.fleets.run import KNOWN_FAULTS, LARGE_SIZES, SIZE, Trial, play_each
+from chaos.fleets.run import KNOWN_FAULTS, LARGE_SIZES, SIZE, SMALLEST_SIZE, Trial, play_each, trials_of
 from chaos.forking import fix_hash_seed
 
 if TYPE_CHECKING:
     from chaos.groups.run import Result
 
 FOLDER: Final = Path("build/fleets")
-SMALLEST_SIZE: Final = 12
-"""A third of the fleet must still have the seeds and a joiner."""
 
 
 def _size(text: str) -> int | None:
@@ -82,13 +80,7 @@ def main() -> int:
     options = parser.parse_args()
     fix_hash_seed("chaos.fleets")
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))  # so that the days under way end too
-    asked = (
-        Trial(stack, day, options.size or LARGE_SIZES[stack], seed)
-        for stack in options.stack or LARGE_SIZES
-        for day in options.day or DAYS
-        for seed in options.seed or [1]
-    )
-    trials = [trial for trial in asked if trial.system in DAYS[trial.day].systems]
+    trials = trials_of(options.stack or LARGE_SIZES, options.day or list(DAYS), options.size, options.seed or [1])
     if not trials:
         parser.error("none of these days applies to one of these stacks")
     verdicts = Counter[str]()

@@ -16,9 +16,11 @@ from chaos.groups.run import Result, run_world
 from harness.limits import set_limits_by_path
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
+    from collections.abc import Callable, Iterable, Iterator, Sequence
 
 SIZE: Final = 24
+SMALLEST_SIZE: Final = 12
+"""A third of the fleet must still have the seeds and a joiner."""
 LARGE_SIZES: Final = {
     "tcb-dynamic": 100,
     "pc": 500,
@@ -49,6 +51,12 @@ class Trial(NamedTuple):
     def system(self) -> str:
         """The name of the stack without its parameters."""
         return self.stack.partition("(")[0]
+
+
+def trials_of(stacks: Iterable[str], days: Sequence[str], size: int | None, seeds: Sequence[int]) -> list[Trial]:
+    """Return each day on each stack to which it applies. Without a `size`, a stack has its large one."""
+    asked = (Trial(stack, day, size or LARGE_SIZES[stack], seed) for stack in stacks for day in days for seed in seeds)
+    return [trial for trial in asked if trial.system in DAYS[trial.day].systems]
 
 
 def play(trial: Trial) -> Result:
@@ -93,7 +101,9 @@ def _play_alone(trial: Trial) -> Result:
     return run_world(plan, FleetWorld, playing, LONGEST_DAY_S)
 
 
-def play_each(trials: Iterable[Trial], workers: int) -> Iterator[tuple[Trial, Result]]:
+def play_each(
+    trials: Iterable[Trial], workers: int, how: Callable[[Trial], Result] = play
+) -> Iterator[tuple[Trial, Result]]:
     """Play days in child processes, `workers` at a time, and yield them as they end. This changes limits for good."""
     set_limits_by_path({name: FIXED_LIMITS[name] for name in FILE_SIZES})
     # The journals of all members are open in one process.
@@ -104,4 +114,4 @@ def play_each(trials: Iterable[Trial], workers: int) -> Iterator[tuple[Trial, Re
     def crashed(trial: Trial, why: str) -> tuple[Trial, Result]:
         return trial, Result(Plan(trial.seed, trial.stack, ()), {"no result": why}, [], [], {}, 0)
 
-    return run_forked(trials, lambda trial: (trial, play(trial)), workers, crashed, CPU_S)
+    return run_forked(trials, lambda trial: (trial, how(trial)), workers, crashed, CPU_S)

@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Final
 import msgspec
 
 from chaos.forking import fix_hash_seed
-from chaos.groups.plan import FAULTS, SYSTEMS, Plan, draw
+from chaos.groups.plan import FAULTS, SYSTEMS, Plan, draw, named
 from chaos.groups.run import run_each, shrink
 
 if TYPE_CHECKING:
@@ -52,11 +52,7 @@ def _plans(options: argparse.Namespace) -> Iterator[Plan]:
         seeds = itertools.count(secrets.randbelow(10**9))
         yield from (draw(seed, kinds) for seed in itertools.takewhile(lambda _: time.monotonic() < deadline, seeds))
     for run in map(str.strip, sys.stdin) if options.stdin else options.runs:
-        first, _, last = run.partition("-")
-        if first.isdecimal() and (last or first).isdecimal():
-            yield from (draw(seed, kinds) for seed in range(int(first), int(last or first) + 1))
-        else:
-            yield msgspec.json.decode(Path(run).read_bytes(), type=Plan)
+        yield from named(run, kinds)
 
 
 def _report(result: Result, name: str) -> None:

@@ -262,11 +262,13 @@ async def comes_true(world: World, kind: str, check: Callable[[], str], seconds:
     return True
 
 
-def run_each(plans: Iterable[Plan], workers: int = 1) -> Generator[Result, None, None]:
+def run_each(
+    plans: Iterable[Plan], workers: int = 1, how: Callable[[Plan], Result] = simulate
+) -> Generator[Result, None, None]:
     """Run plans in child processes, `workers` at a time, and yield their results as they come."""
     # This finds the modules of each limit once, and not in every child.
     set_limits_by_path(dict.fromkeys((*LIMITS, *FIXED_LIMITS), 0), assign=lambda *_: None)
-    return run_forked(plans, simulate, workers, lambda plan, why: Result(plan, {"no result": why}, [], [], {}, 0))
+    return run_forked(plans, how, workers, lambda plan, why: Result(plan, {"no result": why}, [], [], {}, 0))
 
 
 def shrink(failed: Result, kind: str, workers: int) -> Result:

@@ -7,39 +7,13 @@ from __future__ import annotations
 
 import argparse
 import os
-import shutil
 import sys
-from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
-import coverage
-
-import causalcast
 from chaos.forking import fix_hash_seed
+from chaos.lines import Lines
 
-if TYPE_CHECKING:
-    from chaos.sites.plan import Plan
-    from chaos.sites.runner import Result
-
-PARTS: Final = "store/engine", "store/server", "runtime/hosts/dynamic"
-FOLDER: Final = Path("build/simulate/coverage").resolve()
-
-
-def _measurement() -> coverage.Coverage:
-    product = Path(causalcast.__file__).parent
-    include = [f"{product / part}/*" for part in PARTS]
-    measurement = coverage.Coverage(data_file=FOLDER / "lines", data_suffix=True, include=include, config_file=False)
-    measurement.exclude("if TYPE_CHECKING:")
-    return measurement
-
-
-def _measured(plan: Plan) -> Result:
-    from chaos.sites.runner import simulate  # noqa: PLC0415 - see `main`
-
-    with (measurement := _measurement()).collect():
-        result = simulate(plan)
-    measurement.save()
-    return result
+PARTS: Final = "store/engine/*", "store/server/*", "runtime/hosts/dynamic/*"
 
 
 def main() -> int:
@@ -52,21 +26,18 @@ def main() -> int:
     if not (first.isdecimal() and last.isdecimal()):
         parser.error(f"{options.seeds!r} is no range of seeds, such as 1-40")
     os.environ["CAUSALCAST_PURE"] = "1"  # compiled modules cannot be traced
-    shutil.rmtree(FOLDER, ignore_errors=True)
-    FOLDER.mkdir(parents=True)
-    # The lines that run at import count too, so the product is imported only now.
-    with (measurement := _measurement()).collect():
+    fix_hash_seed("chaos.sites.unreached")
+    lines = Lines("lines-of-sites", PARTS)
+    lines.clear()
+    with lines.recording():
         from causalcast.testing.site import import_store  # noqa: PLC0415
         from chaos.sites.plan import draw  # noqa: PLC0415
-        from chaos.sites.runner import run_each  # noqa: PLC0415
+        from chaos.sites.runner import run_each, simulate  # noqa: PLC0415
 
         import_store()
-    fix_hash_seed("chaos.sites.unreached")
-    measurement.save()
-    for result in run_each(map(draw, range(int(first), int(last) + 1)), _measured, options.workers):
+    for result in run_each(map(draw, range(int(first), int(last) + 1)), lines.recorded(simulate), options.workers):
         print(f"seed {result.plan.seed}: {'; '.join(sorted(result.kinds)) or 'ok'}", file=sys.stderr, flush=True)
-    measurement.combine()
-    measurement.report(show_missing=True, skip_covered=True)
+    lines.report()
     return 0
 
 

@@ -1,0 +1,71 @@
+"""Which lines of the five systems' protocols and hosts do the plans and the fleets' days never run?
+
+`python -m chaos.groups.unreached` runs seeds, the plans in tests/groups/plans and the days under coverage.py, and
+prints its report. The days that count costs are left out, since they trace the code themselves.
+"""
+
+from __future__ import annotations
+
+import argparse
+import os
+import sys
+from typing import Final
+
+from chaos.forking import fix_hash_seed
+from chaos.lines import Lines
+from harness.processes import ROOT
+
+DISSEMINATION: Final = "pc", "safelinks", "cptcast", "prc", "plumtree", "search", "*ledger", "archive", "relay"
+MEMBERSHIP: Final = "spray", "arcs", "hyparview", "overlay", "vcube", "diagnosis", "waves"
+PARTS: Final = (
+    "runtime/hosts/*",
+    "runtime/transport/join*.py",
+    "protocols/founding.py",
+    "protocols/tcb_dynamic/*",
+    "protocols/pubsub/*",
+    "protocols/tree/*",
+    *(f"protocols/dissemination/{name}.py" for name in DISSEMINATION),
+    *(f"protocols/membership/{name}.py" for name in MEMBERSHIP),
+)
+SEEDS: Final = "0-89"
+"""These have each family of plans on each system."""
+KEPT_PLANS: Final = ROOT / "tests/groups/plans"
+COSTLY_DAYS: Final = "costs", "quiet-topics", "a-year-of-members"
+
+
+def main() -> int:
+    """Run the command, and return its exit status."""
+    parser = argparse.ArgumentParser(prog="python -m chaos.groups.unreached", description=__doc__)
+    add = parser.add_argument
+    add("runs", nargs="*", metavar="RUN", help="only these: a seed, a range such as 100-199, a plan's file, or a day")
+    add("--add", action="store_true", help="keep the lines of the last command; the product must not have changed")
+    add("--workers", type=int, default=os.cpu_count(), help="runs at a time")
+    options = parser.parse_args()
+    fix_hash_seed("chaos.groups.unreached")
+    lines = Lines("lines-of-groups", PARTS)
+    if not options.add:
+        lines.clear()
+    with lines.recording():
+        from chaos.fleets import run as fleets  # noqa: PLC0415
+        from chaos.fleets.days import DAYS  # noqa: PLC0415
+        from chaos.groups.plan import named  # noqa: PLC0415
+        from chaos.groups.run import run_each, simulate  # noqa: PLC0415
+
+    kept = sorted(map(str, KEPT_PLANS.glob("*.json")))
+    runs = options.runs or [SEEDS, *kept, *(day for day in DAYS if day not in COSTLY_DAYS)]
+    plans = (plan for run in runs if run not in DAYS for plan in named(run))
+    for result in run_each(plans, options.workers, lines.recorded(simulate)):
+        _tell(f"seed {result.plan.seed}", result.kinds)
+    trials = fleets.trials_of(fleets.LARGE_SIZES, [run for run in runs if run in DAYS], fleets.SMALLEST_SIZE, [1])
+    for trial, result in fleets.play_each(trials, options.workers, lines.recorded(fleets.play)):
+        _tell(f"{trial.stack}, {trial.day}", result.kinds)
+    lines.report()
+    return 0
+
+
+def _tell(name: str, kinds: set[str]) -> None:
+    print(f"{name}: {'; '.join(sorted(kinds)) or 'ok'}", file=sys.stderr, flush=True)
+
+
+if __name__ == "__main__":
+    sys.exit(main())
