@@ -3,16 +3,20 @@
 from __future__ import annotations
 
 import re
-from typing import TYPE_CHECKING, ClassVar
+from copy import copy
+from typing import TYPE_CHECKING, ClassVar, Final, Self
 
 from causalcast.model.errors import InvalidNameError, NotAMemberError
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
+    from collections.abc import Iterable, Iterator, Mapping
 
     from causalcast.model.dot import ProcessId
 
 MAX_NAME_BYTES = 128
+SUFFIX_BITS: Final = 32
+"""The size of the random number that tells two starts of one name apart."""
+_NO_SUFFIXES: Final[Mapping[ProcessId, int]] = {}
 _SEPARATOR = re.compile(r"[\s,=/]")
 
 
@@ -30,7 +34,7 @@ class Roster:
     Equal names in the same topic make equal rosters. `group` keeps the tags of two groups with equal rosters apart.
     """
 
-    __slots__ = ("_slots", "group", "names", "topic")
+    __slots__ = ("_slots", "group", "names", "suffixes", "topic")
 
     is_view: ClassVar[bool] = False
     """Whether this is one of the changing `View`s of a group."""
@@ -38,6 +42,8 @@ class Roster:
     def __init__(self, names: Iterable[ProcessId], topic: str = "", group: str = "") -> None:
         self.group = group
         self.topic = topic
+        self.suffixes = _NO_SUFFIXES
+        """By origin, the suffix of its name in message ids, see `Message.id`. Comparisons and encodings ignore it."""
         given = list(names)
         for name in given:
             if not is_name(name) or _SEPARATOR.search(name):
@@ -72,6 +78,12 @@ class Roster:
         """The same members in a topic."""
         return Roster(self.names, topic, self.group)
 
+    def with_suffixes(self, suffixes: Mapping[ProcessId, int]) -> Self:
+        """An equal roster that has these `suffixes`. The ids of tags that were made before stay as they are."""
+        other = copy(self)
+        other.suffixes = suffixes
+        return other
+
     def shares_order_with(self, other: Roster) -> bool:
         """Whether tags made in this roster compare with tags made in `other`."""
         return not other.is_view and self.group == other.group and self == other
@@ -82,7 +94,8 @@ class Roster:
 
     def unique_name(self, origin: ProcessId) -> str:
         """Return the name in the ids of the messages of `origin` whose tags have this roster."""
-        return origin
+        suffix = self.suffixes.get(origin)
+        return origin if suffix is None else f"{origin}+{suffix:08x}"
 
     def __contains__(self, name: object) -> bool:
         return name in self._slots

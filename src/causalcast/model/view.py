@@ -21,13 +21,14 @@ if TYPE_CHECKING:
     from causalcast.model.dot import ProcessId
 
 
-class ViewState(msgspec.Struct, frozen=True, array_like=True, gc=False):
+class ViewState(msgspec.Struct, frozen=True, array_like=True, gc=False, omit_defaults=True):
     """A view as it is stored and sent."""
 
     names: tuple[str, ...]
     version: int
     epoch: int
     born: dict[str, int]
+    suffixes: dict[str, int] = {}
 
 
 class View(Roster):
@@ -36,6 +37,8 @@ class View(Roster):
     __slots__ = ("_next", "born", "column_names", "columns", "epoch", "version")
 
     is_view = True
+    suffixes: dict[ProcessId, int]
+    """Each view has a table of its own. A member's entry is added just before its first message gets a tag."""
 
     def __init__(
         self,
@@ -45,8 +48,10 @@ class View(Roster):
         group: str = "",
         epoch: int = 0,
         born: Mapping[ProcessId, int] | None = None,
+        suffixes: Mapping[ProcessId, int] | None = None,
     ) -> None:
         super().__init__(names, topic, group)
+        self.suffixes = {name: suffixes[name] for name in self.names if name in suffixes} if suffixes else {}
         self.version = version
         """The number of this view at its process."""
         self.epoch = epoch
@@ -63,15 +68,15 @@ class View(Roster):
     @classmethod
     def of(cls, state: ViewState, group: str) -> View:
         """The view that `state` was taken of."""
-        return cls(state.names, "", state.version, group, state.epoch, state.born)
+        return cls(state.names, "", state.version, group, state.epoch, state.born, state.suffixes)
 
     def state(self) -> ViewState:
         """This view as plain data, without its group."""
-        return ViewState(self.names, self.version, self.epoch, self.born)
+        return ViewState(self.names, self.version, self.epoch, self.born, self.suffixes)
 
     def __reduce__(self) -> tuple[type[View], tuple[object, ...]]:
         # Without the chain of later views, which pickle would follow by recursion.
-        return View, (self.names, self.topic, self.version, self.group, self.epoch, self.born)
+        return View, (self.names, self.topic, self.version, self.group, self.epoch, self.born, self.suffixes)
 
     def with_member(self, name: ProcessId, epoch: int) -> View:
         """The next view, after `name` has joined in `epoch`."""
@@ -83,8 +88,12 @@ class View(Roster):
         epoch = max(epoch, self.epoch, *(self.born.get(name, 0) + 1 for name in names))
         return self._succeed([name for name in self.names if name not in names], epoch, self.born)
 
+    def renewed(self) -> View:
+        """The next view, with the same members. What is added to its `suffixes` changes no id of an earlier tag."""
+        return self._succeed(self.names, self.epoch, self.born)
+
     def _succeed(self, names: Iterable[ProcessId], epoch: int, born: Mapping[ProcessId, int]) -> View:
-        self._next = View(names, self.topic, self.version + 1, self.group, epoch, born)
+        self._next = View(names, self.topic, self.version + 1, self.group, epoch, born, self.suffixes)
         return self._next
 
     def shares_order_with(self, other: Roster) -> bool:

@@ -7,6 +7,7 @@ import random
 
 import pytest
 
+import causalcast
 from causalcast.daemon.health import why_not_ready
 from causalcast.runtime.hosts.locamu.tunnel import WINDOW_BYTES
 from tests.runtime.plant import TOPIC, host, play
@@ -256,3 +257,20 @@ def test_a_root_that_lists_itself_and_its_children_founds_the_tree(children, tmp
         await plant.assert_whole()
 
     play(scene, "locamu", tmp_path)
+
+
+@pytest.mark.parametrize("stack", ["locamu", "locamu(routed=true)"])
+def test_a_plain_name_that_returns_under_a_far_parent_has_new_ids(stack, tmp_path):
+    """Neither parent hears of the other's children, so both visitors have the identity `guest`."""
+
+    async def scene(plant):
+        await plant.start("r", "r.a", "r.a.a", "r.b", "r.b.b")
+        tags = []
+        for place in ("r-a-a", "r-b-b"):
+            async with causalcast.open("guest", listen="guest:7400", join=f"{place}:7400", stack=stack) as guest:
+                tags.append(await guest.broadcast(b"hello"))
+            await asyncio.sleep(30)
+        assert tags[0].dot == tags[1].dot
+        assert len({causalcast.Message(b"", tag).id for tag in tags}) == 2
+
+    play(scene, stack, tmp_path)

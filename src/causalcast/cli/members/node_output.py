@@ -99,19 +99,23 @@ def event_line(event: Event) -> bytes:
             more = {key: getattr(event, key) for key in ("silent", "back", "lagging", "alone", "missed")}
             return msgspec.json.encode(changes | {key: value for key, value in more.items() if value})
         case Lost(dot, payload, topic, certain):
-            return _line_about("lost", dot, topic, **_payload(payload), certain=certain, stamp=event.stamp)
+            details = _payload(payload) | {"certain": certain, "stamp": event.stamp}
+            return _line("lost", dot, topic, event.id or message_id(*dot, topic), details)
         case Skipped(tag, topic) | Voided(tag, topic):
             return _line_about(type(event).__name__.lower(), tag, topic)
         case Subscribed(topic) | Unsubscribed(topic) | Held(topic) | Dropped(topic):
             return msgspec.json.encode({"event": type(event).__name__.lower(), "topic": topic})
 
 
-def _line_about(event: str, tag: Tag | Dot, topic: str, **more: object) -> bytes:
-    fields: dict[str, object] = {"event": event, "origin": tag.origin, "counter": tag.counter}
+def _line_about(event: str, tag: Tag, topic: str, **details: object) -> bytes:
+    return _line(event, tag, topic, message_id(tag.roster.unique_name(tag.origin), tag.counter, topic), details)
+
+
+def _line(event: str, dot: Tag | Dot, topic: str, id_: str, details: dict[str, object]) -> bytes:
+    fields: dict[str, object] = {"event": event, "origin": dot.origin, "counter": dot.counter}
     if topic:
         fields["topic"] = topic
-    sender = tag.origin if isinstance(tag, tuple) else tag.roster.unique_name(tag.origin)
-    return msgspec.json.encode({**fields, **more, "id": message_id(sender, tag.counter, topic)})
+    return msgspec.json.encode({**fields, **details, "id": id_})
 
 
 def _message_line(event: str, tag: Tag, payload: bytes, topic: str = "") -> bytes:

@@ -13,7 +13,7 @@ from __future__ import annotations
 from enum import Enum, auto
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from causalcast.protocols.pubsub.incarnations import SUFFIX_BITS
+from causalcast.model.roster import SUFFIX_BITS
 
 if TYPE_CHECKING:
     from causalcast.model import ProcessId

@@ -7,6 +7,11 @@ those that have successors. `admission` has the rule that uses these tables.
 
 A group can also use a name that never had a founder: a spare name starts with a suffix, or is evicted. Such a name is
 *closed*. Its entry is a fixed value, which contradicts any founder's as another fingerprint would.
+
+A founder's fingerprint is also the suffix of its name in message ids, since every member has the entry before any of
+that founder's publications. A founder of release 0.7.0 or earlier keeps its plain ids, so the table marks the founders
+that have a suffix. Such a release drops the marks. A member that hears of a founder only from there shows plain ids,
+until it has a link to a member that knows the mark.
 """
 
 from __future__ import annotations
@@ -21,6 +26,8 @@ if TYPE_CHECKING:
 _TABLE_BYTES: Final = 2048
 """Half of a hello. Beyond 512 names the fingerprints get shorter, and only the first 2,048 names have one."""
 _FINGERPRINT_BYTES: Final = 4
+_MARK: Final = 1 << 15
+"""In news, it is added to the slot of a founder that has a suffix."""
 
 
 def _width(names: int) -> int:
@@ -37,6 +44,8 @@ class Founders:
     """By slot, a fingerprint of the founder's incarnation, or 0 if none is known. Each operation is linear."""
 
     fingerprints: tuple[int, ...]
+    marks: int = 0
+    """A bit for each slot whose founder has a suffix."""
 
     @classmethod
     def of(cls, incarnations: Sequence[int]) -> Founders:
@@ -49,7 +58,8 @@ class Founders:
         """Undo `encode` for a group of so many `names`. Slots that `data` lacks are unknown."""
         width = _width(names)
         starts = range(0, min(names, _TABLE_BYTES) * width, width)
-        return cls(tuple(int.from_bytes(data[start : start + width]) for start in starts))
+        fingerprints = tuple(int.from_bytes(data[start : start + width]) for start in starts)
+        return cls(fingerprints, int.from_bytes(data[starts.stop :]) % (1 << len(fingerprints)))
 
     def encode(self) -> bytes:
         """Return the table as hellos and journals have it."""
@@ -60,7 +70,17 @@ class Founders:
         if not self.known:
             return b""
         width = _width(len(self.fingerprints))
-        return b"".join(each.to_bytes(width) for each in self.fingerprints)
+        marks = self.marks.to_bytes((self.marks.bit_length() + 7) // 8)
+        return b"".join(each.to_bytes(width) for each in self.fingerprints) + marks
+
+    @property
+    def suffixes(self) -> dict[int, int]:
+        """By slot, the suffix of each founder that has one."""
+        return {slot: each for slot, each in enumerate(self.fingerprints) if self.marks >> slot & 1}
+
+    def with_mark(self, slot: int) -> Founders:
+        """Return this table, with a suffix for the founder at `slot` if that has an entry."""
+        return Founders(self.fingerprints, self.marks | bool(self.at(slot)) << slot)
 
     @property
     def known(self) -> int:
@@ -71,26 +91,32 @@ class Founders:
         """Return the fingerprint of the founder at `slot`, or 0."""
         return self.fingerprints[slot] if slot < len(self.fingerprints) else 0
 
-    def news_since(self, earlier: Founders) -> list[tuple[int, int]]:
-        """Return the slot and the fingerprint of each founder that `earlier` lacks."""
+    def news_since(self, earlier: Founders, *, with_marks: bool = True) -> list[tuple[int, int]]:
+        """Return the slot and the fingerprint of each founder that `earlier` lacks, or lacks the mark of."""
+        marks = self.marks & ~earlier.marks if with_marks else 0
         pairs = enumerate(zip(self.fingerprints, earlier.fingerprints, strict=True))
-        return [(slot, own) for slot, (own, its) in pairs if own != its]
+        marked = ((slot, own, its, marks >> slot & 1) for slot, (own, its) in pairs)
+        return [(slot + _MARK * mark, own) for slot, own, its, mark in marked if own != its or mark]
 
     @classmethod
     def from_news(cls, news: Iterable[tuple[int, int]], names: int) -> Founders:
         """Return the table that has only `news`. Raises `ValueError` for an entry that no such table has."""
         fingerprints = [0] * min(names, _TABLE_BYTES)
-        for slot, fingerprint in news:
+        marks = 0
+        for marked_slot, fingerprint in news:
+            mark, slot = divmod(marked_slot, _MARK)
             if slot >= len(fingerprints) or fingerprint >> 8 * _width(names):
                 raise ValueError(f"{fingerprint} at slot {slot} is no founder among {names} names")
             fingerprints[slot] = fingerprint
-        return cls(tuple(fingerprints))
+            marks |= mark << slot
+        return cls(tuple(fingerprints), marks)
 
     def completed_by(self, other: Founders) -> Founders:
         """Return this table, with its unknown slots filled from `other`."""
         if other == self:
             return self
-        return Founders(tuple(own or its for own, its in zip(self.fingerprints, other.fingerprints, strict=True)))
+        pairs = zip(self.fingerprints, other.fingerprints, strict=True)
+        return Founders(tuple(own or its for own, its in pairs), self.marks | other.marks)
 
     def with_closed(self, slots: Collection[int]) -> Founders:
         """Return this table, with those of `slots` closed that have no entry."""

@@ -13,11 +13,11 @@ from functools import lru_cache
 from typing import TYPE_CHECKING, Final
 
 from causalcast.model import ProtocolViolationError
+from causalcast.model.roster import SUFFIX_BITS
 
 if TYPE_CHECKING:
     from causalcast.model import ProcessId, Roster
 
-SUFFIX_BITS: Final = 32
 SLOT_BITS: Final = 20
 SLOT_MASK: Final = (1 << SLOT_BITS) - 1
 NOTICE_BITS: Final = 31

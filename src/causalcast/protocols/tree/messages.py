@@ -27,7 +27,14 @@ class TreePosition(msgspec.Struct, frozen=True, array_like=True, gc=False):
     address: str = ""
 
 
-class Copy(BroadcastMessage, frozen=True, array_like=True, gc=False, tag=90):
+class _Suffixed(BroadcastMessage, frozen=True, array_like=True, gc=False, kw_only=True, omit_defaults=True):
+    """Its field is keyword-only, and so travels behind those of every subclass, where earlier releases ignore it."""
+
+    suffix: Annotated[int, msgspec.Meta(ge=0)] | None = None
+    """The suffix of a plain origin in the message's id. A node knows nothing of far origins, so each message has it."""
+
+
+class Copy(_Suffixed, frozen=True, array_like=True, gc=False, tag=90):
     """A message of the application. It carries nothing about other messages."""
 
     topic: str
@@ -100,13 +107,15 @@ class Join(WireMessage, frozen=True, array_like=True, gc=False, tag=92):
     stage: Stage = ""
 
 
-class Welcome(WireMessage, frozen=True, array_like=True, gc=False, tag=93):
+class Welcome(WireMessage, frozen=True, array_like=True, gc=False, omit_defaults=True, tag=93):
     """The answer to `Join`, behind the copies that the parent keeps: the child's path, its near nodes, the rows."""
 
     path: str
     near: tuple[tuple[str, TreePosition], ...]
     rows: tuple[tuple[str, str, int], ...]
     stage: Stage = ""
+    has_suffix: bool = False
+    """Whether the sender has a `TreeView.suffix`."""
 
 
 class Children(WireMessage, frozen=True, array_like=True, gc=False, tag=94):

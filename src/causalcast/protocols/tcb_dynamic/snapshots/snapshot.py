@@ -60,7 +60,7 @@ class DotNodeState(msgspec.Struct, frozen=True, array_like=True, gc=False):
     taken: bool
 
 
-class VectorsState(msgspec.Struct, frozen=True, array_like=True, gc=False):
+class VectorsState(msgspec.Struct, frozen=True, array_like=True, gc=False, omit_defaults=True):
     """`Vectors` in a snapshot."""
 
     views: dict[int, tuple[str, ...]]
@@ -71,6 +71,8 @@ class VectorsState(msgspec.Struct, frozen=True, array_like=True, gc=False):
     stable: tuple[int, ...]
     epochs: dict[int, tuple[int, dict[str, int]]] = {}
     """By version, `epoch` and `born` of each view."""
+    suffixes: dict[int, dict[str, int]] = {}
+    """By version, `suffixes` of each view that has any."""
 
 
 class DynamicTCBState(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -148,6 +150,7 @@ def _vectors_state(vectors: Vectors, nodes: Iterable[DotNode]) -> VectorsState:
         {name: unpack(past) for name, past in vectors.heard.items()},
         vectors.stable,
         {version: (view.epoch, view.born) for version, view in ordered},
+        {version: view.suffixes for version, view in ordered if view.suffixes},
     )
 
 
@@ -155,7 +158,7 @@ def _restore_vectors(vectors: Vectors, state: VectorsState) -> dict[int, View]:
     """Fill `vectors` from `state`, and return the views by version."""
     group = vectors.view.group
     views = {
-        version: View(names, "", version, group, *state.epochs.get(version, (0, {})))
+        version: View(names, "", version, group, *state.epochs.get(version, (0, {})), state.suffixes.get(version))
         for version, names in state.views.items()
     }
     vectors.view = views[state.version]

@@ -21,7 +21,7 @@ from causalcast.protocols.tcb_dynamic.state.contexts import Contexts
 from causalcast.protocols.tcb_dynamic.state.graph import DotGraph, index_of
 from causalcast.protocols.tcb_dynamic.state.phantoms import Phantoms
 from causalcast.protocols.tcb_dynamic.state.vectors import Vectors
-from causalcast.protocols.tcb_dynamic.wire.digests import UNKNOWN, DigestHistory
+from causalcast.protocols.tcb_dynamic.wire.digests import UNKNOWN, DigestHistory, suffix_of
 from causalcast.protocols.tcb_dynamic.wire.messages import DotNode, DottedMessage, columns_of, member_of
 
 if TYPE_CHECKING:
@@ -114,6 +114,24 @@ class DotLedger:
         delivered = {column: self.delivered[column] for column in view.columns}
         self.set_counts(taken, delivered)
         self.phantoms.idle.members(len(view))
+
+    def learn_suffix(self, name: ProcessId) -> None:
+        """Enter the suffix of `name` into the view, if its first message has told one. Tag that message afterwards."""
+        if (suffix := suffix_of(self.history.runs.get(name, ()))) is not None:
+            self.vectors.view.suffixes[name] = suffix
+
+    def learn_suffixes(self) -> None:
+        """Enter the suffixes that the history has and the view lacks, as it does after an upgrade.
+
+        They go into a new view, since a message keeps the id that an earlier release has given it.
+        """
+        view = self.vectors.view
+        runs = self.history.runs
+        unknown = [name for name in view if name not in view.suffixes and suffix_of(runs.get(name, ())) is not None]
+        if unknown:
+            self._change_view(view.renewed())
+        for name in unknown:
+            self.learn_suffix(name)
 
     def nodes_with_vectors(self) -> Iterator[DotNode]:
         """Every node whose packed past must be packed anew when the vectors change their shape."""

@@ -9,6 +9,10 @@ Digests are kept for the dots that are not stable, and for the last stable one o
 an older one. What remains of older history is its *runs*. The first dot of a column after each start of its origin
 carries a growing number, so two histories of one column part where their runs do, unless a running process was copied.
 
+The run of a member's first message also tells all members the suffix of its name in message ids. It lies in the range
+`SUFFIXED_RUNS`, and its lowest bits are the suffix. Releases up to 0.7.0 never choose such a run, but pass it on. So no
+member can have a message without knowing its id, whichever way the message has come.
+
 Cost: one CRC and six bytes for each message; for each column one node and at most `RUNS` marks. Source: ours.
 
 Every dot is checked against its digest. With periodic checksums, a third member could mix two histories between two
@@ -25,6 +29,7 @@ from enum import Enum
 from typing import TYPE_CHECKING, Final
 from zlib import crc32
 
+from causalcast.model.roster import SUFFIX_BITS
 from causalcast.protocols.ordering.tcb_graph import STABLE
 from causalcast.protocols.tcb_dynamic.wire.messages import (
     DotNode,
@@ -53,6 +58,11 @@ ENDS: Final = 1024
 
 FIRST_RUN: Final = 1
 """The run of a member until it starts again."""
+
+SUFFIXED_RUNS: Final = range(2**57, 2**58)
+"""The runs that stand for a suffix. A host's other runs are nanoseconds since 1970, and so are larger since 1980."""
+_TIME_SHIFT: Final = 5
+"""Fits the nanoseconds of the next century into `SUFFIXED_RUNS`."""
 
 CRC_MASK: Final = 2**32 - 1
 """A sum of digests can exceed the 32 bits of a CRC's seed. Python deprecates leaving the excess to `crc32`."""
@@ -98,6 +108,12 @@ def run_at(runs: Runs, counter: int) -> int:
     return next((run for first, run in reversed(runs) if first <= counter), 0)
 
 
+def suffix_of(runs: Runs) -> int | None:
+    """The suffix in the ids of the messages that were made in these `runs`, if they have one."""
+    first, run = runs[0] if runs else (0, 0)
+    return run % 2**SUFFIX_BITS if first == 1 and run in SUFFIXED_RUNS else None
+
+
 def parting(one: Runs, other: Runs, common: int) -> int:
     """The first counter up to `common` at which two histories of a column are known to differ; 0 if there is none."""
     for first in sorted({first for first, _ in (*one, *other) if first <= common}):
@@ -135,17 +151,32 @@ class DigestHistory:
         floors = [(column, node.digest, node.past) for column, node in sorted(self.floors.items())]
         return repr((floors, sorted(self.runs.items()), self.ends, self.due, self.refused, bool(self.mismatches)))
 
-    def begin_run(self, name: ProcessId, number: int) -> None:
-        """Have the next dots of this process, `name`, carry the run `number`, or one above all its earlier runs."""
+    def take_suffix(self, name: ProcessId, suffix: int) -> None:
+        """Have the first message of this process, `name`, tell the `suffix` of its ids."""
+        self.due[name] = SUFFIXED_RUNS[suffix]
+
+    def begin_run(self, name: ProcessId, number: int, *, keeps_suffix: bool = True) -> None:
+        """Have the next dots of this process, `name`, carry the run `number`, or one above all its earlier runs.
+
+        A first message that is still to tell a suffix gets a later one of `SUFFIXED_RUNS` instead. Release 0.7.0 did
+        not do that, and is replayed without `keeps_suffix`.
+        """
         earlier = [run for column in columns_of(name) for _, run in self.runs.get(column, ())]
+        untold = 0 if name in self.runs else self.due.get(name, 0)
         self.due = dict.fromkeys(columns_of(name), max(number, max(earlier, default=FIRST_RUN) + 1))
+        if keeps_suffix and untold in SUFFIXED_RUNS:
+            self.due[name] = max(SUFFIXED_RUNS.start + (number >> _TIME_SHIFT), untold + 1)
 
     def delivered(self, column: str, dot: Dotted) -> None:
         """Record the run that `dot` begins. A release without digests drops runs too, so the run is then unknown."""
         runs = self.runs.get(column, ())
         may_hide_a_run = not dot.digest and runs and runs[-1][1]
         if dot.run or may_hide_a_run:
-            self.runs[column] = (*runs[1 - RUNS :], (dot.counter, dot.run))
+            kept = runs[1 - RUNS :]
+            if len(kept) < len(runs) and suffix_of(runs) is not None:
+                # Later joiners need the first run for its suffix. The two oldest after it become one unknown run.
+                kept = (runs[0], (runs[1][0], 0), *runs[3:])
+            self.runs[column] = (*kept, (dot.counter, dot.run))
 
     def retire(self, node: DotNode) -> None:
         """Keep the digest and the past of a stable node that leaves the graph, if it is the last of its column."""

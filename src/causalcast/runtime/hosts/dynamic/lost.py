@@ -105,7 +105,8 @@ def _listed(
             dot = Dot(each.origin, each.counter)
             payload, topic, to = opened
             certain = each.origin not in uncertain
-            yield Lost(dot, payload, topic, certain, stamp=each.digest, to="holders" if to == () else to), run
+            lost = Lost(dot, payload, topic, certain, stamp=each.digest, to="holders" if to == () else to)
+            yield replace(lost, id=protocol.id_of(dot, topic)), run
 
 
 def _runs(rejoin_state: RejoinState) -> tuple[int, ...]:

@@ -132,10 +132,10 @@ class HostRecovery:
                 "apply=, so the "
                 "state would lack messages; open it as before, or remove it to join afresh; it is left as it is"
             )
+        protocol.follow_rules_of(CURRENT)
         if past is not None:
             protocol.begin_run(past.steps[-1][0])
         host.mesh.finish_replay()
-        protocol.follow_rules_of(CURRENT)
         protocol.pace_repair(on=True)
         protocol.delay_joiners()
         return past if lifecycle.entered else None

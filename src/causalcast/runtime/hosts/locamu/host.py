@@ -27,7 +27,7 @@ from causalcast.runtime.journal.snapshot import DynamicHostState
 from causalcast.runtime.limits import JOIN_S, LINGER_S, SUSPECT_S
 from causalcast.runtime.transport.address import Address
 from causalcast.runtime.transport.frames import EARLY, EVICTED, OUTDATED, PARTED, REFUSED, LinkError
-from causalcast.runtime.transport.identity import member_name
+from causalcast.runtime.transport.identity import member_name, new_suffix
 from causalcast.runtime.transport.joining import NOT_IN_YET, JoinError
 
 if TYPE_CHECKING:
@@ -35,6 +35,7 @@ if TYPE_CHECKING:
 
     from causalcast.model import Event, ProcessId, Tag
     from causalcast.protocols import Stack, Timer, WireMessage
+    from causalcast.protocols.releases import Release
     from causalcast.protocols.tree.neighbourhood import Neighbourhood
     from causalcast.protocols.tree.process import LoCaMuProcess
     from causalcast.runtime.hosts.settings import Settings
@@ -145,6 +146,7 @@ class TreeHost(DurableHost):
         if joins and self.name != member_name(self.name) and not self._lifecycle.identity:
             self.perform(inputs.Assumed(self.name, "", [], {}, applies=False))
         if joins:
+            self.perform(inputs.SuffixDrawn(new_suffix()))
             self._bootstrap.refuse_links()
         if not self._tree.view.stage:
             self.perform(inputs.Upgraded())
@@ -268,6 +270,8 @@ class TreeHost(DurableHost):
                 self._process = self._stack.process(self, self._members)
                 self._process.start()
                 self._adopt_new()
+            case inputs.SuffixDrawn(suffix):
+                tree.view.suffix = suffix
             case inputs.Upgraded():
                 tree.upgrade()
                 if self._lifecycle.begun:
@@ -380,14 +384,18 @@ class TreeHost(DurableHost):
 
     def recover(self) -> RecoveredSteps | None:
         past = super().recover()
-        self._dissemination.rules = CURRENT
+        self._follow_rules_of(CURRENT)
         return past if self._lifecycle.begun else None
 
     def _repeat(self, entry: inputs.AnyInput) -> tuple[int, SentMessage | Event | None] | None:
-        self._dissemination.rules = self._replay.release
+        self._follow_rules_of(self._replay.release)
         step = super()._repeat(entry)
         # Attempts to join that were refused have left no trace.
         return step if self._lifecycle.begun else None
+
+    def _follow_rules_of(self, release: Release) -> None:
+        self._dissemination.rules = release
+        cast("LoCaMuProcess", self._process).ordering.rules = release
 
     def _begin_generation(self, number: int) -> None:
         self._dynamic.generation = number

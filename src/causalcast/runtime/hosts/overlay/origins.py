@@ -23,7 +23,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from msgspec.structs import replace
 
-from causalcast.model.roster import RunRoster
+from causalcast.model.roster import SUFFIX_BITS, RunRoster
 from causalcast.runtime.limits import ORIGIN_RUNS, TOLD_NAMES
 from causalcast.runtime.transport.identity import member_name
 
@@ -33,7 +33,6 @@ if TYPE_CHECKING:
     from causalcast.model import ProcessId
     from causalcast.protocols import WireMessage
 
-_RUN_BITS: Final = 32
 _FORGET_TRIES: Final = 4
 """For each new name, at most so many old ones are considered for being forgotten."""
 _COUNTS: Final = ("counts", "dormant")
@@ -70,7 +69,7 @@ class OriginRuns:
         self.rosters: dict[ProcessId, RunRoster] = {}
         """For each plain name, the roster of its tags, which has its run."""
         if me == member_name(me):
-            self.rosters[me] = RunRoster(group, incarnation >> 2 & (1 << _RUN_BITS) - 1)
+            self.rosters[me] = RunRoster(group, incarnation >> 2 & (1 << SUFFIX_BITS) - 1)
         self._group = group
         self._is_used = is_used
         self._others: deque[ProcessId] = deque()

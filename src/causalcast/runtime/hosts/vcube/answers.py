@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from causalcast.model.roster import SUFFIX_BITS
 from causalcast.protocols.pubsub.admission import Ruling
 from causalcast.protocols.pubsub.claim import ClaimAnswer, Testimony
-from causalcast.protocols.pubsub.incarnations import SUFFIX_BITS
 from causalcast.runtime.transport.frames import (
     CROSSED,
     DISPUTED,

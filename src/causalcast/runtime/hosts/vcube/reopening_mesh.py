@@ -124,7 +124,8 @@ class ReopeningLink(FixedLink):
     def _tell_founders(self) -> None:
         if self._told is None or not self.connected or self.peer_version < 7:
             return
-        entries = [_FOUNDER.pack(*each) for each in self._host.founders.news_since(self._told)]
+        news = self._host.founders.news_since(self._told, with_marks=self.peer_version >= 8)
+        entries = [_FOUNDER.pack(*each) for each in news]
         self._told = self._host.founders
         for start in range(0, len(entries), _FOUNDERS_PER_FRAME):
             body = b"".join(entries[start : start + _FOUNDERS_PER_FRAME])
