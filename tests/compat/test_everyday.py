@@ -40,7 +40,11 @@ class Intended(NamedTuple):
     """How much longer they may take."""
 
 
-INTENDED = ()
+SUFFIX = "A sender that starts without a journal file now has a suffix"
+INTENDED = (
+    Intended("print an id", False, SUFFIX),
+    Intended("keep a table of ids over two groups: (tcb|vcube|locamu)", 2, SUFFIX),
+)
 
 
 def is_same(old, new):
