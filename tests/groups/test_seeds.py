@@ -4,22 +4,26 @@
 """
 
 import sys
-from pathlib import Path
 
 import msgspec
 import pytest
 
-from chaos.groups.plan import DEPARTURES, FAULTS, SYSTEMS, Plan, draw
+from chaos.groups.plan import DEPARTURES, FAULTS, KEPT_PLANS, SYSTEMS, TURNOVER, Plan, draw
 from tests.effort import examples
 from tests.sites.simulator import simulating
 
 SEEDS = sorted(
     {
         *range(examples(gate=15, full=200)),
+        *range(15, 20),
         32,
         *range(50, 55),
         *range(60, 65),
+        85,
+        88,
+        89,
         143,
+        175,
         233,
         279,
         710,
@@ -30,7 +34,7 @@ SEEDS = sorted(
     }
 )
 """The further seeds have the saved state and the kinds of fault that the first ones lack."""
-PLANS = sorted(Path(__file__).with_name("plans").glob("*.json"))
+PLANS = sorted(KEPT_PLANS.glob("*.json"))
 
 KNOWN_FAULTS = {}
 """By seed or plan, the kinds of failure that it shows until the product is fixed. Each must show."""
@@ -56,7 +60,7 @@ def check(name, outcome):
 def test_the_gates_runs_have_every_system_and_every_fault():
     plans = [draw(seed) for seed in SEEDS] + [read(file) for file in PLANS]
     assert {plan.system for plan in plans} == set(SYSTEMS)
-    assert {fault.kind for plan in plans for fault in plan.faults} == {*FAULTS, *DEPARTURES, "catch-up"}
+    assert {fault.kind for plan in plans for fault in plan.faults} == {*FAULTS, *DEPARTURES, *TURNOVER, "catch-up"}
 
 
 @pytest.mark.parametrize("seed", SEEDS, ids=lambda seed: f"{seed}-{SYSTEMS[seed % len(SYSTEMS)]}")

@@ -1,12 +1,16 @@
 """The reasons for which the manual lets a running member be evicted. Any other eviction is a failure.
 
-| System | Reason |
+| Page in docs/systems | Reason |
 |---|---|
-| TCB | It has no journal, and a majority has not heard it for the grace period. |
-| TCB | Its contact was evicted by members that had not heard of its join: by vote, for a successor, or by command. |
-| VCube-PS | A name has had two founders, and another side has at least as many running members as its own. |
-| LoCaMu | Its parent was replaced before the node that admits the new parent had heard of it. |
-| LoCaMu | More than f nodes directly above it were lost at the same time. |
+| all | An operator has evicted it. |
+| tcb, While a member is absent | It has no journal, and a connected majority has not heard it for a grace period. |
+| the same | The backlog is full, and a connected majority has not heard it for ten seconds. |
+| the same | Its contact was evicted by members that had not heard of its join. |
+| vcube-ps, Two groups | A name has had two founders, and another side has at least as many running members. |
+| locamu, Replacing a node | Its parent was replaced before the node that admits the new parent had heard of it. |
+| the same | More than f nodes directly above it were lost at the same time. |
+
+Add a reason only together with its sentence in the manual.
 
 Who hears whom is read from the network, not from the members. Only `Group.members` says whom a member knows.
 """
@@ -54,6 +58,8 @@ class EvictionReasons:
         """The nodes of a tree that have lost all their near ancestors."""
         self._apart: dict[tuple[str, str], tuple[float, float]] = {}
         """For a name and another member's identity, when they were first and last seen apart without a break."""
+        self._in_majority_since: dict[str, float] = {}
+        """By name, since when the member may have heard a majority without a break."""
         self._outnumbered: dict[str, bool] = {}
         """By name, whether another side of a cube was at least as large when the member was last seen in its group."""
         self._sides: deque[list[set[str]]] = deque(maxlen=int(SILENCE_S / LOOK_S))
@@ -133,6 +139,7 @@ class EvictionReasons:
         has_votes = world.plan.system == "tcb-dynamic"
         if has_votes:
             self._note_silences({identity for known in views.values() for identity in known})
+            self._note_majorities(views)
         if world.plan.system == "locamu":
             self._note_orphans()
         for judge, known in views.items():
@@ -208,17 +215,46 @@ class EvictionReasons:
         since, last = self._apart.get((name, identity), (0.0, 0.0))
         return last - since
 
-    def _is_outvoted(self, identity: str, judge: Member, known: tuple[str, ...]) -> bool:
-        """Return whether `judge` may vote against `identity`, and most of the members that it knows may join in."""
-        name = member_name(identity)
-        if name in self._world.journaled or self._apart_s(judge.name, identity) < GRACE_S - SLACK_S:
-            return False
-        names = set(map(member_name, known))
-        voters = [each for each in names - {name} if self._apart_s(each, identity) > SILENCE_S - SLACK_S]
-        # A vote counts only where it arrives, and not under an identity that has ended.
-        heard = {
-            member_name(each)
-            for each in known
-            if self._can_hear(judge, each) or self._apart_s(judge.name, each) < GRACE_S - SLACK_S
+    def _note_majorities(self, views: dict[Member, tuple[str, ...]]) -> None:
+        now = self._world.loop.time()
+        self._in_majority_since = {
+            judge.name: self._in_majority_since.get(judge.name, now)
+            for judge, known in views.items()
+            if 2 * len(self._heard_by(judge.name, known)) > len(set(map(member_name, known)))
         }
-        return 2 * len(heard.intersection(voters)) > len(names)
+
+    def _heard_by(self, name: str, known: tuple[str, ...]) -> set[str]:
+        """Return the names among `known` that `name` need not call silent yet. A third member may relay them."""
+
+        def directly(listener: str) -> set[str]:
+            return {member_name(each) for each in known if self._apart_s(listener, each) < SILENCE_S + SLACK_S}
+
+        return {name}.union(*map(directly, directly(name) & self._world.members.keys()))
+
+    def _is_outvoted(self, identity: str, judge: Member, known: tuple[str, ...]) -> bool:
+        """Return whether `judge` belongs to a majority that has not heard `identity` for as long as it has to wait."""
+        world = self._world
+        apart_s = self._apart_s(judge.name, identity)
+        if apart_s < SILENCE_S - SLACK_S:
+            return False
+        if self._is_backlog_full(apart_s):
+            needed_s = SILENCE_S - SLACK_S
+        elif member_name(identity) in world.journaled:
+            return False
+        else:
+            needed_s = GRACE_S - SLACK_S
+        if world.loop.time() - self._in_majority_since.get(judge.name, math.inf) < needed_s:
+            return False
+        # A job has not been there for all of the absence, and seconds the others' vote.
+        voters = [
+            name
+            for name in self._heard_by(judge.name, known)
+            if self._apart_s(name, identity) >= (needed_s if name in world.plan.names else SILENCE_S - SLACK_S)
+        ]
+        return 2 * len(voters) > len(set(map(member_name, known)))
+
+    def _is_backlog_full(self, absent_s: float) -> bool:
+        world = self._world
+        since = world.loop.time() - absent_s - SLACK_S
+        limit = world.plan.backlog_limit
+        return limit is not None and sum(each.size for each in world.oracle.messages if each.at >= since) >= limit * 0.9

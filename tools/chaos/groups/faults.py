@@ -8,11 +8,13 @@ import itertools
 import random
 from typing import TYPE_CHECKING, Final
 
+import causalcast
 from causalcast.testing.bottleneck import Bottleneck
 from causalcast.testing.disk import MEAN_SYNC_S
 from causalcast.testing.network import Wire
+from causalcast.testing.process import VirtualMachine
 from chaos.groups import catching_up
-from chaos.groups.members import Member, links_between
+from chaos.groups.members import PORT, Member, Run, links_between
 from chaos.groups.plan import DEPARTURES, DISK_FAULTS, FAST_LINE
 
 if TYPE_CHECKING:
@@ -58,6 +60,9 @@ class Faults:
             "power": self._lose_power,
             "burst": self._burst,
             "requests": self._request,
+            "evict": self._evict,
+            "broken-joins": self._break_joins,
+            "twin": self._start_twin,
         }
 
     async def strike(self, fault: Fault) -> None:
@@ -222,6 +227,51 @@ class Faults:
     async def _request(self, fault: Fault) -> None:
         for _ in range(fault.count):
             await self._workload.request(self._member(fault))
+
+    async def _evict(self, fault: Fault) -> None:
+        world = self._world
+        victim, judge = (world.members[name] for name in fault.names)
+        if victim.life is not None and (active := judge.active) is not None:
+            run, group, _ = active
+            world.evictions.allow(victim.life.identity, tuple(group.members))
+            run.process.call(lambda: group.evict(victim.name))
+
+    async def _break_joins(self, fault: Fault) -> None:
+        """Time one join, and break each further one at a later share of that time."""
+        joiner, contact = (self._world.members[name] for name in fault.names)
+        chance = self._chance(fault)
+        turn_s = fault.seconds / fault.count
+        join_s = 0.0
+        for turn in range(fault.count):
+            turn_ends = self._world.loop.time() + turn_s
+            joiner.wipe()
+            if turn:
+                await asyncio.sleep(join_s * (turn - chance.random()) / (fault.count - 1))
+                victim = chance.choice((joiner, contact))
+                self._world.oracle.note(f"{victim.name} crashes while {joiner.name} joins")
+                victim.kill(chance.choice((Wire.reset, Wire.vanish)))
+                await _hold_down([victim], chance.choice((0.5, turn_s - 2)))
+            await _wait_until_in(joiner)
+            join_s = join_s or joiner.entered_at - joiner.started_at
+            await asyncio.sleep(turn_ends - self._world.loop.time())
+
+    async def _start_twin(self, fault: Fault) -> None:
+        """Start the command of a member on another machine, without a journal. The member must keep its name."""
+        world = self._world
+        member = self._member(fault)
+        host = member.hosts[1]
+        options = world.options(member, is_replaced=True) | {"listen": f"{host}:{PORT}"}
+        run = Run(VirtualMachine(host, None))  # type: ignore[arg-type] # only a journal needs a disk
+        if world.plan.has_state:
+            options["apply"] = lambda _: None
+
+        async def entering() -> None:
+            with contextlib.suppress(causalcast.JoinError):
+                async with causalcast.open(member.name, **options) as group:
+                    world.oracle.fail("twin", f"{group.identity} has entered, although {member.name} runs")
+
+        if member.active is not None:
+            await run.do(entering())
 
     async def _run_jobs(self, fault: Fault) -> None:
         for turn in range(1, JOBS + 1):

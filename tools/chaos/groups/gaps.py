@@ -1,18 +1,18 @@
 """The reasons for which the manual lets a member miss a message that it is owed. Any other gap is a failure.
 
-| System | Reason |
+| Page in docs/systems | Reason |
 |---|---|
-| TCB | None. |
-| Overlays | A fault has held the message up until it was too old, or until too many others had been sent. |
-| Overlays | A member has restored its effect from a journal, which has no messages. |
-| Overlays | Another member has just merged its effect after a gap, and so can pass on only its state. |
-| LoCaMu | A fault has held the message up while more was sent than a node keeps. |
-| VCube-PS | The member has subscribed during a fault, and the message is no longer retained. |
-| VCube-PS | As before with an older message, and a member that has subscribed after this one cannot send it. |
-| VCube-PS | A backlog was lost with its member, or has overflowed, and no subscriber in reach retains the message. |
-| VCube-PS | A member with a backlog may have been silent for a minute, and the message is no longer retained. |
-| VCube-PS | Its application was stuck while more was sent than its queue holds. |
+| tcb | None. |
+| overlays, A member was away | A fault has held the message up until it was too old, or too many others were sent. |
+| overlays, the promise of `merge` | A member has restored its effect from a journal, or has just merged it. |
+| locamu, Guarantees | A fault has held the message up while more was sent than a node keeps. |
+| vcube-ps, When something fails | The member has subscribed during an outage, and nobody retains the message. |
+| the same | As before with an older message, and a member that has subscribed later cannot send it. |
+| the same | A backlog was lost with its member, or has overflowed, and no subscriber in reach retains the message. |
+| the same | A member with a backlog may have been silent for a minute, and nobody retains the message. |
+| the same | Its application was stuck while more was sent than its queue holds. |
 
+Add a reason only together with its sentence in the manual.
 Load is no fault here, and neither is a line that is fast enough to pace the senders.
 """
 
@@ -25,7 +25,7 @@ from causalcast.protocols.dissemination.retention import DEFAULT_RETENTION
 from causalcast.protocols.pubsub.messages import BYTES_PER_PUBLICATION
 from causalcast.protocols.tree import locamu
 from causalcast.runtime import limits
-from chaos.groups.plan import ABSENCES, FAST_LINE, LOADS, OVERLAYS
+from chaos.groups.plan import ABSENCES, DEPARTURES, FAST_LINE, LOADS, OVERLAYS, RESTARTS, TURNOVER
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -43,6 +43,7 @@ CUBE_WAITS_S: Final = 60.0
 PASSING_S: Final = 5.0
 """Within this time a merged state reaches the next member."""
 _SILENCING: Final = (*ABSENCES, "one-way", "crash", "power")
+_SEPARATING: Final = (*_SILENCING, *RESTARTS, *DEPARTURES, *TURNOVER, "loss")
 AFTERMATH_S: Final = 60.0
 """For so long after a fault, members may still be looking for each other."""
 
@@ -127,14 +128,20 @@ class GapReasons:
             return True
         if self.subscribed_at[sent.topic] > sent.at:
             age_s = self._now() - since
-        has_subscribed_in_fault = self._oracle.messages[life.since[sent.topic]].at >= since
+        has_subscribed_in_outage = self._oracle.messages[life.since[sent.topic]].at >= since and self._was_outage_since(
+            since
+        )
         may_lose_backlog = self._life_ended_at >= since or "runtime.limits.RESEND_FRAMES" in self._plan.limits
         if may_lose_backlog and self._was_absence_recent():
             return True
         holders = (each for each in self.lives.values() if (each.has & ~each.doubtful) >> number & 1)
         is_held = any(each.since.get(sent.topic, math.inf) <= number for each in holders)
         is_retained = is_held and age_s < CUBE_KEEPS_S and memory <= limits.RETAINED_BYTES
-        return (has_subscribed_in_fault or may_lose_backlog or self._has_waited_in_vain(sent)) and not is_retained
+        return (has_subscribed_in_outage or may_lose_backlog or self._has_waited_in_vain(sent)) and not is_retained
+
+    def _was_outage_since(self, since: float) -> bool:
+        """Return whether some members may have been out of each other's reach. Slow disks and readers do not count."""
+        return any(end >= since for fault, end in self._ends.items() if fault.kind in _SEPARATING)
 
     def _has_waited_in_vain(self, sent: Sent) -> bool:
         """Return whether an absence goes on that has lasted `CUBE_WAITS_S` since `sent`."""

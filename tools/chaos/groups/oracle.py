@@ -21,7 +21,6 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from causalcast import Delivered, Lost, MembershipChanged, Message, Subscribed, Unsubscribed, member_name
 from causalcast.protocols import stack
 from chaos.groups.gaps import GapReasons
-from chaos.groups.plan import OVERLAYS
 from chaos.groups.tags import judge_tag
 
 if TYPE_CHECKING:
@@ -96,6 +95,8 @@ class Life:
     """The latest messages that it has sent or got, each with the tag that it was shown."""
     committed: Committed = field(default_factory=lambda: Committed(0, 0, {}, {}))
     doubtful: int = 0
+    undone: int = 0
+    """Its own messages that have ever been doubtful."""
     maybe_stable: int = 0
     """The messages whose `Stable` event is doubtful."""
 
@@ -107,6 +108,7 @@ class Life:
         """Make all since the last commit doubtful."""
         committed = self.committed
         self.doubtful |= self.has & ~committed.has
+        self.undone |= self.own & self.doubtful
         self.maybe_stable |= self.stable & ~committed.stable
         self.since = {topic: at for topic, at in self.since.items() if not topic or committed.since.get(topic) == at}
         self.unmarked |= {*self.past, *committed.since, *self.asked} - self.since.keys()
@@ -141,7 +143,6 @@ class Oracle:
         self._of_topic: defaultdict[str, int] = defaultdict(int)
         self._with_id: defaultdict[str, int] = defaultdict(int)
         """For each `Message.id`, the messages that have it."""
-        self._never_repeats_ids = plan.system in OVERLAYS
 
     def note(self, text: str) -> None:
         """Add a line to the timeline."""
@@ -224,13 +225,13 @@ class Oracle:
             Sent(topic, past[topic], tag.origin, tag.counter, unseen, len(payload), self._now(), past[ALL_TOPICS], key)
         )
         self._with_id[key] |= bit
+        life.own |= bit
         self._judge_id(life, number, key)
         if self._has_exact_tags:
             self.number_of_dot[tag.origin, tag.counter] = number
             judge_tag(self, life, number, tag)
         self._of_topic[topic] |= bit
         life.has |= bit
-        life.own |= bit
         past[topic] |= bit
         past[ALL_TOPICS] |= bit
         self.counts["messages"] += 1
@@ -299,15 +300,14 @@ class Oracle:
     def _judge_id(self, life: Life, number: int, shown: str) -> None:
         """Check that a message which `life` has sent or got has the id that its sender saw, and that no other has it.
 
-        Outside the overlays, an id comes again in a group that is founded anew, and after a loss of power has undone
-        its message. No life has both messages then.
+        A journal that has gone back uses the ids of its undone messages again. No life has both messages then.
         """
         bit = 1 << number
-        if shown != (original := self.messages[number].id):
-            self.fail("id", f"{self.describe(bit)} has the id {shown} at {life.identity}, and {original} at its sender")
-        others = self._with_id[shown] & ~bit
-        if not self._never_repeats_ids:
-            others &= life.has & ~life.doubtful
+        sent = self.messages[number]
+        if shown != sent.id:
+            self.fail("id", f"{self.describe(bit)} has the id {shown} at {life.identity}, and {sent.id} at its sender")
+        is_sender = life.own & bit
+        others = self._with_id[shown] & ~bit & (~life.undone if is_sender else life.has & ~life.doubtful)
         if others:
             self.fail("id", f"at {life.identity}, {self.describe(bit)} has the id {shown} of {self.describe(others)}")
 

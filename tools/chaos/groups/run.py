@@ -299,7 +299,7 @@ def _without_options(plan: Plan) -> Iterator[Plan]:
         yield replace(plan, limits={name: plan.limits[name] for name in names})
     plain = Plan(plan.seed, plan.stack, plan.names)
     options = ("one_name", "behind_nat", "kept_messages", "has_state", "distance_s", "iterates", "scope")
-    for field in (*options, "waits", "ack_delay", "firewalled", "firewall_s"):
+    for field in (*options, "waits", "ack_delay", "firewalled", "firewall_s", "hung_addresses"):
         if getattr(plan, field):
             yield replace(plan, **{field: getattr(plain, field)})
 

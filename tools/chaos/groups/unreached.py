@@ -12,8 +12,8 @@ import sys
 from typing import Final
 
 from chaos.forking import fix_hash_seed
+from chaos.groups.plan import KEPT_PLANS, named
 from chaos.lines import Lines
-from harness.processes import ROOT
 
 DISSEMINATION: Final = "pc", "safelinks", "cptcast", "prc", "plumtree", "search", "*ledger", "archive", "relay"
 MEMBERSHIP: Final = "spray", "arcs", "hyparview", "overlay", "vcube", "diagnosis", "waves"
@@ -29,7 +29,6 @@ PARTS: Final = (
 )
 SEEDS: Final = "0-89"
 """These have each family of plans on each system."""
-KEPT_PLANS: Final = ROOT / "tests/groups/plans"
 COSTLY_DAYS: Final = "costs", "quiet-topics", "a-year-of-members"
 
 
@@ -48,7 +47,6 @@ def main() -> int:
     with lines.recording():
         from chaos.fleets import run as fleets  # noqa: PLC0415
         from chaos.fleets.days import DAYS  # noqa: PLC0415
-        from chaos.groups.plan import named  # noqa: PLC0415
         from chaos.groups.run import run_each, simulate  # noqa: PLC0415
 
     kept = sorted(map(str, KEPT_PLANS.glob("*.json")))
