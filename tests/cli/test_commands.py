@@ -121,9 +121,8 @@ def test_without_pyspark_the_audit_says_what_to_install_with_status_3(
     assert main_in_process(monkeypatch, "audit", str(tmp_path)) == 3
     output = capsys.readouterr()
     assert output.out == ""
-    assert (
-        output.err == f"causalcast: the audit needs no_such_spark, of the extra audit: run {install_command('audit')}\n"
-    )
+    remedy = f"of the extra audit-local: run {install_command('audit-local')}"
+    assert output.err == f"causalcast: the audit needs no_such_spark, {remedy}\n"
 
 
 def test_a_defect_is_one_line_with_a_status_that_is_no_verdict(

@@ -89,7 +89,7 @@ def _way_in(spec: RunSpec, name: str) -> dict[str, Any]:
     """Return the options with which a member finds its group."""
     names = process_names(spec.nodes)
     chosen = stack(spec.stack)
-    if "peers" in chosen.capabilities:
+    if not chosen.dynamic or "state" in chosen.capabilities:
         return {"peers": {peer: f"{peer}:7400" for peer in names if peer != name}}
     earlier = names[: names.index(name)]
     parent = (len(earlier) - 1) // 2

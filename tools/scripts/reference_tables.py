@@ -91,6 +91,8 @@ def capabilities() -> str:
     def having(name: str) -> str:
         has = [f"`{row.name}`" for row in rows if name in row.capabilities]
         lacks = [f"`{row.name}`" for row in rows if name not in row.capabilities]
+        if not lacks:
+            return "all"
         return ", ".join(has) if len(has) <= len(lacks) else f"all but {', '.join(lacks)}"
 
     return table(("Capability", "Stacks"), ((meaning, having(name)) for name, meaning in CAPABILITIES.items()))

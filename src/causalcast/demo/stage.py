@@ -92,7 +92,7 @@ def _run(system: System, members: Mapping[str, MemberProcess], folder: Path) -> 
     addresses = ask_all(members.values(), "listen", LOOPBACK)
     for name, contact in CONTACTS.items():
         members[name].ask("open", system.stack, addresses, contact, folder)
-    if "unsubscribe" in stack(system.stack).capabilities:
+    if "subscribers" in stack(system.stack).capabilities:
         ask_all(members.values(), "take_topic")
     played = ask_all(members.values(), "talk", time.time() + LEAD_SECONDS, judges_prices(system), patience=RUN_SECONDS)
     ask_all(members.values(), "close")

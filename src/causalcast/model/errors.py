@@ -81,13 +81,14 @@ class IncomparableTagsError(CausalcastError, TypeError):
 class UnknownStackError(CausalcastError, KeyError):
     """No stack of that name is registered."""
 
-    def __init__(self, name: str, known: tuple[str, ...]) -> None:
+    def __init__(self, name: str, known: tuple[str, ...], advice: str = "") -> None:
         super().__init__(name)
         self.name = name
         self.known = known
+        self._advice = advice or f"Choose one of {', '.join(known)}"
 
     def __str__(self) -> str:
-        return f"no stack is called {self.name!r}; choose one of {', '.join(self.known)}"
+        return f"no stack is called {self.name!r}. {self._advice}"
 
 
 class UnsupportedByStackError(CausalcastError, RuntimeError):

@@ -15,6 +15,7 @@ Capability: TypeAlias = Literal[
     "advertise",
     "topics",
     "unsubscribe",
+    "subscribers",
     "tags",
     "stability",
     "link-health",
@@ -34,14 +35,15 @@ CAPABILITIES: Final[dict[Capability, str]] = {
     "journal": "restarts from a `journal`",
     "advertise": "address to `advertise`",
     "topics": "topics: `topic` labels a message",
-    "unsubscribe": "topics that reach only their subscribers: `unsubscribe`",
+    "unsubscribe": "topics that a member can leave: `unsubscribe`",
+    "subscribers": "topics that are delivered only to their subscribers: iterating a `Topic`",
     "tags": "tags that compare",
     "stability": "`Stable` events",
     "link-health": "measured links: `link_health`",
     "evict": "eviction by `evict`",
     "auto-evict": "eviction by rule: `evict_after`, `grace_period`, `backlog_limit`",
     "state": "replicated state: `apply`, `give_state`, `resync`",
-    "merge": "state that merges: `apply` with `merge`, which a `journal` saves",
+    "merge": "state with a function that merges it: `apply` with `merge`, which a `journal` saves",
     "replicated": "counts of who has a message: `replicated`, `stored`",
     "calls": "calls between members",
     "multicast": "multicast: `multicast`, `hold`",
@@ -49,13 +51,12 @@ CAPABILITIES: Final[dict[Capability, str]] = {
 """Each capability, in words that follow "it has no"."""
 
 INSTEAD: Final[dict[Capability, tuple[Capability, str]]] = {
-    "peers": ("join", "give the address of a running member as `join`"),
     "join": ("peers", "list the members in `peers`"),
     "leave": ("peers", "`close` instead of leaving"),
     "journal": ("merge", "give `apply` and `merge=`, whose state a journal can save"),
     "state": ("merge", "give `apply` together with `merge=`"),
-    "merge": ("state", "leave `merge` out, since `apply` gets every message"),
+    "subscribers": ("unsubscribe", "use `causalcast.Bus`, whose subscriptions can be iterated"),
     "replicated": ("stability", "wait for `Stable`"),
-    "multicast": ("unsubscribe", "publish to a topic"),
+    "multicast": ("subscribers", "publish to a topic"),
 }
 """For a capability that a stack lacks: another that may serve in its place, and how."""

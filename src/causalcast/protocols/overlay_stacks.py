@@ -68,6 +68,8 @@ OVERLAY_STACKS: Final = (
     Stack(
         name="pc",
         sockets="service",
+        topics=True,
+        one_order=True,
         summary="causal order by path: a new link carries messages once a ping has proved it safe",
         membership=Spray,
         dissemination=PC,
@@ -85,6 +87,8 @@ OVERLAY_STACKS: Final = (
     Stack(
         name="prc",
         sockets="service",
+        topics=True,
+        one_order=True,
         summary="causal order by path, and links that remember what is still to come over them",
         membership=HyParView,
         dissemination=PRC,
@@ -102,6 +106,8 @@ OVERLAY_STACKS: Final = (
     Stack(
         name="cptcast",
         sockets="service",
+        topics=True,
+        one_order=True,
         summary="causal order by path, payloads along a tree",
         membership=HyParView,
         dissemination=CPTCast,

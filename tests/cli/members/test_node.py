@@ -170,7 +170,7 @@ def test_with_a_journal_the_lines_that_a_slow_reader_has_not_got_come_after_the_
         (["a", "--listen", "two..dots:1"], ["'two..dots:1' is no address"]),
         (["\udcff", "--listen", ":0"], ["cannot name a process"]),
         (["a b", "--listen", ":0"], ["'a b' cannot name a process"]),
-        (["a", "--listen", ":0", "--stack", "tbc"], ["no stack is called 'tbc'", "tcb, cbcast, unordered"]),
+        (["a", "--listen", ":0", "--stack", "tbc"], ["no stack is called 'tbc'", "Did you mean 'tcb'?", "tcb-dynamic"]),
         (["a", "--listen", "host.invalid:1"], ["cannot open a on host.invalid:1"]),
         (["a", "--listen", "127.0.0.1:0", "--trace", "/proc/nowhere"], ["/proc/nowhere"]),
     ],

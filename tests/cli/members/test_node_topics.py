@@ -69,8 +69,8 @@ def test_a_long_line_is_too_large() -> None:
 
 
 def test_topics_are_asked_of_a_stack_that_has_them() -> None:
-    done = run("node", "a", "--listen", "127.0.0.1:0", "--stack", "pc", "--topics")
-    assert_one_line(done, 2, "--topics cannot be used: the stack 'pc' has no topics")
+    done = run("node", "a", "--listen", "127.0.0.1:0", "--stack", "flood", "--topics")
+    assert_one_line(done, 2, "--topics cannot be used: the stack 'flood' has no topics")
 
 
 @pytest.mark.parametrize("options", [("--stack", "vcube-ps"), ("--topics",)], ids=["vcube-ps", "tcb"])
@@ -91,12 +91,11 @@ def test_nodes_subscribe_and_publish(options: tuple[str, ...]) -> None:
         (said,) = london.of("broadcast")
         assert said["topic"] == "news"
         london.say(b"unsub news")
-        if "vcube-ps" in options:
-            london.wait_for(lambda events: {"event": "unsubscribed", "topic": "news"} in events)
+        london.wait_for(lambda events: {"event": "unsubscribed", "topic": "news"} in events)
         paris.say(b"pub news alone")
         paris.wait_for(lambda events: sum(event["event"] == "broadcast" for event in events) == 1)
         if "vcube-ps" not in options:
-            london.wait_for(lambda events: any(event["event"] == "delivered" for event in events))
+            london.wait_for(lambda events: sum(event["event"] == "stable" for event in events) == 2)
         london.process.send_signal(signal.SIGTERM)
         assert london.process.wait(PATIENCE_S) == 0
         assert london.process.stderr is not None
@@ -104,11 +103,7 @@ def test_nodes_subscribe_and_publish(options: tuple[str, ...]) -> None:
         # Who starts first may say besides that it cannot reach the other yet.
         complaints = [line for line in lines if line.startswith("causalcast: line ")]
         assert complaints[0].startswith("causalcast: line 3: 'nonsense' is none of sub TOPIC")
-        if "vcube-ps" not in options:
-            assert complaints[1].startswith("causalcast: line 4: unsubscribe('news') cannot be used")
-        assert len([event for event in london.of("delivered") if event["topic"] == "news"]) == (
-            0 if "vcube-ps" in options else 1
-        )
+        assert not london.of("delivered")
 
 
 def test_nodes_join_through_a_contact_and_write_that_they_came_and_went(tmp_path: Path) -> None:
@@ -165,7 +160,6 @@ def test_a_node_that_waits_for_its_contact_can_be_ended() -> None:
     [
         (("--join", "127.0.0.1:1", "--stack", "tcb"), ["list the members in `peers`"]),
         (("--join", "nowhere", "--stack", "pc"), ["'nowhere' is no address"]),
-        (("--peers", "b=127.0.0.1:1", "--stack", "pc"), ["'pc' has no list of `peers`"]),
     ],
 )
 def test_joining_where_it_cannot_be_is_one_line(options: tuple[str, ...], words: list[str]) -> None:

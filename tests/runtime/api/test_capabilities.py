@@ -99,6 +99,15 @@ async def unsubscribe(pair):
     assert (await next_of(b, Delivered)).message.payload == b"wanted"
 
 
+async def subscribers(pair):
+    a, b = await pair.open()
+    messages = aiter(b.topic("t"))
+    await messages.subscribe()
+    await a.topic("other").publish(b"unwanted")
+    await a.topic("t").publish(b"wanted")
+    assert (await anext(messages)).payload == b"wanted"
+
+
 async def tags(pair):
     question, answer = await talk(*await pair.open())
     assert question < answer

@@ -68,7 +68,7 @@ def test_a_topic_has_its_own_order_and_goes_into_the_trace(tmp_path: Path) -> No
 def test_nobody_leaves_a_topic_that_is_everyones() -> None:
     async def main() -> None:
         async with members("ab") as (a, _):
-            with pytest.raises(UnsupportedByStackError, match="reach only their subscribers"):
+            with pytest.raises(UnsupportedByStackError, match="has no topics that a member can leave"):
                 await a.topic("news").unsubscribe()
 
     run(main())

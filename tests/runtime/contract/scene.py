@@ -46,7 +46,7 @@ class Scene:
         self.network = network
         self.limits = limits
         self.log = log
-        self.topic = "t" if self.has("unsubscribe") else ""
+        self.topic = "t" if self.has("subscribers") else ""
         """The topic that all members get."""
         self.groups = {}
         self.tasks = []

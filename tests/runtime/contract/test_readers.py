@@ -49,7 +49,7 @@ async def test_iterating_a_member_that_only_sends_is_reported_once(scene):
     assert line.startswith("r.a: is iterated, but gets no messages")
 
 
-@promise("unsubscribe")
+@promise("subscribers")
 async def test_a_topic_with_two_readers_or_without_a_subscription_is_reported_once(scene):
     _, member, _ = await scene.start_all()
     for _ in range(2):
@@ -62,7 +62,7 @@ async def test_a_topic_with_two_readers_or_without_a_subscription_is_reported_on
     assert "'forgotten' without a subscription" in forgotten
 
 
-@promise("unsubscribe")
+@promise("subscribers")
 async def test_a_subscription_that_is_restored_slow_or_just_ended_is_not_reported(scene):
     await scene.start_all(journal=True)
     await scene.kill("r.a")

@@ -220,14 +220,14 @@ async def test_the_publisher_reaches_a_subscriber_before_and_after_its_restart(s
             names = await run(PUBLISHER.replace('"news"', repr(topic)), group=group)
             sent.append(Message(b"hello", names["tag"], topic).id)
             await asyncio.sleep(3)
-            if scene.has("unsubscribe"):
+            if scene.has("subscribers"):
                 group.unsubscribe(topic)
         await scene.kill("r.b")
     assert [event.message.id for event in events if isinstance(event, Delivered)] == sent
     assert len(set(sent)) == 4
 
 
-@promise("unsubscribe")
+@promise("subscribers")
 async def test_the_reader_of_a_topic_prints_only_that_topic_and_catches_up(scene):
     sender = await start(scene, "r", send_only=True)
     printed = []

@@ -30,11 +30,12 @@ async def test_a_wrong_name_and_a_closed_group_are_refused(scene):
     await scene.kill("r.b")
     with pytest.raises(causalcast.GroupClosedError):
         await group.topic("x").subscribe()
-    assert (await scene.start("r.b", journal=True)).identity == "r.b"
+    assert (await scene.start("r.b", journal=True)).identity == "r.b" or not scene.has("journal")
 
 
 @promise("unsubscribe")
 async def test_nothing_comes_behind_the_event_unsubscribed(scene):
+    scene.topic = "t"
     root, writer, reader = await scene.start_all()
     heard, events = scene.read(root, reader)
     await scene.send(writer, [1])
@@ -57,7 +58,7 @@ async def ask_for_replies(scene, server, client, *, reads):
         await replies.unsubscribe()
 
 
-@promise("unsubscribe")
+@promise("subscribers")
 async def test_topics_that_were_iterated_and_abandoned_leave_the_queue(scene):
     scene.limits(QUEUED_EVENTS=16)
     server, other, client = await scene.start_all()
@@ -66,7 +67,7 @@ async def test_topics_that_were_iterated_and_abandoned_leave_the_queue(scene):
     await until(lambda: not client.untaken, 15)
 
 
-@promise("unsubscribe")
+@promise("subscribers")
 async def test_a_program_that_iterates_only_a_topic_is_not_stopped_by_topics_that_it_has_left(scene):
     scene.limits(QUEUED_EVENTS=16)
     server, other, client = await scene.start_all()
@@ -78,7 +79,7 @@ async def test_a_program_that_iterates_only_a_topic_is_not_stopped_by_topics_tha
     assert client.untaken < 20
 
 
-@promise("unsubscribe", "join")
+@promise("subscribers", "join")
 async def test_nor_by_broadcasts_which_it_gets_or_is_told_of_if_it_iterates_the_group_after_all(scene):
     scene.limits(QUEUED_EVENTS=16)
     server, other, client = await scene.start_all()
@@ -96,7 +97,7 @@ async def test_nor_by_broadcasts_which_it_gets_or_is_told_of_if_it_iterates_the_
     assert "iterates only topics" in scene.log.text
 
 
-@promise("unsubscribe", "join")
+@promise("subscribers", "join")
 async def test_a_busy_loop_over_the_group_keeps_its_broadcasts_when_a_topic_is_iterated_later(scene):
     scene.limits(QUEUED_EVENTS=16)
     server, other, client = await scene.start_all()
@@ -112,7 +113,7 @@ async def test_a_busy_loop_over_the_group_keeps_its_broadcasts_when_a_topic_is_i
     await until(lambda: got(events) == [*range(1, 51)])
 
 
-@promise("unsubscribe")
+@promise("subscribers")
 async def test_a_slow_iteration_gets_all_that_came_before_each_unsubscribe(scene):
     writer, _, reader = await scene.start_all()
     topic = aiter(reader.topic("t"))
@@ -123,3 +124,81 @@ async def test_a_slow_iteration_gets_all_that_came_before_each_unsubscribe(scene
         await topic.unsubscribe()
         await asyncio.sleep(15)
     assert [int(message.payload) async for message in topic] == [1, 2, 3]
+
+
+@promise("unsubscribe")
+async def test_a_topic_is_delivered_from_each_subscribe_to_the_next_unsubscribe_however_late_it_is_read(scene):
+    scene.topic = "t"
+    _, writer, reader = await scene.start_all()
+    for numbers, change in (([1, 2], "unsubscribe"), ([3, 4], "subscribe"), ([5, 6], "unsubscribe"), ([7], "")):
+        await scene.send(writer, numbers)
+        await asyncio.sleep(1)
+        if change:
+            await getattr(reader.topic("t"), change)()
+            await asyncio.sleep(1)
+    (events,) = scene.read(reader)
+    await asyncio.sleep(1)
+    assert got(events) == [1, 2, 5, 6]
+
+
+@promise("unsubscribe", "journal")
+async def test_a_journal_keeps_an_unsubscribe_whether_or_not_its_event_was_taken(scene):
+    scene.topic = "t"
+    _, writer, reader = await scene.start_all(journal=True)
+    await reader.topic("t").unsubscribe()
+    await reader.commit()
+    for number, (is_killed, redeliver) in enumerate([(True, False), (True, False), (False, False), (False, True)]):
+        await (scene.kill("r.b") if is_killed else reader.close())
+        reader = await scene.start("r.b", journal=True, redeliver=redeliver)
+        (events,) = scene.read(reader)
+        await scene.send(writer, [-1])
+        await scene.send(writer, [number], "")
+        await asyncio.sleep(10)
+        assert got(events) == [number]
+
+
+@promise("topics")
+async def test_a_member_publishes_without_subscribing_also_after_a_pause_and_a_restart(scene):
+    _, writer, reader = await scene.start_all(journal=True)
+    await reader.topic("x").subscribe()
+    heard, _ = scene.read(reader, writer)
+    for number, pause in enumerate((0, 1, 64, 66, 70, 120)):
+        await scene.send(writer, [number], "x")
+        await asyncio.sleep(pause)
+    await scene.send(writer, [6], "x")
+    await asyncio.sleep(1)
+    await scene.kill("r.a")
+    await scene.send(await scene.start("r.a", journal=True), [7], "x")
+    await until(lambda: len(got(heard)) == 8)
+    assert got(heard) == [*range(8)]
+
+
+@promise("subscribers")
+async def test_a_mere_publisher_gets_nothing_of_its_topic_until_it_subscribes(scene):
+    _, one, other = await scene.start_all()
+    events, _ = scene.read(one, other)
+    for number, pause in enumerate((0, 1, 61, 64, 65, 66, 70)):
+        topic = f"x{number}"
+        await scene.send(one, [-1], topic)
+        await scene.send(other, [-1], topic)
+        await asyncio.sleep(pause)
+        if pause:
+            await scene.send(other, [-1], topic)
+            await asyncio.sleep(0.5)
+            events.clear()
+        await one.topic(topic).subscribe()
+        await scene.send(other, [number], topic)
+        await asyncio.sleep(80)
+        await scene.send(other, [number], topic)
+        await asyncio.sleep(1)
+        assert [each for each in events if isinstance(each, Subscribed | Unsubscribed)][-1:] == [Subscribed(topic)]
+        assert got(events[events.index(Subscribed(topic)) :])[-2:] == [number, number]
+        assert not got(events[: events.index(Subscribed(topic))])
+
+
+@promise("topics")
+async def test_the_name_of_a_topic_is_text(scene):
+    group, *_ = await scene.start_all()
+    for call in (group.topic, group.subscribe, group.unsubscribe, lambda topic: group.send(b"", topic)):
+        with pytest.raises(TypeError, match="text, not 17"):
+            call(17)

@@ -110,7 +110,7 @@ class Members:
             is_mesh = self._system.startswith(("vcube-ps", "tcb-dynamic"))
             while is_mesh and len(group.connected()) < len(self._addresses) - 1:
                 await asyncio.sleep(0.1)
-            # In VCube-PS only subscribers may publish.
+            # A publisher of VCube-PS needs a subscription, which is not to be part of the measurement.
             is_interested = place >= self._senders or self._system == "vcube-ps"
             if self._topic and is_interested and place < len(self._addresses) - 1:
                 self._complete.clear()

@@ -98,7 +98,7 @@ def duck_database(*, all_cores: bool = False) -> Iterator[SqlDatabase]:
         MemoryError: a query needs more memory than the machine has.
         AuditError: the temporary folder is full.
     """
-    require("the audit of a queue", "audit", "duckdb")
+    require("the audit of a queue", "audit-local", "duckdb")
     import duckdb  # noqa: PLC0415 - only now is it known to be installed
 
     with (

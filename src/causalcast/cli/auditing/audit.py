@@ -166,7 +166,7 @@ def audit(  # noqa: PLR0913, PLR0917 - the options of the command
 
     - `causalcast audit build/traces --engine local --processes 5 --json | jq .counts`
     """
-    require("the audit", "audit", *NEEDED)
+    require("the audit", "audit-local", *NEEDED)
     if master is not None and not MASTER.match(master):
         raise CommandError(
             f"--master: {master!r} is no Spark master; write local[N], spark://HOST:PORT, sc://HOST or yarn", 2

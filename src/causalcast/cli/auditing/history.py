@@ -66,7 +66,7 @@ def history(
 
     - `causalcast history run.json --json | jq .guarantees`
     """
-    require("judging histories", "audit", "numpy", "pyarrow")
+    require("judging histories", "audit-local", "numpy", "pyarrow")
     from causalcast.audit.errors import AuditError  # noqa: PLC0415 - the other commands work without NumPy
     from causalcast.audit.histories.judge import check_history  # noqa: PLC0415
     from causalcast.cli.auditing.audit import showing_progress  # noqa: PLC0415

@@ -107,7 +107,7 @@ def watch(  # noqa: PLR0913, PLR0917 - the options of the command
 
     - `causalcast watch kafka://localhost:9092/logs --mapping mapping.toml --grace 60 --state state --metrics 9464`
     """
-    require("watch", "audit", *NEEDED)
+    require("watch", "audit-local", *NEEDED)
     engine = engine or default_engine()
     from causalcast.audit.broadcasts.live.watcher import FolderWatcher  # noqa: PLC0415
     from causalcast.audit.errors import AuditError  # noqa: PLC0415 - the other commands work without Spark

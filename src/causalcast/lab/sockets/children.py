@@ -127,15 +127,15 @@ class ChildMember(ABC):
         return await self._relay.start(host)
 
     async def enter(self, stack: Stack, addresses: Mapping[str, str], contact: str, **options: Any) -> None:
-        """Enter the group of the members at `addresses`. If the stack cannot be told its peers, join through `contact`.
+        """Enter the group of the members at `addresses`. On an overlay or a tree, join through `contact`.
 
         The first member has no contact. `options` are those of `causalcast.open`.
         """
-        if "peers" in stack.capabilities:
+        if not stack.dynamic or "state" in stack.capabilities:
             options["peers"] = {name: address for name, address in addresses.items() if name != self.name}
         elif contact:
             options["join"] = addresses[contact]
-        if "advertise" in stack.capabilities:
+        if stack.dynamic:
             options["advertise"] = addresses[self.name]
         with self._reserved:
             listen = f"{LOOPBACK}:{self._reserved.getsockname()[1]}"

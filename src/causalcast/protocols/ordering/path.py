@@ -13,9 +13,10 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, ClassVar
 
-from causalcast.model import Message, ProtocolViolationError, Roster, Tag
+from causalcast.model import Message, ProtocolViolationError, Roster, Subscribed, Tag, Unsubscribed
 from causalcast.protocols.ordering import Ordering
 from causalcast.protocols.port import BroadcastMessage, CarriedMessage
+from causalcast.protocols.topics import check_topic
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -26,11 +27,13 @@ if TYPE_CHECKING:
     from causalcast.protocols.port import Port, Timer
 
 
-class PathMessage(BroadcastMessage, frozen=True, array_like=True, gc=False, tag=110):
+class PathMessage(BroadcastMessage, frozen=True, array_like=True, gc=False, omit_defaults=True, tag=110):
     """A message with its dot."""
 
     counter: int
     payload: bytes
+    topic: str = ""
+    """A label, which changes neither route nor order. Release 0.7.0 would drop it, so it is never sent one."""
 
     def carries(self, roster: Roster) -> list[CarriedMessage]:
         return [CarriedMessage(self.origin, self.counter, len(self.payload))]
@@ -55,11 +58,23 @@ class Path(Ordering):
     def start(self) -> None:
         """Nothing to do."""
 
-    def broadcast(self, payload: bytes) -> Tag:
-        """Send `payload`; raises `NotAMemberError` before the join is complete."""
+    def subscribe(self, topic: str) -> None:
+        """Complete the subscription at once, since every member gets every topic. Raises `TopicError`."""
+        check_topic(topic)
+        self._port.announce(Subscribed(topic))
+
+    def unsubscribe(self, topic: str) -> None:
+        """Mark where the host begins to skip the topic, whose messages keep coming. Raises `TopicError`."""
+        check_topic(topic)
+        self._port.announce(Unsubscribed(topic))
+
+    def broadcast(self, payload: bytes, topic: str = "") -> Tag:
+        """Send `payload`; raises `TopicError`, and `NotAMemberError` before the join is complete."""
         self._membership.check_member()
+        if topic:
+            check_topic(topic)
         self._sent += 1
-        message = PathMessage(self._port.name, self._sent, payload)
+        message = PathMessage(self._port.name, self._sent, payload, topic)
         self._dissemination.broadcast(message)
         return Tag(message.origin, message.counter, (), (), self.rosters.get(message.origin, self._roster))
 
@@ -68,7 +83,8 @@ class Path(Ordering):
         if not isinstance(message, PathMessage) or message.counter < 1:
             raise ProtocolViolationError(f"{message} is no message of this ordering")
         roster = self.rosters.get(message.origin, self._roster)
-        self._port.deliver(Message(message.payload, Tag(message.origin, message.counter, (), (), roster)))
+        tag = Tag(message.origin, message.counter, (), (), roster)
+        self._port.deliver(Message(message.payload, tag, message.topic))
 
     def take(self, event: Event) -> None:
         """Nothing depends on what was taken."""

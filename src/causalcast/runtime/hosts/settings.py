@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 
 _BASICS: Final = frozenset(
     ("name", "listen", "peers", "contacts", "stack", "group", "trace", "frame_limit", "tls", "journal", "durability")
-) | {"link_trace"}
+) | {"link_trace", "knows_peers", "is_root"}
 """The settings that say who and where a member is. All other settings are called options here."""
 _FOR_ALL_STACKS: Final = frozenset(("redeliver", "send_only", "pin_address", "secret_file", "compression"))
 _NEEDS: Final[dict[str, Capability]] = {
@@ -61,6 +61,10 @@ class Settings:
     peers: Mapping[ProcessId, Address] = field(default_factory=dict)
     contacts: Sequence[Address] = ()
     """The addresses of the argument `join`."""
+    knows_peers: bool = False
+    """Whether the `contacts` come from `peers`, see `peer_list`. Nobody then waits for all of them to answer."""
+    is_root: bool = False
+    """Whether `peers` makes this node the root of its tree."""
     stack: str | Stack | None = None
     group: str = "default"
     trace: str | os.PathLike[str] | TraceSink | None = None

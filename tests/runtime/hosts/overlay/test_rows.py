@@ -141,8 +141,8 @@ def test_other_kinds_of_state_are_refused_and_the_refusal_names_merge(stack, opt
         opener("a", listen="127.0.0.1:0", stack=stack, **options)
 
 
-@pytest.mark.parametrize("stack", ["tcb-dynamic", "flood", "vcube-ps", "locamu"])
-def test_merge_is_refused_where_it_would_not_be_called(stack):
+@pytest.mark.parametrize("stack", ["flood", "vcube-ps", "locamu"])
+def test_merge_is_refused_where_there_is_no_state(stack):
     with pytest.raises(UnsupportedByStackError, match="merge cannot be used"):
         causalcast.open("a", listen="127.0.0.1:0", stack=stack, apply=print, merge=max)
 

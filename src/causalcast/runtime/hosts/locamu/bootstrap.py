@@ -1,6 +1,8 @@
 """`TreeBootstrap` finds the contact of a node without state, or tells that node to found the tree.
 
 Only a node whose name has no dot can be a root. If it has a `join` list, `protocols.founding` decides whether it is.
+With `peers` the names decide, see `peer_list`. The root then founds the tree unless one of its children is in a tree,
+and any other node waits for its parent without a limit.
 """
 
 from __future__ import annotations
@@ -70,9 +72,9 @@ class TreeBootstrap:
         return contact
 
     async def _ask_list(self) -> ProcessId | None:
-        """Return the first node of the `join` list that accepts this one. Raises `JoinError`, within `JOIN_S`."""
+        """Return the first node of the `join` list that accepts this one. Raises `JoinError`."""
         try:
-            async with asyncio.timeout(JOIN_S):
+            async with asyncio.timeout(None if self._host.settings.knows_peers else JOIN_S):
                 return await self._search()
         except TimeoutError:
             errors = self._errors.values()
@@ -99,6 +101,9 @@ class TreeBootstrap:
             if all(isinstance(error, PeerClosedError) and error.code == REFUSED for error in self._errors.values()):
                 raise self._errors[addresses[0]]
             seekers = self._seekers()
+            in_a_tree = [each for each, error in self._errors.items() if error.code == EARLY and each not in seekers]
+            if self._host.settings.is_root and not in_a_tree:
+                return None
             names = {address: seeker.name for address, seeker in seekers.items()}
             founding = who_founds(
                 seekers.values(), all_have_answered=self._contacts.all_have_answered(addresses, names)

@@ -1,0 +1,45 @@
+"""What `peers` means on overlays and trees, whose members can only join: whom each member asks to let it in."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import TYPE_CHECKING
+
+from causalcast.model import InvalidNameError
+from causalcast.protocols.tree.process import TreeStack
+from causalcast.protocols.tree.shape import parent
+
+if TYPE_CHECKING:
+    from collections.abc import Collection
+
+    from causalcast.model import ProcessId
+    from causalcast.protocols import Stack
+    from causalcast.runtime.hosts.settings import Settings
+
+
+def with_contacts_from_peers(settings: Settings, stack: Stack) -> Settings:
+    """Return `settings` with contacts in place of `peers`, if the stack needs that. Raises `InvalidNameError`.
+
+    A member of an overlay asks all its peers. A node of a tree asks its parent, and the root asks its children.
+    """
+    if not settings.peers or not (stack.dynamic and (stack.session_links or isinstance(stack, TreeStack))):
+        return settings
+    names = [*settings.peers]
+    if isinstance(stack, TreeStack):
+        parents = _parents({settings.name, *names})
+        above = parents[settings.name]
+        settings = replace(settings, is_root=not above)
+        names = [above] if above else [name for name in names if parents[name] == settings.name]
+    return replace(settings, peers={}, contacts=tuple(settings.peers[name] for name in names), knows_peers=True)
+
+
+def _parents(names: Collection[ProcessId]) -> dict[ProcessId, ProcessId]:
+    """Return each node's parent. The smallest name without a dot is the root, and the other such are its children."""
+    tops = sorted(name for name in names if not parent(name))
+    for name in sorted(names):
+        if parent(name) and (parent(name) not in names or parent(name) in tops[1:]):
+            raise InvalidNameError(
+                f"on a tree, {name!r} is a path, so `peers` needs its parent {parent(name)!r} and only one root: "
+                "list the parent, or take names without dots"
+            )
+    return {name: parent(name) or ("" if name == tops[0] else tops[0]) for name in names}

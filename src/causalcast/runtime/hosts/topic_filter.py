@@ -1,0 +1,40 @@
+"""`TopicFilter` carries out `unsubscribe` where topics are labels, and every message reaches every member."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from causalcast.model import Delivered, Skipped, Subscribed, Unsubscribed
+from causalcast.protocols.topics import TOPICS
+
+if TYPE_CHECKING:
+    from causalcast.model import Event
+
+
+class TopicFilter:
+    """Replaces a topic's messages by `Skipped`, from its event `Unsubscribed` until its next `Subscribed`.
+
+    It sees the events as they are taken, so the process, the tags and stability know nothing of it. It remembers the
+    last `TOPICS` topics that were left, and lets the messages of older ones pass again.
+    """
+
+    __slots__ = ("_has_labels", "left")
+
+    def __init__(self, *, has_labels: bool) -> None:
+        """Without `has_labels` the protocol itself ends a subscription, and all events pass."""
+        self._has_labels = has_labels
+        self.left: dict[str, None] = {}
+        """The topics that are unsubscribed, the oldest first. A journal's snapshot has them."""
+
+    def passed(self, event: Event) -> Event:
+        """Return what the application gets for `event`, which was just taken."""
+        if type(event) is Delivered:
+            message = event.message
+            return Skipped(message.tag, message.topic) if message.topic in self.left else event
+        if type(event) is Subscribed:
+            self.left.pop(event.topic, None)
+        elif type(event) is Unsubscribed and self._has_labels:
+            self.left[event.topic] = None
+            if len(self.left) > TOPICS:
+                del self.left[next(iter(self.left))]
+        return event
