@@ -274,3 +274,120 @@ def test_a_plain_name_that_returns_under_a_far_parent_has_new_ids(stack, tmp_pat
         assert len({causalcast.Message(b"", tag).id for tag in tags}) == 2
 
     play(scene, stack, tmp_path)
+
+
+@pytest.mark.parametrize("stack", STACKS[:2])
+def test_nodes_with_one_join_list_keep_their_places_whoever_answers_first(stack, tmp_path):
+    async def scene(plant):
+        listed = ["c:7400", "b:7400", "a:7400"]
+        await asyncio.gather(*(plant.start(name, join=listed) for name in "abc"))
+        await plant.start("d", join=listed)
+        for lost in "dcab":
+            await plant.lose(lost)
+            await plant.start(lost, join=listed)
+        await plant.start("door", join="b:7400")
+        await plant.assert_whole()
+        assert not any(node.status().silent for node in plant.nodes.values())
+        await plant.nodes["door"].broadcast(b"below b", "x@a.b")
+
+    play(scene, stack, tmp_path)
+
+
+def test_a_new_root_listens_on_while_a_grandchild_dials_it(tmp_path):
+    async def scene(plant):
+        await plant.start(*LINE[:3])
+        for name in LINE[1:3]:
+            await plant.kill(name)
+        await plant.lose("r")
+        root = asyncio.create_task(plant.start("r"))
+        await plant.start("r.h.g")
+        await asyncio.sleep(4)
+        await plant.start("r.h")
+        await root
+        await plant.assert_whole()
+
+    play(scene, "locamu", tmp_path)
+
+
+@pytest.mark.parametrize(
+    ("journals", "older", "stopped"),
+    [
+        ((), ("r.a",), ("r.a",)),
+        ((), ("r.a", "r.a.x", "r.a.y"), ("r", "r.b")),
+        (("r.b",), ("r.a", "r.a.x", "r.a.y"), ("r.a",)),
+        (("r.a",), ("r.a",), ("r", "r.b")),
+        (("r.b", "r.a.x"), ("r.a", "r.a.x"), ()),
+    ],
+)
+def test_of_two_trees_one_without_journals_gives_way(journals, older, stopped, tmp_path):
+    async def scene(plant):
+        async def start(*names):
+            for name in names:
+                await plant.start(name, **({} if name in journals else {"journal": None}))
+
+        await start("r", *older)
+        await plant.lose("r")
+        plant.network.divide(dict.fromkeys(map(host, older), 1))
+        await start("r", "r.b")
+        plant.network.divide({})
+        await asyncio.sleep(20)
+        assert sorted(plant.errors) == [*stopped]
+        assert bool(plant.nodes["r"].status().conflict) == (not stopped)
+        while failed := sorted(plant.errors):
+            for name in failed:
+                await plant.lose(name)
+            plant.errors.clear()
+            await start(*failed)
+            await asyncio.sleep(30)
+        if stopped:
+            await plant.assert_whole()
+
+    play(scene, "locamu", tmp_path)
+
+
+def test_a_root_at_an_address_that_a_child_only_remembers_ends_no_tree(tmp_path):
+    async def scene(plant):
+        await plant.start("r", "r.a")
+        await plant.kill("r.a")
+        await plant.lose("r")
+        await plant.start("r", "r.b", journal=None)
+        await plant.start("r.a", join=[])
+        await asyncio.sleep(20)
+        assert not plant.errors
+        assert plant.nodes["r"].status().conflict
+
+    play(scene, "locamu", tmp_path)
+
+
+def test_a_second_process_with_a_childs_name_evicts_no_child_that_calls_the_new_root(tmp_path):
+    async def scene(plant):
+        await plant.start(*STAR[:3])
+        plant.cut("r.a", "r.b")
+        await asyncio.sleep(10)
+        await plant.lose("r")
+        root = asyncio.create_task(plant.start("r"))
+        with pytest.raises(causalcast.JoinError):
+            await causalcast.open("r.b", listen="stray:7400", join="r:7400", stack=plant.stack).__aenter__()
+        await root
+        await plant.assert_whole()
+
+    play(scene, "locamu(routed=true)", tmp_path)
+
+
+def test_a_new_root_whose_contact_loses_its_disk_before_the_welcome_begins_anew(tmp_path):
+    async def scene(plant):
+        await plant.start("r", "r.a")
+        await plant.lose("r")
+        plant.network.latency_s["r", "r-a"] = 0.5
+        root = asyncio.create_task(plant.start("r"))
+        while not any(name.startswith("r+") for name in plant.nodes["r.a"].connected()):
+            await asyncio.sleep(0.05)
+        await asyncio.sleep(0.1)
+        await plant.lose("r.a")
+        child = asyncio.create_task(plant.start("r.a"))
+        errors = await asyncio.gather(root, child, return_exceptions=True)
+        assert "was not let in" in str(errors[0])
+        await plant.start("r", "r.a")
+        await plant.assert_whole()
+
+    play(scene, "locamu", tmp_path)

@@ -5,6 +5,10 @@ that has found the latest holder silent or ended lets it succeed that holder. A 
 connection to the holder, is unsure: it calls the holder, and matters only until somebody knows better. So members that
 enter together do not hold each other up, and a stray process gets no name from members that can reach its holder.
 
+A witness may end before the holder is found silent, as it does when all members restart. The process then goes on as a
+successor, since a needless suffix does no harm: at once if the witness's own successor answers, and otherwise when its
+time is up. It fails only if no member at all answers, because its addresses may be wrong.
+
 If nobody knows the name, the process is a founder. `admission` deals with the case that this was a mistake.
 """
 
@@ -26,7 +30,9 @@ class Testimony(Enum):
     """What a member says of a name."""
 
     NOTHING = auto()
-    """It knows of no holder, or cannot be reached."""
+    """It knows of no holder."""
+    ABSENT = auto()
+    """It cannot be reached, or refuses the process."""
     LATER = auto()
     """It must be asked again, for example because it has too many callers. That proves nothing about the name."""
     HELD = auto()
@@ -59,15 +65,26 @@ class Claim:
     """The answers that a starting process has got."""
 
     def __init__(self) -> None:
-        self.is_name_used = False
+        self._witnesses: set[ProcessId] = set()
+        """The members that have ever shown that the name was used."""
         self._answers: dict[ProcessId, ClaimAnswer] = {}
         self._latest_second = 0
         self._vacant_second = -1
 
+    @property
+    def is_name_used(self) -> bool:
+        """Whether the process must be a successor."""
+        return bool(self._witnesses)
+
+    def witnessed(self, peer: ProcessId) -> None:
+        """Record that `peer` has known an earlier holder of the name."""
+        self._witnesses.add(peer)
+
     def answered(self, peer: ProcessId, answer: ClaimAnswer) -> None:
         """Record the latest answer of `peer`."""
         self._answers[peer] = answer
-        self.is_name_used |= answer.testimony not in (Testimony.NOTHING, Testimony.LATER)
+        if answer.testimony in (Testimony.HELD, Testimony.UNSURE, Testimony.VACANT):
+            self.witnessed(peer)
         self._latest_second = max(self._latest_second, answer.second)
         if answer.testimony is Testimony.VACANT:
             self._vacant_second = max(self._vacant_second, answer.second)
@@ -81,14 +98,17 @@ class Claim:
     def _saying(self, testimony: Testimony) -> list[ProcessId]:
         return [peer for peer, answer in self._answers.items() if answer.testimony is testimony]
 
-    @property
-    def objection(self) -> str:
-        """Why the process cannot have the name now. Empty if it can."""
+    def objection(self, *, is_time_up: bool = False) -> str:
+        """Return why the process cannot have the name now. Empty if it can."""
         if awaited := self.awaited:
             return self._answers[awaited[0]].reason or f"{awaited[0]} objects"
-        if self.is_name_used and self._vacant_second < 0:
-            return "its name was used before, and no member answers: check the addresses in peers"
-        return ""
+        answering = self._saying(Testimony.NOTHING)
+        silent = sorted(self._witnesses.difference(answering))
+        if not silent or self._vacant_second >= 0 or (is_time_up and answering):
+            return ""
+        if answering:
+            return f"its name was used before, and {silent[0]}, which knows the former holder, does not answer"
+        return "its name was used before, and no member answers: check the addresses in peers"
 
     def new_epoch(self, now: float, suffix: int) -> int:
         """Return an epoch later than all that the answers name, given the time of day and `SUFFIX_BITS` random bits."""

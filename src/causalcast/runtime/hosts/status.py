@@ -48,7 +48,7 @@ class Status(msgspec.Struct, frozen=True):
     """The origin of the member's messages: its name, with a suffix if the group had seen the name before."""
     phase: Phase = "member"
     waiting: str = ""
-    """What the member waits for: a step of its join, the members that must confirm a subscription, a multicast's
+    """What the member waits for: each step of its start, the members that must confirm a subscription, a multicast's
     payload, a topic's handover, or to be dialled."""
     silent: dict[ProcessId, float] = {}
     """For each member that the failure detector suspects, the seconds of silence."""

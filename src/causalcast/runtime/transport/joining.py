@@ -8,10 +8,10 @@ from typing import TYPE_CHECKING, Final
 
 from causalcast.model import CausalcastError
 from causalcast.runtime.transport.dialling import NEXT_ADDRESS_S
-from causalcast.runtime.transport.frames import OUTDATED, LinkError
+from causalcast.runtime.transport.frames import OUTDATED, LinkError, PeerClosedError
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Iterable
+    from collections.abc import Awaitable, Callable, Iterable, Mapping
 
     from causalcast.model import ProcessId
     from causalcast.runtime.transport.address import Address
@@ -30,6 +30,18 @@ class ContactLostError(JoinError):
 
 class NameUsedError(JoinError):
     """The contact knew an earlier member of this name: a new identity gets in."""
+
+
+def awaited_answers(addresses: Iterable[Address], errors: Mapping[Address, LinkError]) -> str:
+    """Return why each of `addresses` has not let this process in, or that it has not answered."""
+
+    def reason(address: Address) -> str:
+        if (error := errors.get(address)) is None:
+            return f"{address} has not answered yet"
+        is_named = isinstance(error, PeerClosedError) or str(address) in error.reason
+        return error.reason if is_named else f"{address}: {error.reason}"
+
+    return "; ".join(dict.fromkeys(map(reason, addresses)))
 
 
 async def first_to_answer(

@@ -3,12 +3,17 @@
 Only a node whose name has no dot can be a root. If it has a `join` list, `protocols.founding` decides whether it is.
 With `peers` the names decide, see `peer_list`. The root then founds the tree unless one of its children is in a tree,
 and any other node waits for its parent without a limit.
+
+A name without a dot does not tell its parent. If any node of a shared list let it in, a restart could move it, and its
+former position would stay silent for good. So a node passes a joiner with the same list on to its own parent, and all
+nodes of one list become siblings. The joiner's hello has a checksum of its list for that.
 """
 
 from __future__ import annotations
 
 import asyncio
-from itertools import chain
+import zlib
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from causalcast.protocols.founding import Seeker, who_founds
@@ -16,7 +21,7 @@ from causalcast.protocols.tree.shape import parent
 from causalcast.runtime.limits import JOIN_S, REDIAL_FIRST_S, REDIAL_MOST_S
 from causalcast.runtime.transport.frames import EARLY, REFUSED, LinkError, PeerClosedError
 from causalcast.runtime.transport.join_list import JoinList
-from causalcast.runtime.transport.joining import NOT_IN_YET, JoinError, NameUsedError, first_to_answer
+from causalcast.runtime.transport.joining import NOT_IN_YET, JoinError, NameUsedError, awaited_answers, first_to_answer
 from causalcast.waiting import Backoff
 
 if TYPE_CHECKING:
@@ -45,6 +50,16 @@ class TreeBootstrap:
         self._contacts = JoinList(host.settings.contacts, mesh.spawn)
         self._errors: dict[Address, LinkError] = {}
         """Why each address has not let this node in, the last time that it was asked."""
+
+    @property
+    def waiting(self) -> str:
+        """What `find` waits for."""
+        return self._older.waiting or awaited_answers(self._contacts.addresses, self._errors)
+
+    @property
+    def checksum(self) -> int:
+        """The checksum of the `join` list, in any order. It is not 0."""
+        return 1 + zlib.crc32(",".join(sorted({*map(str, self._host.settings.contacts)})).encode())
 
     def refuse_links(self, *, claims: bool = True) -> None:
         """Tell all callers that this node is in no tree, and whether it `claims` to be the founder, if it can be."""
@@ -77,10 +92,7 @@ class TreeBootstrap:
             async with asyncio.timeout(None if self._host.settings.knows_peers else JOIN_S):
                 return await self._search()
         except TimeoutError:
-            errors = self._errors.values()
-            # A member that says what it waits for tells more than an address at which nobody is.
-            waits = (error for error in errors if error.code == EARLY and NOT_IN_YET not in error.reason)
-            why = next(chain(waits, errors)).reason if errors else f"nobody answered within {JOIN_S:g} s"
+            why = self.waiting if self._errors else f"nobody answered within {JOIN_S:g} s"
         except LinkError as error:
             why = error.reason
         raise JoinError(f"{self._host.name} cannot join the group through {self._contacts}: {why}")
@@ -94,7 +106,9 @@ class TreeBootstrap:
             await self._contacts.look_up(seekers)
             addresses = self._contacts.addresses
             self._errors = {address: error for address, error in self._errors.items() if address in addresses}
-            contact = await first_to_answer(addresses, self._mesh.introduce, self._errors)
+            has_choice = len(addresses) > 1 and not parent(self._host.name)
+            introduce = partial(self._mesh.introduce, join_list=self.checksum if has_choice else 0)
+            contact = await first_to_answer(addresses, introduce, self._errors)
             if contact is not None:
                 self._mesh.keep_only(contact)
                 return contact

@@ -129,12 +129,13 @@ class TreeHost(DurableHost):
 
     @property
     def must_join_anew(self) -> bool:
-        """Whether the node of the journal has left or was evicted.
+        """Whether the node of the journal has left, was evicted, or was never let in.
 
         A root that has had children is excepted: if they have another root by now, it would found a second tree.
         """
         view = self._tree.view
-        return view.phase == "gone" and (bool(self._contacts and parent(view.path)) or self._older.is_alone)
+        can_find_tree = bool(view.contact or (self._contacts and parent(view.path)))
+        return view.phase == "gone" and (can_find_tree or self._older.is_alone)
 
     async def start(self) -> None:
         """Listen, and join or come back. Raises `OSError`, `JoinError`, `JournalError` and `EvictedError`."""
@@ -171,6 +172,9 @@ class TreeHost(DurableHost):
             progress = self._progress_of(contact)
             if progress == before:
                 who = contact or "its parent"
+                if self._older.replaced([self._tree.view.contact]):
+                    # The contact's successor needs this root first, so the next start must not wait for the contact.
+                    self.perform(inputs.Stranded(f"{who} has not let it in"))
                 raise JoinError(f"{self.name} was not let in within {JOIN_S:g} s: look after {who}, and try again")
         if not self._is_in():
             raise self.eviction()
@@ -201,6 +205,9 @@ class TreeHost(DurableHost):
         holder = next((peer for peer, position in near.items() if position.path == path), None)
         if holder == joiner and self._dynamic.book.incarnation(joiner) == hello.incarnation:
             return []
+        above = parent(self._tree.view.path)
+        if holder is None and above and parent(path) and hello.join_list == self._bootstrap.checksum:
+            raise LinkError(f"{self.name} has the same join list, so {name} joins through its parent {above}", EARLY)
         if holder is not None and holder not in self._silent:
             self.probe(holder)
             raise LinkError(f"another {name!r} is running: stop that one, or take a new name", EARLY)
@@ -232,6 +239,8 @@ class TreeHost(DurableHost):
         """Take note of a node that asks for a link or an RPC, before it is accepted or refused."""
         # A caller that seems connected may have come back after a loss of power, which closes no connection.
         self.probe(hello.sender)
+        if not (hello.addressee or hello.once):
+            self._older.asked_by(hello.sender)
         if hello.addressee and hello.sender not in self._tree.view.near:
             # It may be a new parent, whose introduction is stuck in a tunnel through the former one.
             for peer in self._tree.ancestors:
@@ -437,7 +446,9 @@ class TreeHost(DurableHost):
     def status(self, given: Status) -> Status:
         log = self._dissemination.log
         status = replace(super().status(given), backlog_ratio=(log.own_bytes + log.foreign_bytes) / KEPT_BYTES)
-        waits = (self._search.waiting, status.waiting, self._awaited_upgrades())
+        waits = [self._awaited_entry()]
+        if self._lifecycle.begun:
+            waits += [self._search.waiting, status.waiting, self._awaited_upgrades()]
         without_detour = {
             peer: replace(status.peers[peer], reason=f"no detour: it cannot be dialled, so the link needs {relay}")
             for peer, relay in status.relayed.items()
@@ -453,6 +464,17 @@ class TreeHost(DurableHost):
 
     def relay_of(self, name: ProcessId) -> ProcessId | None:
         return self._dynamic.relay_of(name)
+
+    def _awaited_entry(self) -> str:
+        """Return what the start of this node waits for. Empty once it is in its tree."""
+        view = self._tree.view
+        if not self._lifecycle.begun:
+            return self._bootstrap.waiting
+        if view.phase != "joining":
+            return ""
+        if view.contact:
+            return f"{view.contact} to let it in"
+        return f"a first report from {', '.join(sorted(each for each in view.near if not self._has_reported(each)))}"
 
     def _awaited_upgrades(self) -> str:
         """Return whose upgrade messages for ancestors or the change to a lean tree wait for, if anybody's."""

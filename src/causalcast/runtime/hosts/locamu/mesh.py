@@ -11,7 +11,7 @@ wake-up and the writes of those reports. While a link needs watching, it ticks e
 from __future__ import annotations
 
 import asyncio
-from typing import TYPE_CHECKING, Final, Protocol
+from typing import TYPE_CHECKING, Final, Protocol, cast
 
 from msgspec.structs import replace
 
@@ -24,7 +24,7 @@ from causalcast.runtime.links.member_link import MemberLink
 from causalcast.runtime.transport.frames import EARLY, LEAVING, PARTED, LinkError
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Callable, Sequence
 
     from causalcast.model import ProcessId
     from causalcast.runtime.hosts.locamu.questions import Locate, Whereabouts
@@ -60,7 +60,12 @@ class TreeMeshHost(DynamicMeshHost, Protocol):
 class RestingLink(MemberLink):
     """A link that needs no heartbeats."""
 
-    __slots__ = ()
+    __slots__ = ("join_list",)
+
+    def __init__(self, me: Identity, peer: ProcessId, meet: Callable[[Hello], None]) -> None:
+        super().__init__(me, peer, meet)
+        self.join_list = 0
+        """See `Hello.join_list`."""
 
     @property
     def rests(self) -> bool:
@@ -68,7 +73,7 @@ class RestingLink(MemberLink):
         return self.connected and self.hello is not None and self.hello.rests
 
     def _hello(self) -> Hello:
-        return replace(super()._hello(), rests=True, lean=True, upward=True)
+        return replace(super()._hello(), rests=True, lean=True, upward=True, join_list=self.join_list)
 
     def _open(self, hello: Hello) -> None:
         # Release 0.5.0 would count the delay as silence, and wait for it when it leaves.
@@ -113,10 +118,10 @@ class TreeMesh(DynamicMesh):
     def introduced(self, connection: Connection[MemberLink], hello: Hello) -> MemberLink:
         host = self._dynamic_host
         joins = not (hello.addressee or hello.once or self.closed_because) and hello.group == self.me.group
-        # Before the address book has the name, which a refused joiner would otherwise have used up.
-        displaced = host.check_joiner(hello) if joins else []
         if hello.group == self.me.group:
             host.called_by(hello)
+        # Before the address book has the name, which a refused joiner would otherwise have used up.
+        displaced = host.check_joiner(hello) if joins else []
         if isinstance(connection, TunnelConnection) and hello.sender in self.links:
             # A firewall may accept this side's dials and then swallow them. Those must not win against the tunnel.
             self._check_caller(hello)
@@ -131,6 +136,15 @@ class TreeMesh(DynamicMesh):
         # No tree gives an identity out twice. So this node has lost nothing: the caller is left over from another tree.
         if hello.addressee == self._name and hello.knows not in (0, self._me.incarnation):
             raise LinkError(f"{hello.sender} looks for the {self._name} of another tree", EARLY)
+
+    async def introduce(self, address: Address, join_list: int = 0) -> ProcessId:
+        """Open a link to whoever listens at `address`, with this `Hello.join_list`. Raises `LinkError`."""
+
+        async def connect(link: MemberLink) -> None:
+            cast("RestingLink", link).join_list = join_list
+            await self._open_connection(link, address)
+
+        return await self._introduce_over(connect)
 
     def keep_only(self, contact: ProcessId) -> None:
         """Forget the other nodes that have accepted this joiner at the same moment. Their links are still unused."""

@@ -4,14 +4,15 @@ The command of a root is the same at its first start and after the loss of its d
 root call its address about once a second, see `search`. So a root listens for `CALL_S` before it founds a tree. If a
 child calls, the root joins through that child, in a tunnel that the child dials. No child has to be reachable.
 
-A call may come later, for example from a child that was switched off:
+A child that has just started dials before it calls, and a grandchild may be up before its parent. So the root listens
+on while any node of an older tree dials it, for `OLDER_NODES_S` at most.
 
-| The root that has founded a tree | What it does |
-|---|---|
-| has never had another node in it | stops with `EvictedError`; its next start joins, since the child keeps calling |
-| has admitted nodes | reports a conflict for as long as the calls go on, and is not ready |
+The new root's contact may need its siblings, while a sibling that has lost its disk needs the root. So the root tells
+its callers which children have a successor that waits, and they evict those that they do not reach.
 
-Only a child of release 0.7.0 or later can dial such a tunnel. Any other caller causes a conflict.
+A call may come after the root has founded a tree, for example from a child that was switched off. Then `two_trees`
+decides who gives way. If nobody does, the root reports a conflict for as long as the calls go on, and is not ready.
+Only a child of release 0.7.0 or later can dial a tunnel. Any other caller causes a conflict.
 """
 
 from __future__ import annotations
@@ -20,17 +21,19 @@ import asyncio
 import contextlib
 import logging
 import math
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, Literal
 
-from causalcast.protocols.tree.shape import parent
+from causalcast.protocols.tree.shape import is_within, parent
+from causalcast.protocols.tree.two_trees import TreeSide, who_gives_way
 from causalcast.runtime.hosts.locamu.tunnel import Chunk
 from causalcast.runtime.journal import inputs
+from causalcast.runtime.limits import SESSIONS
 from causalcast.runtime.transport.frames import OUTDATED, LinkError
-from causalcast.runtime.transport.identity import member_name
+from causalcast.runtime.transport.identity import is_expected_back, member_name
 from causalcast.runtime.transport.joining import JoinError, NameUsedError
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Iterable
 
     from causalcast.model import ProcessId
     from causalcast.protocols.tree.neighbourhood import Neighbourhood
@@ -43,6 +46,8 @@ CALL_S: Final = 2.0
 """A root without state listens for so long before it founds a tree."""
 NEXT_CALL_S: Final = 5.0
 """A child that has called counts as gone if it does not call again within this time."""
+OLDER_NODES_S: Final = 8.0
+"""The longest that a root listens because nodes of an older tree dial it. New children wait only `JOIN_S` for it."""
 REJOIN_S: Final = 60.0
 """A root gives up if its child does not admit it within this time. The child may wait for `UNMET_BRANCH_S`."""
 CONFLICT_S: Final = 30.0
@@ -62,6 +67,12 @@ class OlderTree:
         self._now = asyncio.get_running_loop().time
         self._called_at = -math.inf
         """When `contact` has last called."""
+        self._callers: dict[str, float] = {}
+        """By name, when nodes of an older tree have last dialled or called this root before it was in a tree."""
+        self._joiners: dict[str, float] = {}
+        """By name, when new processes have first asked this root to let them in before it was in a tree."""
+        self._refusal = ""
+        """Why `contact` has not let this root in at the last attempt."""
         self._is_asking = False
         """Whether this root takes tunnels from `contact` now."""
         self._offer: Rpc | None = None
@@ -81,28 +92,99 @@ class OlderTree:
         view = self._tree().view
         return not (parent(view.path) or view.contact or view.near or self._mesh.gone)
 
-    def called_by(self, hello: Hello, path: str | None) -> bool:
-        """Take note of a node that looks for its ancestors, and return whether it is one of an older tree.
+    @property
+    def waiting(self) -> str:
+        """What `find_contact` waits for, in words that follow "it waits for". Empty if it does not run."""
+        if not self._is_asking:
+            return ""
+        if self.contact:
+            return f"{self.contact} to let it into the older tree" + (f": {self._refusal}" if self._refusal else "")
+        if callers := self._awaited_callers():
+            return f"a call from a child, since {min(callers)} of an older tree dials it"
+        return "a call from a child, in case its tree exists already"
 
-        `path` is its position: empty if it is no member, and `None` if it has not told.
+    @property
+    def side(self) -> TreeSide:
+        """This node's side. Silent nodes count only below it, since the others may have lost their disks."""
+        mesh = self._mesh
+        tree = self._tree()
+        running = [peer for peer in tree.view.near if mesh.is_connected(peer) and peer not in self._host.suspects]
+        others = (mesh.book.incarnation(peer) for peer in (*running, *tree.descendants))
+        return TreeSide(self._host.recorder is not None or any(map(is_expected_back, others)), 1 + len(running))
+
+    @property
+    def _is_outside(self) -> bool:
+        """Whether this node may be a root, and has no position yet."""
+        return not parent(self._host.name) and (
+            self._mesh.closed_because is not None or bool(self._tree().view.contact)
+        )
+
+    def asked_by(self, joiner: ProcessId) -> None:
+        """Take note of a process without state that wants to join here."""
+        if self._is_outside and len(self._joiners) < SESSIONS:
+            self._joiners.setdefault(member_name(joiner), self._now())
+            self._news.set()
+
+    def replaced(self, nodes: Iterable[ProcessId]) -> tuple[ProcessId, ...]:
+        """Return those of `nodes` whose successors wait here. A node that runs would have called meanwhile."""
+        now = self._now()
+
+        def is_replaced(name: str) -> bool:
+            return (
+                now - self._joiners.get(name, now) > CALL_S and now - self._callers.get(name, -math.inf) > NEXT_CALL_S
+            )
+
+        return tuple(each for each in nodes if self._is_outside and is_replaced(member_name(each)))
+
+    def _awaited_callers(self) -> dict[str, float]:
+        """Return the `_callers` on whose branch an older child may still call, since it has no successor."""
+        return {
+            name: at
+            for name, at in self._callers.items()
+            if not any(is_within(name, joiner) for joiner in self._joiners)
+        }
+
+    def called_by(
+        self, hello: Hello, path: str | None, side: TreeSide | None = None
+    ) -> Literal["no older tree", "older tree", "gives way"]:
+        """Take note of a node that looks for its ancestors, and return what it is, or that it must give way.
+
+        `path` is its position: empty if it is no member, and `None` if it has not told. `side` is `Locate.side`.
         """
         mesh = self._mesh
         name = member_name(self._host.name)
         caller = hello.sender
+        if path != "" and self._is_outside and len(self._callers) < SESSIONS:
+            self._callers[member_name(caller)] = self._now()
         is_founder = self.is_alone or (self._host.name == name == self._tree().view.path and not parent(name))
         is_known = caller in mesh.gone or mesh.book.incarnation(caller) == hello.incarnation
         is_child = parent(path or member_name(caller)) == name
         # A founder has admitted all its children, but need not have heard of the nodes below them.
         if path == "" or not is_founder or is_known or not (is_child or self.is_alone):
-            return False
+            return "no older tree"
         can_admit = is_child and path is not None
-        if can_admit and mesh.closed_because is not None:
-            self._consider(caller)
-        elif can_admit and self.is_alone:
-            self._host.perform(inputs.Stranded(f"it has founded a second tree, and {caller} of the older one calls"))
-        elif mesh.closed_because is None:
-            self._report(caller)
-        return True
+        if mesh.closed_because is not None:
+            if can_admit:
+                self._consider(caller)
+        elif self._tree().view.phase == "member":
+            loser = who_gives_way(self.side, side, is_root_alone=self.is_alone) if can_admit else None
+            if loser == "child":
+                return "gives way"
+            if loser == "root":
+                self._give_way(caller)
+            elif can_admit or not self._will_call(hello):
+                self._report(caller)
+        return "older tree"
+
+    def _will_call(self, hello: Hello) -> bool:
+        """Return whether a node that dials is a child whose call is still to come, and may settle the matter."""
+        return hello.version >= 8 and parent(member_name(hello.sender)) == member_name(self._host.name)
+
+    def _give_way(self, caller: ProcessId) -> None:
+        """End this tree. Its other nodes must stop too, or they would call the next root as an older tree."""
+        for peer in [*self._tree().view.near]:
+            self._host.perform(inputs.Suspected(peer))
+        self._host.perform(inputs.Stranded(f"it has founded a second tree, and {caller} of the older one calls"))
 
     def _consider(self, child: ProcessId) -> None:
         if child == self.contact or self._now() - self._called_at > NEXT_CALL_S / 2:
@@ -127,13 +209,20 @@ class OlderTree:
         has_new_identity = host.name != member_name(host.name)
         began = self._now()
         listens_until = began + (NEXT_CALL_S if has_new_identity else CALL_S)
-        why = "it opens no tunnel"
+
+        def deadline() -> float:
+            dialled_at = max(self._awaited_callers().values(), default=-math.inf)
+            return max(
+                listens_until, self._called_at + NEXT_CALL_S, min(dialled_at + NEXT_CALL_S, began + OLDER_NODES_S)
+            )
+
         self._is_asking = True
         try:
-            while (until := max(listens_until, self._called_at + NEXT_CALL_S)) > self._now():
+            while (until := deadline()) > self._now():
                 if self.contact and not has_new_identity:
                     raise NameUsedError(f"{self.contact} has known an earlier {host.name}")
                 if self._now() - began > REJOIN_S:
+                    why = self._refusal or "it opens no tunnel"
                     raise JoinError(f"{host.name} cannot join its tree through {self.contact}: {why}")
                 if (offer := self._offer) is not None:
                     self._offer = None
@@ -144,7 +233,7 @@ class OlderTree:
                     except LinkError as error:
                         if error.code == OUTDATED:
                             raise NameUsedError(error.reason) from None
-                        why = error.reason
+                        self._refusal = error.reason
                     continue
                 self._news.clear()
                 with contextlib.suppress(TimeoutError):

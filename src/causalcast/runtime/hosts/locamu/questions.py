@@ -1,6 +1,6 @@
 """What the nodes of a tree ask each other in RPCs, outside their links and journals.
 
-The fields with a default are new in release 0.7.0. Earlier releases ignore them.
+The fields with a default are new in release 0.7.0 or later. Earlier releases ignore them.
 """
 
 from __future__ import annotations
@@ -9,6 +9,7 @@ from typing import Final
 
 import msgspec
 
+from causalcast.protocols.tree.two_trees import TreeSide
 from causalcast.runtime.transport.address_book import BookEntry
 
 
@@ -29,6 +30,8 @@ class Locate(msgspec.Struct, frozen=True):
     """The sender's position. It is empty while the sender is no member."""
     tunnel: TunnelEnds | None = None
     """Asks for a tunnel instead. The reply is an empty `Chunk`, as soon as the tunnel leads to its target."""
+    side: TreeSide | None = None
+    """From release 0.8.0 on, if the sender asks at an address of its `join` list; see `two_trees`."""
 
 
 class Whereabouts(msgspec.Struct, frozen=True):
@@ -45,6 +48,10 @@ class Whereabouts(msgspec.Struct, frozen=True):
     """The nodes whose tunnels wait at the sender for the caller."""
     root_contact: str = ""
     """The child through which a new root is joining. It must first meet its near nodes on the other branches."""
+    replaced: tuple[str, ...] = ()
+    """From release 0.8.0 on: those of the nodes whose successors wait at the sender, a new root."""
+    has_prevailed: bool = False
+    """From release 0.8.0 on: whether the sender is the root of another tree, to which the caller must give way."""
 
 
 LOCATE: Final = msgspec.msgpack.Decoder(Locate)

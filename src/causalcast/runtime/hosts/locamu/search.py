@@ -159,7 +159,8 @@ class TreeSearch:
 
     async def _ask(self, address: Address) -> None:
         view = self._tree().view
-        question = Locate(tuple(self._missing()), view.path if view.phase == "member" else "")
+        side = self._older.side if address in self._contacts.addresses else None
+        question = Locate(tuple(self._missing()), view.path if view.phase == "member" else "", side=side)
         try:
             hello, answer = await self._mesh.locate(address, question)
             self._learn(BookEntry(hello.sender, *address, hello.incarnation), answer)
@@ -171,12 +172,25 @@ class TreeSearch:
                 self._host.probe(self._nearest_above())
             return
         path = view.near[hello.sender].path if hello.sender in view.near else answer.path or member_name(hello.sender)
+        if side is not None and path == parent(view.path) and self.waiting:
+            self._make_way(hello.sender, answer)
         if is_within(parent(view.path), path):
             self._last_answer = (hello.sender, address)
             self._has_failed = False
             self._root_contact = answer.root_contact
             if hello.version >= TUNNEL_VERSION and self._has_work():
                 self._open_tunnels(hello.sender, path, address, answer)
+
+    def _make_way(self, root: ProcessId, answer: Whereabouts) -> None:
+        """Give way to the tree of a new `root`, or evict the siblings that hold up its join; see `older_tree`."""
+        host = self._host
+        if answer.has_prevailed:
+            host.perform(inputs.Stranded(f"{root} has founded another tree, which is larger or has journals"))
+            return
+        view = self._tree().view
+        for peer in answer.replaced:
+            if peer in host.suspects and parent(view.near[peer].path) == parent(view.path):
+                host.perform(inputs.Suspected(peer))
 
     def _open_tunnels(self, ancestor: ProcessId, path: str, address: Address, answer: Whereabouts) -> None:
         """Ask the `ancestor` at `path`, which has given `answer`, for the tunnels that are needed."""
@@ -253,14 +267,16 @@ class TreeSearch:
     def _answer(self, rpc: Rpc, question: Locate) -> Whereabouts:
         mesh = self._mesh
         view = self._tree().view
-        is_of_older_tree = self._older.called_by(rpc.hello, question.path)
+        caller = self._older.called_by(rpc.hello, question.path, question.side)
         witnesses = self._above() if parent(view.path) else view.near
         is_in_touch = any(map(self._is_reached, witnesses)) or (self._older.is_alone and mesh.closed_because is None)
         return Whereabouts(
             tuple(mesh.book.entries(filter(self._is_reached, question.names))),
             tuple(name for name in question.names if mesh.gone.get(name, PARTED) != PARTED),
-            view.path if view.phase == "member" and is_in_touch and not is_of_older_tree else "",
+            view.path if view.phase == "member" and is_in_touch and caller == "no older tree" else "",
             knows_caller=rpc.peer in view.near and mesh.book.incarnation(rpc.peer) in (0, rpc.hello.incarnation),
             waiting=self._relays.waiting_for(rpc.peer),
             root_contact=self._older.asked_contact or self._root_contact,
+            replaced=self._older.replaced(question.names),
+            has_prevailed=caller == "gives way",
         )

@@ -19,6 +19,7 @@ from causalcast.runtime.transport.frames import (
     VACANT,
     LinkError,
     OutdatedError,
+    PeerClosedError,
 )
 
 if TYPE_CHECKING:
@@ -50,7 +51,9 @@ def read_answer(end: LinkError) -> ClaimAnswer:
         return ClaimAnswer(Testimony.UNSURE, end.reason, end.code - UNSURE)
     if end.code >= VACANT:
         return ClaimAnswer(Testimony.VACANT, end.reason, end.code - VACANT)
-    return ClaimAnswer({HELD: Testimony.HELD, EARLY: Testimony.LATER}.get(end.code, Testimony.NOTHING), end.reason)
+    if end.code == CROSSED and isinstance(end, PeerClosedError):
+        return ClaimAnswer(Testimony.NOTHING, end.reason)
+    return ClaimAnswer({HELD: Testimony.HELD, EARLY: Testimony.LATER}.get(end.code, Testimony.ABSENT), end.reason)
 
 
 def refusal_for(ruling: Ruling, own: Greeting, theirs: Greeting, fate: str) -> LinkError:
