@@ -19,8 +19,10 @@ from causalcast.simulation.world.steps import Broadcast, CrashStep, JoinStep, Le
 from causalcast.simulation.world.world import ImpossibleStepError, World
 from tests.protocols.tcb_dynamic.worlds import (
     CHURN,
+    SEEDS,
     STACK,
     Drawn,
+    admit_ahead,
     crash_having_told,
     judged,
     kinds,
@@ -184,6 +186,20 @@ def test_an_application_that_is_behind_lets_the_joiner_wait_and_nobody_else() ->
     run.do(Take("ann"))
     assert len(run.in_flight["ann", "cat"]) == 1
     judged(run)
+
+
+def test_a_joiner_ahead_of_its_contacts_application_follows_what_is_stable_there() -> None:
+    run = admit_ahead(world("ann bob", "cat"))
+    untaken = run.broadcast("bob", b"untaken")
+    through(run, "bob", "ann")
+    run.do(JoinStep("cat", "ann"))
+    for sender, receiver in (("cat", "ann"), ("ann", "cat"), ("ann", "bob"), ("bob", "cat")):
+        through(run, sender, receiver)
+    take_all(run, "cat")
+    assert untaken < run.broadcast("cat", b"first")
+    assert untaken.concurrent_with(run.broadcast("ann", b"still behind"))
+    judged(run)
+    assert "deliver bob:1" not in kinds(run, "cat")
 
 
 def test_the_state_of_the_application_comes_before_its_first_event() -> None:
@@ -447,9 +463,12 @@ def look_for_calm(run: World) -> None:
 
 
 @pytest.mark.parametrize("name", CHURN)
-def test_drawn_churn_keeps_all_promises(name: str) -> None:
-    for seed in range(5):
+@pytest.mark.parametrize("is_ahead", [False, True], ids=["contacts wait", "contacts admit ahead"])
+def test_drawn_churn_keeps_all_promises(name: str, is_ahead: bool) -> None:
+    for seed in SEEDS:
         drawn = Drawn(seed, **CHURN[name])
+        if is_ahead:
+            drawn.with_lagging_contacts()
         drawn.look = look_for_calm
         run = drawn.all()
         judged(run)

@@ -23,6 +23,13 @@ def world(members: str, joiners: str = "") -> World:
     return World(STACK, members.split(), joiners.split())
 
 
+def admit_ahead(run: World) -> World:
+    """Let every contact of `run` admit without waiting for its application, as hosts without a state do."""
+    for process in run.processes.values():
+        process.membership.joins.admits_ahead = True  # type: ignore[attr-defined]
+    return run
+
+
 def others(run: World, name: ProcessId) -> list[ProcessId]:
     return sorted(run.processes[name].membership.members.others)  # type: ignore[attr-defined]
 
@@ -69,9 +76,16 @@ class Drawn:
         self.repeats = repeats
         self.look: Callable[[World], None] | None = None
         """Is shown the run after every step."""
+        self.lagging: list[ProcessId] = []
+        """The members whose applications seldom take an event while there is something to do."""
         self.todo = ["broadcast"] * 18 + ["join"] * joiners + ["leave"] * leaves + ["crash"] * crashes
         self.todo += ["suspect"] * wrong
         self.draw.shuffle(self.todo)
+
+    def with_lagging_contacts(self) -> None:
+        """Admit joiners ahead of the applications, two of which are mostly far behind."""
+        admit_ahead(self.run)
+        self.lagging = ["p0", "p1"]
 
     def alive(self) -> list[ProcessId]:
         run = self.run
@@ -111,6 +125,8 @@ class Drawn:
         draw, run = self.draw, self.run
         while self.alive():
             steps = run.enabled(fifo=self.fifo)
+            if self.lagging and self.todo and draw.random() < 0.9:
+                steps = [step for step in steps if not (isinstance(step, Take) and step.process in self.lagging)]
             if draw.random() < 0.3:
                 steps = [step for step in steps if not isinstance(step, Take)] or steps
             if draw.random() < 0.7:

@@ -114,13 +114,14 @@ def test_an_application_that_takes_nothing_is_named_in_its_log_and_to_joiners(
     limits(QUEUED_EVENTS=4, WATCH_S=0.01, STALL_WARNING_S=0.05, JOIN_S=0.4)
 
     async def main() -> None:
-        async with members("ab", stack=None, group="orders") as (a, b):
+        state = {"give_state": bytes, "take_state": len}
+        async with members("ab", stack=None, group="orders", **state) as (a, b):
             for _ in range(2):
                 await a.broadcast(b"x")
             await until(lambda: "b: its queue has been full" in caplog.text and "with 4 events, mostly" in caplog.text)
             assert "(group orders)" in caplog.text
             with pytest.raises(JoinError, match="the application of b has taken none of its 4 events"):
-                await causalcast.open("c", listen="127.0.0.1:0", join=b.address, group="orders").__aenter__()
+                await causalcast.open("c", listen="127.0.0.1:0", join=b.address, group="orders", **state).__aenter__()
 
     run(main())
 

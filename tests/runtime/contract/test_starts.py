@@ -202,3 +202,19 @@ async def test_a_member_without_its_disk_that_starts_with_the_others_enters_thei
     lists = scene.read(*await asyncio.gather(*(scene.start(name, journal=True) for name in NAMES[1:])))
     await scene.send(await entering, [1], "")
     await until(lambda: all(got(events) == [1] for events in lists))
+
+
+@promise("join")
+async def test_a_busy_consumer_does_not_delay_a_join(scene):
+    """It has taken none of its messages. The joiner gets only those after its join, and the consumer gets all."""
+    consumer = await scene.start("r")
+    producer = await scene.start("r.a", send_only=True)
+    await scene.send(producer, range(1000), "")
+    await asyncio.sleep(1)
+    async with asyncio.timeout(2):
+        joiner = await scene.start("r.b")
+    await scene.send(producer, [1000], "")
+    await asyncio.sleep(1)
+    await scene.send(joiner, [1001], "")
+    early, late = scene.read(consumer, joiner)
+    await until(lambda: got(early) == list(range(1002)) and got(late) == [1000])

@@ -1,4 +1,4 @@
-"""The state transfer at a joiner: the check of a `Transfer` before any of it is taken over, and its installation."""
+"""The ledger in a state transfer: the check of a `Transfer` before any of it is taken over, and its installation."""
 
 from __future__ import annotations
 
@@ -6,13 +6,22 @@ from itertools import chain
 from operator import le
 from typing import TYPE_CHECKING, Final
 
+from msgspec.structs import asdict, replace
+
 from causalcast.model import ProtocolViolationError
 from causalcast.model.view import View
 from causalcast.protocols.ordering.tcb_graph import DELIVERED, STABLE
 from causalcast.protocols.tcb_dynamic.snapshots.snapshot import tag_of
 from causalcast.protocols.tcb_dynamic.state.graph import RESTORED
 from causalcast.protocols.tcb_dynamic.state.members import EVICTED, PRESENT
-from causalcast.protocols.tcb_dynamic.wire.messages import CONTROL, DotNode, DottedMessage, column_of, is_process_name
+from causalcast.protocols.tcb_dynamic.wire.messages import (
+    CONTROL,
+    DotNode,
+    DottedMessage,
+    TransferAhead,
+    column_of,
+    is_process_name,
+)
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -24,6 +33,22 @@ if TYPE_CHECKING:
 
 MOST_DOTS: Final = 1 << 62
 """More dots than any member makes, and no more than a lane of a vector can count."""
+
+
+def ahead_of_application(state: Transfer, ledger: DotLedger) -> TransferAhead:
+    """Extend a contact's `state` by the dots that are delivered in its `ledger` and not taken. None is stable yet."""
+    nodes = tuple(
+        node if node.message.counter <= ledger.taken[column_of(node.message)] else replace(node, stable=False)
+        for node in state.nodes
+    )
+    delivered = tuple(ledger.delivered[column] for column in ledger.vectors.view.columns)
+    stable = tuple(map(min, state.stable, state.taken))
+    return replace(TransferAhead(**asdict(state), word=state.taken), taken=delivered, stable=stable, nodes=nodes)
+
+
+def _word_of(state: Transfer) -> tuple[int, ...]:
+    """The counts that the contact's application has taken."""
+    return state.word if isinstance(state, TransferAhead) else state.taken
 
 
 def install_ledger(
@@ -44,7 +69,7 @@ def install_ledger(
     ledger.contexts.restore(state.context, state.seen)
     vectors.stable = state.stable
     vectors.heard = {each.name: lanes.pack(each.heard) for each in state.members if each.heard}
-    vectors.heard[contact] = lanes.pack(state.taken)
+    vectors.heard[contact] = lanes.pack(_word_of(state))
     vectors.recount()
     if state.history is not None:
         ledger.history.install(state.history, lanes, columns)
@@ -88,7 +113,7 @@ def check_transfer(state: Transfer, contact: ProcessId, joiner: ProcessId) -> No
     if strangers := floors.keys() - set(columns):
         raise ProtocolViolationError(f"{min(strangers)!r} is no column")
     pasts = chain((node.counts for node in state.nodes), (counts for _, counts in floors.values()))
-    for counts in chain((state.taken, state.stable), vectors, pasts):
+    for counts in chain((state.taken, state.stable, _word_of(state)), vectors, pasts):
         if not _within(counts, state.taken):
             raise ProtocolViolationError(f"counts cannot be {counts} where {state.taken} are taken")
     taken = dict(zip(columns, state.taken, strict=True))

@@ -93,7 +93,7 @@ class DotLedger:
         self.delivered.update(delivered)
 
     def add_member(self, name: ProcessId, past: int, epoch: int) -> None:
-        """Add the columns of `name`, whose join has `past` and was made in `epoch`. Stability waits for `name`."""
+        """Add the columns of `name`, which begins with `past` and has joined in `epoch`. Stability waits for it."""
         for column in columns_of(name):
             self.taken[column] = 0
             self.delivered[column] = 0

@@ -28,6 +28,7 @@ from causalcast.protocols.tcb_dynamic.wire.messages import (
     Spoken,
     Supply,
     Transfer,
+    TransferAhead,
     TransferredEviction,
     TransferWithRoles,
     Vote,
@@ -59,6 +60,7 @@ AnyMessage: TypeAlias = (
     | Have
     | TransferWithRoles
     | SpareRequest
+    | TransferAhead
 )
 
 

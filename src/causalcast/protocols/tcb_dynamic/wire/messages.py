@@ -351,6 +351,17 @@ class TransferWithRoles(Transfer, frozen=True, array_like=True, gc=False, tag=17
     """See `Holders.roles`."""
 
 
+class TransferAhead(TransferWithRoles, frozen=True, array_like=True, gc=False, tag=174):
+    """The `Transfer` of a contact whose application is behind, see `joins`. Releases up to 0.7.0 cannot read it.
+
+    `taken` counts all that is delivered at the contact, which is what the joiner counts as taken. The contexts are
+    those of the contact's `word`.
+    """
+
+    word: tuple[int, ...] = ()
+    """The counts that the contact's application has taken: the past of the join."""
+
+
 class DotNode(msgspec.Struct, eq=False, gc=False):
     """A dot in the graph. It refers only to nodes that wait for it, so reference counting frees every graph."""
 
