@@ -117,6 +117,11 @@ class Settings:
         return "" if self.take_state is None else "take_state"
 
     @property
+    def is_replaceable(self) -> bool:
+        """Whether a restart loses nothing of this member, and lets it find its group again."""
+        return bool(self.contacts) and self.journal is None and not (self.gives or self.takes)
+
+    @property
     def expects_fixed_roster(self) -> bool:
         """Whether the program may have been written for 0.1.0, in which `peers` were the members for good."""
         return bool(self.peers) and self.stack is None and _ABOUT_CONNECTIONS.issuperset(self._given_options())
