@@ -76,20 +76,22 @@ def test_pods_that_see_different_lists_found_one_group(seed):
         cluster.run(main())
 
 
-def test_two_pods_that_each_saw_only_themselves_report_the_conflict():
+def test_of_two_pods_that_each_saw_only_themselves_one_gives_way():
     async def main():
         groups = []
+        cluster.network.divide({HOSTS[0]: 1})
         for index in range(2):
             cluster.network.names["bus"] = [HOSTS[index]]
             groups.append(await start(index, "tcb-dynamic"))
+        cluster.network.divide({})
         cluster.network.names["bus"] = HOSTS[:2]
         await asyncio.sleep(40)
-        conflicts = [group.status().conflict for group in groups]
+        evicted = sorted(group.evicted for group in groups)
         await asyncio.gather(*(group.close(0) for group in groups))
-        return conflicts
+        return evicted
 
     with Cluster(1) as cluster:
-        assert all("another group" in conflict for conflict in cluster.run(main()))
+        assert cluster.run(main()) == [False, True]
 
 
 @pytest.mark.parametrize("stack", STACKS[:3])

@@ -355,13 +355,13 @@ def test_a_setting_of_the_wrong_kind_is_named(wrong: dict[str, Any]) -> None:
 
 
 @pytest.mark.usefixtures("quick")
-def test_a_seed_that_left_and_founds_again_is_reported() -> None:
+def test_a_seed_that_left_and_starts_again_joins_the_member_that_calls_it() -> None:
     async def main() -> None:
         async with crowd("ab") as members:
             address = members.apps["a"].group.address
             await members.leave("a")
             await members.join("a", listen=address, join=address)
-            await until(lambda: all(app.group.status().conflict for app in members.apps.values()))
+            assert members.apps["a"].group.id == members.apps["b"].group.id
 
     run(main())
 

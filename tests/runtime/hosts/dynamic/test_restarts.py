@@ -91,7 +91,7 @@ def test_the_journal_says_where_a_member_is_whatever_happens_to_others(tmp_path:
             tasks = [asyncio.create_task(members.speak_at_random(draw)), asyncio.create_task(check(members))]
             await churn(members, random.Random(seed), 30, ("join", "leave", "kill", "expel", "reset", "restart"))
             for task in tasks:
-                assert not task.done(), task.exception()
+                assert not task.done(), task.result()
                 task.cancel()
             await asyncio.gather(*tasks, return_exceptions=True)
             await members.at_rest()

@@ -150,7 +150,7 @@ def _vectors_state(vectors: Vectors, nodes: Iterable[DotNode]) -> VectorsState:
         {name: unpack(past) for name, past in vectors.heard.items()},
         vectors.stable,
         {version: (view.epoch, view.born) for version, view in ordered},
-        {version: view.suffixes for version, view in ordered if view.suffixes},
+        {version: dict(sorted(view.suffixes.items())) for version, view in ordered if view.suffixes},
     )
 
 
