@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 import ssl
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from causalcast.secret_files import SecretError, Watch
 
@@ -14,29 +14,40 @@ if TYPE_CHECKING:
 logger = logging.getLogger("causalcast")
 
 
-def renewing_context(certificate: Path, key: Path | None, authority: Path | None) -> ssl.SSLContext:
-    """Return a context whose handshakes use the files as they are then. Raises `SecretError`.
+class _RenewingContext(ssl.SSLContext):
+    """A context that gives each connection to the context of the latest usable files.
 
-    Changed files that cannot be used leave the earlier ones in force.
+    A server keeps the context with which it was started, and asyncio, uvloop and the MQTT broker all call its
+    `wrap_bio`. A switch of contexts during the handshake would not do: OpenSSL looks up the sessions of TLS 1.2 in the
+    first context, so a client could resume one that a replaced authority had admitted.
     """
-    watch = Watch(*filter(None, (certificate, key, authority)))
-    first = _context(certificate, key, authority)
-    current = first
 
-    # asyncio keeps a server's first context. OpenSSL calls this for every client's hello, with or without a name.
-    def choose(connection: ssl.SSLObject | ssl.SSLSocket, *_: object) -> None:
-        nonlocal current
-        if watch.changed():
+    def follow(self, certificate: Path, key: Path | None, authority: Path | None) -> None:
+        """Load the files, and watch them. Raises `SecretError`."""
+        self._files = (certificate, key, authority)
+        self._watch = Watch(*filter(None, self._files))
+        self._current = _context(*self._files)
+        self.verify_mode = self._current.verify_mode
+
+    def wrap_bio(self, *arguments: Any, **options: Any) -> ssl.SSLObject:
+        if self._watch.changed():
             try:
-                current = _context(certificate, key, authority)
+                self._current = _context(*self._files)
             except SecretError as error:
                 logger.warning("keeps its earlier certificate for clients: %s", error)
             else:
-                logger.info("uses the renewed certificate %s for clients", certificate)
-        connection.context = current
+                logger.info("uses the renewed certificate %s for clients", self._files[0])
+        return self._current.wrap_bio(*arguments, **options)
 
-    first.sni_callback = choose
-    return first
+
+def renewing_context(certificate: Path, key: Path | None, authority: Path | None) -> ssl.SSLContext:
+    """Return a context for an event loop's server. Each connection uses the files as they are when it begins.
+
+    Raises `SecretError`. Changed files that cannot be used leave the earlier ones in force.
+    """
+    context = _RenewingContext(ssl.PROTOCOL_TLS_SERVER)
+    context.follow(certificate, key, authority)
+    return context
 
 
 def _context(certificate: Path, key: Path | None, authority: Path | None) -> ssl.SSLContext:
@@ -46,7 +57,7 @@ def _context(certificate: Path, key: Path | None, authority: Path | None) -> ssl
         if authority:
             context.load_verify_locations(authority)
             context.verify_mode = ssl.CERT_REQUIRED
-            # A resumed session would outlive the authority that admitted it.
+            # A ticket would let a client in without a new check of its certificate, which may have expired.
             context.options |= ssl.OP_NO_TICKET
             context.num_tickets = 0
     except OSError as error:
