@@ -46,6 +46,8 @@ class TopicAcl:
         self._lines: dict[bytes, set[tuple[bytes, bytes]]] = defaultdict(set)
         """By user, the filter and the word of each rule in `_topics`."""
         self._patterns: set[tuple[bytes, bytes]] = set()
+        self._draft_patterns: set[tuple[bytes, bytes]] = set()
+        """During an edit, the new patterns if they have a new `deny`. They decide only what no other rule does."""
         user = b""
         for number, line in enumerate(map(bytes.strip, data.splitlines()), 1):
             if not line or line.startswith(b"#"):
@@ -66,28 +68,43 @@ class TopicAcl:
     def extended(self, draft: TopicAcl) -> TopicAcl:
         """Return these rules with the additions of a file that may be incomplete.
 
-        A user's new lines count only if all its old ones are there too, since a missing one may be a `deny`. The same
-        holds for the patterns. A new `pattern deny` waits, because `topic` lines that override it may be still to come.
+        All old lines stay, since a missing `deny` may be still to come, and all new grants count. So a change of
+        `topic plant/line1` to `topic plant/#` counts at once, and the reverse only when the file is complete.
+
+        A user's new `deny` counts beside new grants, or if all old lines are there. Otherwise it may be an old line cut
+        short. A new `pattern deny` takes no right away yet, since `topic` lines that override it may be still to come.
         """
         merged = TopicAcl(b"")
         for user in {*self._lines, *draft._lines}:
-            source = draft if draft._lines.get(user, set()) >= self._lines.get(user, set()) else self
-            merged._lines[user] = source._lines[user]
-            merged._topics[user] = source._topics[user]
-        denies_more = any(word == b"deny" for _, word in draft._patterns - self._patterns)
-        merged._patterns = draft._patterns if draft._patterns >= self._patterns and not denies_more else self._patterns
+            old = self._lines.get(user, set())
+            new = draft._lines.get(user, set())
+            counts = new >= old or any(word != b"deny" for _, word in new - old)
+            merged._lines[user] = old | new if counts else old
+            for pattern, word in merged._lines[user]:
+                merged._topics[user].add(pattern, word, None)
+        if any(word == b"deny" for _, word in draft._patterns - self._patterns):
+            merged._patterns = self._patterns
+            merged._draft_patterns = draft._patterns
+        else:
+            merged._patterns = self._patterns | draft._patterns
         return merged
 
     def rights(self, user: str, client: str) -> TopicRights:
         """Return the rights of a client, in O(patterns). `user` is empty if it has no name."""
-        names = {b"%u": user.encode(), b"%c": client.encode()}
         topics = self._topics.get(user.encode(), FilterTree())
-        patterns = FilterTree[bytes, None]()
-        for pattern, word in self._patterns:
-            if b"%u" in pattern and not user:
-                continue
-            # The client id `#` would turn `devices/%c` into all devices, so such a client gets no pattern.
-            if not all(_ONE_LEVEL(names[each]) for each in _PLACEHOLDER.findall(pattern)):
-                return TopicRights(topics)
-            patterns.add(_PLACEHOLDER.sub(lambda found: names[found[0]], pattern), word, None)
-        return TopicRights(topics, patterns)
+        patterns = (_filled_in(each, user, client) for each in (self._patterns, self._draft_patterns) if each)
+        return TopicRights(topics, *patterns)
+
+
+def _filled_in(patterns: set[tuple[bytes, bytes]], user: str, client: str) -> FilterTree[bytes, None]:
+    """Return the rules that `patterns` make for one client."""
+    names = {b"%u": user.encode(), b"%c": client.encode()}
+    rules = FilterTree[bytes, None]()
+    for pattern, word in patterns:
+        if b"%u" in pattern and not user:
+            continue
+        # The client id `#` would turn `devices/%c` into all devices, so such a client gets no pattern.
+        if not all(_ONE_LEVEL(names[each]) for each in _PLACEHOLDER.findall(pattern)):
+            return FilterTree()
+        rules.add(_PLACEHOLDER.sub(lambda found: names[found[0]], pattern), word, None)
+    return rules
