@@ -9,6 +9,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from causalcast import SecretError
 from causalcast.mqtt.auth import edited_file, file_changes
 from causalcast.mqtt.auth.access import MqttAccess
 from harness.mqtt import mqtt_node, password_line
@@ -78,6 +79,84 @@ def test_in_place_a_new_user_and_its_rules_count_at_once_and_a_removal_after_a_r
         assert await archive.is_idle()
 
     play(scene, tmp_path)
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "allowed", "forbidden"),
+    [
+        ("user u\ntopic write a/1", "user u\ntopic write a/#", "a/1 a/2", "b"),
+        ("user u\ntopic read a/#", "user u\ntopic readwrite a/#", "a/1", "b"),
+        ("pattern write %u/1", "pattern write %u/#", "u/1 u/2", "b"),
+        ("user u\ntopic a/1", "user u\ntopic a/#\ntopic deny a/3", "a/1 a/2", "a/3"),
+        ("pattern %u/1", "pattern %u/#\npattern deny %u/3", "u/1 u/2", "u/3"),
+        ("user u\ntopic a/#\ntopic deny a/3", "user u\ntopic #", "a/1 b", "a/3"),
+        ("pattern a/#\npattern deny a/3", "pattern #", "a/1 b", "a/3"),
+        ("pattern a/#\npattern deny a/3", "pattern #\npattern deny c", "a/1 b", "a/3 c"),
+        ("user u\ntopic #\ntopic deny a/3", "user u\ntopic #\ntopic deny a", "a", "a/3"),
+    ],
+)
+def test_a_rule_that_is_widened_in_place_counts_at_once_and_every_deny_stays(tmp_path, old, new, allowed, forbidden):
+    async def scene(start):
+        edits.replace(tmp_path / "acl", f"{old}\nuser office\ntopic #\n")
+        node = await start(access=MqttAccess(None, tmp_path / "acl"))
+        office = await node.client("office", b"#", **login("office"))
+        writer = await node.client("writer", **login("u"))
+        (tmp_path / "acl").write_text(f"{new}\nuser office\ntopic #\n")
+        await asyncio.sleep(2)
+        for topic in f"{forbidden} {allowed}".encode().split():
+            await writer.publish(topic, topic)
+        assert await office.payloads(len(allowed.split())) == allowed.encode().split()
+
+    play(scene, tmp_path)
+
+
+@pytest.mark.parametrize("mode", [0o600, 0o644])
+@pytest.mark.parametrize("new", ["another", users()], ids=["one password", "hashes"])
+@pytest.mark.parametrize("way", edits.WAYS[:2])
+def test_a_replaced_single_password_disconnects_its_clients(tmp_path, way, new, mode):
+    path = tmp_path / "password"
+
+    async def scene(start):
+        edits.replace(path, "first")
+        node = await start(access=MqttAccess(path))
+        device = await node.client("device", password=b"first")
+        path.write_text("fir")  # the same password, written in two steps
+        await asyncio.sleep(3)
+        path.write_text("first\n")
+        await asyncio.sleep(edited_file.REST_S)
+        assert await device.is_idle()
+        await way(path, new, 0)
+        path.chmod(mode)
+        await asyncio.sleep(edited_file.REST_S + 2)
+        assert await device.ask(framed(0xC0)) is None
+        assert (await node.client("device", password=b"first")).connack != b"\0\0"
+        shown = {"password": b"another"} if new == "another" else login("meter")
+        assert await (await node.client("new", **shown)).is_idle()
+
+    play(scene, tmp_path)
+
+
+def test_hashes_that_all_can_read_only_warn(tmp_path, caplog):
+    async def scene(start):
+        node = await start(access=access_in(tmp_path))
+        (tmp_path / "new").write_text(users("new"))
+        (tmp_path / "new").chmod(0o644)
+        (tmp_path / "new").replace(tmp_path / "users")
+        assert [await admits(node, each) for each in ("meter", "new")] == [True, True]
+        node.access = MqttAccess(tmp_path / "users")
+        await node.crash()
+        assert await admits(node, "new")
+
+    play(scene, tmp_path)
+    assert caplog.text.count(f"all users can read the hashes: run `chmod 600 {tmp_path / 'users'}`") == 2
+
+
+@pytest.mark.parametrize(("text", "mode"), [("one password", 0o644), (users(), 0o666)], ids=["readable", "writable"])
+def test_a_node_does_not_start_with_a_password_that_all_can_read_or_users_that_all_can_write(tmp_path, text, mode):
+    (tmp_path / "users").write_text(text)
+    (tmp_path / "users").chmod(mode)
+    with pytest.raises(SecretError, match="open to all users"):
+        MqttAccess(tmp_path / "users")
 
 
 @pytest.mark.parametrize("how", ["rename", pytest.param("two renames", marks=needs_inotify), "link", "reload"])

@@ -58,6 +58,9 @@ def test_a_password_is_demanded_over_tls_and_can_be_renewed(tmp_path):
         (["--stack", "locamu", "--mqtt", "wss://127.0.0.1:0"], "needs --client-tls-certificate"),
         (["--stack", "locamu", "--mqtt", "127.0.0.1:0", "--mqtt-up", "a#"], "'a#' is invalid"),
         (["--stack", "locamu(routed=true)", "--mqtt", "127.0.0.1:0", "--mqtt-up", "#"], "not routed"),
+        (["--stack", "locamu", "--mqtt", "127.0.0.1:0?login=token"], "none of login=password"),
+        (["--stack", "locamu", "--mqtt", "127.0.0.1:0?login=password"], "needs --mqtt-password-file"),
+        (["--stack", "locamu", "--mqtt", "127.0.0.1:0?login=certificate"], "--client-tls-authority"),
         (["--stack", "locamu", "--mqtt-window", "5"], "need --mqtt"),
         (["--mqtt", "127.0.0.1:0"], "--stack locamu"),
         (["--stack", "locamu", "--mqtt-allow-anonymous"], "need --mqtt"),
@@ -73,10 +76,12 @@ def test_the_command_refuses_an_open_port_and_options_that_do_not_fit(options, w
 def test_client_certificates_guard_only_the_listeners_with_tls():
     tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     tls.verify_mode = ssl.CERT_REQUIRED
-    ports = parse_ports([":1", "wss://:2", "ws://[::1]:3", "mqtt://localhost:4"], tls, may_be_public=False)
-    assert ports == [("", 1, tls, False), ("", 2, tls, True), ("::1", 3, None, True), ("localhost", 4, None, False)]
+    closed = {"has_passwords": False, "allows_anonymous": False}
+    ports = parse_ports([":1", "wss://:2", "ws://[::1]:3", "mqtt://localhost:4"], tls, lambda: None, **closed)
+    expected = [("", 1, tls, False), ("", 2, tls, True), ("::1", 3, None, True), ("localhost", 4, None, False)]
+    assert ports == [(*each, None) for each in expected]
     with pytest.raises(CommandError, match="ws://:2 would be open"):
-        parse_ports([":1", "ws://:2"], tls, may_be_public=False)
+        parse_ports([":1", "ws://:2"], tls, lambda: None, **closed)
 
 
 def test_each_limit_has_a_clear_refusal(tmp_path, limits):
@@ -196,7 +201,7 @@ def test_a_malformed_packet_ends_only_its_connection(tmp_path):
         for name, packet in MALFORMED.items():
             assert await (await node.client(name, clean=True)).ask(packet) is None, name
         assert await (await node.dial()).ask(b"GET / HTTP/1.1\r\n\r\n") is None
-        assert await (await node.dial()).ask(framed(0x10, field(b"MQIsdp") + b"\3")) == (0x20, b"\0\1")
+        assert await (await node.dial()).ask(framed(0x10, field(b"MQIsdp") + b"\2")) == (0x20, b"\0\1")
         await node.group.broadcast(b"of another program")
         assert await reader.is_idle()
         assert node.server.incidents["refusals"] == len(MALFORMED) + 2

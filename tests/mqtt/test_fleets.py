@@ -71,7 +71,34 @@ def test_at_each_limit_the_session_ends_that_has_been_absent_longest(tmp_path, l
         assert {each.name for each in node.server.broker.sessions} == {"a", "c", "writer", "present"}
 
     play(scene, tmp_path)
-    assert "ends the session of 'b': the node is at its limit of" in caplog.text
+    assert "ends the session of 'b'" in caplog.text
+
+
+@pytest.mark.parametrize("consumers_are_absent", [True, False])
+@pytest.mark.parametrize("firmware_bytes", [0, 60_000])
+def test_at_the_limit_of_bytes_a_session_ends_whose_end_frees_bytes(
+    tmp_path, limits, consumers_are_absent, firmware_bytes
+):
+    """With the firmware, more waits for each sleeping device than for any consumer. But they share it."""
+    limits(bounds, BACKLOG_BYTES=400_000 + firmware_bytes)
+    sleepers = [f"meter{number}" for number in range(60)]
+
+    async def scene(start):
+        node = await start()
+        writer = await node.client("writer")
+        for name in sleepers:
+            await visit(node, name, name.encode(), b"firmware")
+            await writer.publish(name.encode(), b"close the valve")
+        await writer.publish(b"firmware", bytes(firmware_bytes))
+        for number in range(8):
+            arguments = (f"archive{number}", b"%d" % number)
+            await (visit(node, *arguments) if consumers_are_absent else node.client(*arguments))
+            await writer.publish(b"%d" % number, bytes(50_000))
+        assert node.server.incidents["sessions_ended"] == 1
+        for name in sleepers:
+            assert await (await node.client(name)).payloads(1) == [b"close the valve"]
+
+    play(scene, tmp_path)
 
 
 def test_a_connected_client_that_fills_the_backlog_costs_a_sleeping_device_nothing(tmp_path, limits):

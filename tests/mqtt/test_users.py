@@ -214,6 +214,52 @@ def test_the_certificate_names_the_user_unless_a_password_does(tmp_path, users, 
     play(scene, tmp_path)
 
 
+@pytest.mark.parametrize("has_acl", [False, True])
+@pytest.mark.parametrize("password", [None, b"shared"])
+def test_a_certificate_of_another_name_keeps_the_session_unless_rights_rest_on_the_name(tmp_path, has_acl, password):
+    files = Files(tmp_path / "tls")
+    server = files.tls("localhost")
+
+    async def scene(start):
+        access_in(tmp_path, "shared", "pattern #")
+        access = MqttAccess(password and tmp_path / "users", tmp_path / "acl" if has_acl else None)
+        node = await start(access=access, tls=renewing_context(server.certificate, server.key, server.authority))
+        for name, is_present in (("pump-2026", False), ("pump-2027", not has_acl)):
+            device = files.tls(name, common=True)
+            context = ssl.create_default_context(cafile=server.authority)
+            context.load_cert_chain(device.certificate, device.key)
+            client = await node.dial(ssl=context, server_hostname="localhost")
+            assert await client.ask(connect("pump", password=password)) == (0x20, bytes([is_present, 0]))
+            await node.crash()
+
+    play(scene, tmp_path)
+
+
+@pytest.mark.parametrize("ending", ["keep-alive", "crash"])
+@pytest.mark.parametrize(("rule", "state"), [("", b"Online"), ("user ann\ntopic deny lamp", b"Offline")])
+def test_a_device_that_returns_under_a_new_user_is_not_left_offline_by_its_old_will(tmp_path, ending, rule, state):
+    """A user that may not write the topic cannot withdraw another's will."""
+
+    async def scene(start):
+        async def retained():
+            await asyncio.sleep(10)
+            return await (await node.client("", b"lamp", clean=True, **login("boss"))).payloads(1)
+
+        node = await start(access=access_in(tmp_path, acl=f"pattern #\n{rule}"))
+        for user, keep_alive in (("boss", 2), ("ann", 0)):
+            will = (b"lamp", b"Offline")
+            lamp = await node.client("lamp", clean=user == "ann", will=will, keep_alive=keep_alive, **login(user))
+            await lamp.publish(b"lamp", b"Online", retain=True)
+        if ending == "crash":
+            await node.crash()
+        assert await retained() == [state]
+        if ending == "keep-alive":
+            lamp.writer.close()
+            assert await retained() == [b"Offline"]
+
+    play(scene, tmp_path)
+
+
 def test_two_users_with_one_client_id_share_nothing_also_across_a_crash(tmp_path):
     async def scene(start):
         node = await start(access=access_in(tmp_path, acl="pattern #"))

@@ -49,7 +49,7 @@ def why_not_ready(status: Status) -> str:
         return f"{status.phase}: {status.waiting}" if status.waiting else status.phase
     if status.unreachable_sender:
         return status.waiting
-    return f"broadcasts wait for {status.obstacle}" if status.obstacle else ""
+    return f"broadcasts wait for {status.obstacle}" if status.obstacle else status.lockout
 
 
 def readiness(group: Observable) -> str:

@@ -1,4 +1,4 @@
-"""An MQTT 3.1.1 and 5 broker in a node of a tree. `docs/operate/mqtt.md` has its promise.
+"""An MQTT 3.1, 3.1.1 and 5 broker in a node of a tree. `docs/operate/mqtt.md` has its promise.
 
 Each publication is one broadcast of the group, on one of three topics of the tree: its *reach*. Each node matches the
 filters of its own clients. The package uses only the public interface of the group.
@@ -16,5 +16,6 @@ MQTT 3.1.1 (OASIS 2014). Sections and chapters are those of MQTT 5.0.
 | `broker`, `filters`, `reaches` | who gets a publication |
 | `sessions`, `session_table` | what each client has not acknowledged |
 | `retained`, `copier`, `messages` | retained messages, and what nodes say to each other |
+| `incidents`, `metrics` | what the operator is told |
 | `records`, `storage` | the file beside the journal that keeps sessions and retained messages |
 """

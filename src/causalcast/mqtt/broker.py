@@ -18,7 +18,15 @@ from msgspec.structs import replace
 from causalcast.mqtt.auth.acl import WRITE
 from causalcast.mqtt.copier import RetainedCopier
 from causalcast.mqtt.filters import FILTER_RULE, FilterTree, is_filter
-from causalcast.mqtt.limits import ABSENT_SHARE, BACKLOG_BYTES, RETAINED_BYTES, SESSION_BYTES, SESSIONS, SUBSCRIPTIONS
+from causalcast.mqtt.limits import (
+    ABSENT_SHARE,
+    BACKLOG_BYTES,
+    FREED_SHARE,
+    RETAINED_BYTES,
+    SESSION_BYTES,
+    SESSIONS,
+    SUBSCRIPTIONS,
+)
 from causalcast.mqtt.messages import HERE, MqttPublication, RetainedCopied
 from causalcast.mqtt.packets import ALWAYS, IF_NEW, NEVER, NOT_AT_ALL, PacketError, Reason, SubscriptionOptions
 from causalcast.mqtt.reaches import ReachRules
@@ -32,7 +40,7 @@ if TYPE_CHECKING:
 
     from causalcast.mqtt.auth.acl import TopicAcl
     from causalcast.mqtt.messages import NodeMessage, TreeAccess
-    from causalcast.mqtt.packets import ConnectRequest
+    from causalcast.mqtt.packets import ConnectRequest, WillRequest
     from causalcast.mqtt.sessions import SessionClient
     from causalcast.mqtt.settings import MqttSettings
 
@@ -103,7 +111,7 @@ class MqttBroker:
         name = request.client or f"auto-{secrets.token_hex(12)}"  # [3.1.3-6]
         if (former := self.sessions.find(user, name)) is not None:
             if former.client is not None:  # [3.1.4-3]
-                former.client.refuse(PacketError(Reason.TAKEN_OVER, "another connection has the same client id"))
+                former.client.give_way(client.address)
             self._follow_clock(former, time.time())
             if request.is_clean and former in self.sessions:  # [3.1.2-4]
                 self._end(former)
@@ -193,17 +201,23 @@ class MqttBroker:
         self._give_up(session, f"the node is at its limit of {limit}, and this client has been absent longest")
 
     def _shrink_backlog(self) -> None:
-        """End sessions until the unacknowledged messages fit their limit, absent ones first. See `ABSENT_SHARE`."""
-        absent = [each for each in self.sessions.absent if each.size]
-        held = sum(each.size for each in absent)
+        """End the sessions that hold most, until the unacknowledged messages fit their limit. See `ABSENT_SHARE`."""
+        goal = (1 - FREED_SHARE) * self._backlog_bytes
+        why = f"more than {self._backlog_bytes:,} bytes wait for clients, and most for this"
+        # Of equal sessions, the one that has been absent longest comes first.
+        shares = {each: each.share_of_backlog() for each in self.sessions.absent | dict.fromkeys(self.sessions)}
+        ranked = sorted(shares, key=shares.__getitem__, reverse=True)
+        absent = [each for each in ranked if each.client is None]
+        held = sum(shares[each] for each in absent)
         for session in absent:
-            if self.ledger.size <= self._backlog_bytes or held <= ABSENT_SHARE * self._backlog_bytes:
+            if self.ledger.size <= goal or held <= ABSENT_SHARE * self._backlog_bytes:
                 break
-            held -= session.size
-            self._displace(session, f"{self._backlog_bytes:,} bytes of unacknowledged messages")
-        while self.ledger.size > self._backlog_bytes and self.sessions:
-            largest = max(self.sessions, key=lambda each: each.size)
-            self._give_up(largest, f"more than {self._backlog_bytes:,} bytes wait for clients, and most for this one")
+            held -= shares[session]
+            self._give_up(session, f"{why} absent one")
+        for session in ranked:
+            if self.ledger.size <= goal:
+                break
+            self._give_up(session, f"{why} one")
 
     def missed(self, why: str, *, is_file_wrong: bool = False) -> None:
         """React to broadcasts that this node will never get. Nobody knows their topics, so every subscriber is told.
@@ -288,6 +302,7 @@ class MqttBroker:
         """Broadcast and deliver a publication. Returns false if it must be tried again. Raises `PacketError`."""
         topic = publication.topic
         tree = self.tree
+        will = session.will
         if session.rights is not None and not session.rights.allow(WRITE, topic):
             raise PacketError(Reason.NOT_AUTHORIZED, f"the ACL does not let it write {topic[:80]!r}")
         if self._wills:
@@ -300,7 +315,7 @@ class MqttBroker:
                 text = f"the retained messages are at their limit of {self.settings.retained_bytes:,} bytes"
                 raise PacketError(Reason.QUOTA_EXCEEDED, f"{text}; delete some, or raise --mqtt-retained-bytes")
             publication.version = self.retained.next_version(topic)
-            if session.will is not None and session.will.topic == topic:
+            if will is not None and will.topic == topic:
                 publication.born_at = tree.identity
         if not tree.has_room(publication.reach):
             if publication.qos or retain or not (tree.has_room(HERE) and tree.is_stranded()):
@@ -308,7 +323,26 @@ class MqttBroker:
             # Waiting would hold up the client's local messages for as long as the cut lasts.
             publication.reach = HERE
             tree.report("dropped", f"is cut off and full, so {topic[:80]!r} with QoS 0 reaches only its own clients")
-        return not self._wills and self._send(publication)
+        if self._wills or not self._send(publication):
+            return False
+        if will is not None and will.topic == topic:
+            self._withdraw_former_wills(session, will)
+        return True
+
+    def _withdraw_former_wills(self, session: MqttSession, will: WillRequest) -> None:
+        """After a publication on the topic of the client's `will`, withdraw that will from its earlier connections.
+
+        A lamp restarts with a new user, and retains "Online". Its old connection belongs to another session, and so is
+        not taken over. When that connection's keep-alive lapses, its "Offline" would be the last word.
+
+        The client has just written the topic, so it gains no right by this. A will that is not retained and has
+        another payload stays, since devices may share one topic and name themselves in the payload.
+        """
+        for earlier in self.sessions.before(session):
+            former = earlier.will
+            if former is not None and former.topic == will.topic and (former.retain or former.payload == will.payload):
+                earlier.will = None
+                earlier.touch(urgent=True)
 
     def _send(self, publication: MqttPublication) -> bool:
         if not self.tree.send(publication, publication.reach):

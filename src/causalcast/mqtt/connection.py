@@ -20,12 +20,13 @@ from causalcast.mqtt.limits import (
     WRITE_BYTES,
 )
 from causalcast.mqtt.messages import MqttPublication
-from causalcast.mqtt.packets import PUBACK, PUBCOMP, PUBLISH, PUBREC, PUBREL, V5, PacketError, PacketReader, Reason
+from causalcast.mqtt.packets import PUBACK, PUBCOMP, PUBLISH, PUBREC, PUBREL, V5, V31, PacketError, PacketReader, Reason
 
 if TYPE_CHECKING:
     from causalcast.mqtt.broker import MqttBroker
     from causalcast.mqtt.packets import ConnectRequest
     from causalcast.mqtt.sessions import MqttSession
+    from causalcast.mqtt.settings import LoginMethod
 
 _PLAIN_PUBACK: Final = bytes([PUBACK << 4, 2])
 _FAILURE: Final = 0x80
@@ -87,8 +88,12 @@ class MqttConnection(asyncio.Protocol):
     its socket, and counts against the node's limits until it is done.
     """
 
-    def __init__(self, home: ConnectionHome, handshake_s: float = HANDSHAKE_S) -> None:
-        """The client has `handshake_s` to send CONNECT."""
+    def __init__(
+        self, home: ConnectionHome, handshake_s: float = HANDSHAKE_S, login: LoginMethod | None = None
+    ) -> None:
+        """The client has `handshake_s` to send CONNECT. `login` is the method of its listener."""
+        self.login = login
+        self.address = "an unknown address"
         self.version = packets.V3
         self.state = NEW
         self.window = home.broker.settings.window
@@ -129,7 +134,9 @@ class MqttConnection(asyncio.Protocol):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.transport = cast("asyncio.Transport", transport)
-        self._who = f"a client at {(transport.get_extra_info('peername') or ('an unknown address',))[0]}"
+        if peer := transport.get_extra_info("peername"):
+            self.address = f"[{peer[0]}]:{peer[1]}" if ":" in peer[0] else f"{peer[0]}:{peer[1]}"
+        self._who = f"a client at {self.address}"
         self._home.opened(self)
 
     def eof_received(self) -> bool:
@@ -223,7 +230,18 @@ class MqttConnection(asyncio.Protocol):
         if self._session is None:
             self.abort()
         else:
-            self.refuse(PacketError(Reason.KEEP_ALIVE_TIMEOUT, f"nothing has come for {self._patience_s:g} s"))
+            why = f"its keep-alive has lapsed, since nothing has come for {self._patience_s:g} s"
+            self._drop_out(PacketError(Reason.KEEP_ALIVE_TIMEOUT, why))
+
+    def give_way(self, address: str) -> None:
+        """End the connection, because one from `address` takes over its session. Only the log gets that address."""
+        self._drop_out(PacketError(Reason.TAKEN_OVER, "another connection has the same client id"), f", from {address}")
+
+    def _drop_out(self, error: PacketError, detail: str = "") -> None:
+        """Log and count why a client with a session is disconnected, and end the connection."""
+        assert self._session is not None
+        self._broker.tree.report("dropouts", f"disconnects {self._who}: {error}{detail}", client=self._session.name)
+        self.refuse(error)
 
     def wake(self) -> None:
         """Have this connection's output made in the next round."""
@@ -363,7 +381,7 @@ class MqttConnection(asyncio.Protocol):
             return self._connect(fields)
         if kind == PUBLISH:
             self._publish(session, flags, fields)
-        elif flags != packets.FLAGS.get(kind, 0):
+        elif flags != packets.FLAGS.get(kind, 0) and self.version != V31:  # that sets DUP on all that it repeats
             raise PacketError(Reason.MALFORMED, f"a packet of the type {kind} cannot have the flags {flags:04b}")
         elif PUBACK <= kind <= PUBCOMP:
             self._acknowledgement(session, kind, fields)
@@ -401,10 +419,10 @@ class MqttConnection(asyncio.Protocol):
         self.input_limit = self._broker.settings.packet_bytes
         self._is_bridge = request.is_bridge
         self._session = session
-        self._who = repr(session.name)
+        self._who = f"{session.name!r} at {self.address}"
         self._silent_s = 0
         self._patience_s = 1.5 * request.keep_alive_s  # [3.1.2-22]
-        body = bytes([is_present, 0])
+        body = bytes([is_present and self.version != V31, 0])
         if self.version == V5:
             # By default there are subscription identifiers, and no topic aliases [3.2.2-18].
             declared = {

@@ -37,9 +37,11 @@ SESSION_BYTES: Final = 64 * 2**20
 """The memory of the messages that one client has not acknowledged. Beyond half of it, those with QoS 0 are dropped."""
 BACKLOG_BYTES: Final = 256 * 2**20
 """The same for all sessions together, where a message that several wait for counts once."""
-ABSENT_SHARE: Final = 1 / 16
-"""At `BACKLOG_BYTES` the sessions of absent clients end first, until they hold only this share of it. Then the largest
-session ends. Otherwise five connected clients that have stopped reading would cost every sleeping device its queue."""
+ABSENT_SHARE: Final = 1 / 2
+"""At `BACKLOG_BYTES` the session that holds most ends. While absent clients hold more than this share of that limit,
+it is one of theirs, so that thousands of abandoned sessions do not cost a busy client its own."""
+FREED_SHARE: Final = 1 / 64
+"""At `BACKLOG_BYTES` this share of it is freed. The choice of sessions reads all queues, and so must be rare."""
 MESSAGE_OVERHEAD: Final = 256
 """The memory of a message beside its topic, properties and payload, about."""
 DELIVERY_OVERHEAD: Final = 96

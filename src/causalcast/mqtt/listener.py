@@ -90,7 +90,7 @@ class MqttListener:
             _lengthen_queue(self._servers[-1])
 
     def _new_protocol(self, port: MqttPort) -> asyncio.Protocol:
-        connection = MqttConnection(self, HANDSHAKE_S if port.tls is None else TLS_HANDSHAKE_S)
+        connection = MqttConnection(self, HANDSHAKE_S if port.tls is None else TLS_HANDSHAKE_S, port.login)
         protocol: asyncio.Protocol = connection
         if port.is_websocket:
             from causalcast.mqtt.websocket import WebSocketLayer  # noqa: PLC0415 - needs the extra

@@ -124,5 +124,5 @@ class TreeAccess(Protocol):
     def send(self, message: NodeMessage, reach: str = ALL) -> bool:
         """Broadcast `message`, even without room. Returns false, and does nothing, if it cannot be written down."""
 
-    def report(self, kind: str, text: str) -> None:
-        """Count an incident of this kind, and log it."""
+    def report(self, kind: str, text: str, client: str = "") -> None:
+        """Count an incident of this kind, and log it. Those that name one `client` are logged less often."""

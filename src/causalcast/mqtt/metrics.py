@@ -19,6 +19,7 @@ _INCIDENTS: Final = {
     "dropped": "Messages that a client, the tree or the retained values had no room for, without ending a session.",
     "expired": "Messages that had expired when they came from another node.",
     "refusals": "Connections, subscriptions and publications that were refused.",
+    "dropouts": "Connections that were ended by a takeover of their session, or by a lapsed keep-alive.",
     "failed_saves": "Attempts to write the journal or the sessions that have failed.",
 }
 

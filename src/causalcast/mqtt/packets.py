@@ -22,6 +22,8 @@ SUBSCRIBE, SUBACK, UNSUBSCRIBE, UNSUBACK, PINGREQ, PINGRESP, DISCONNECT = range(
 FLAGS: Final = {PUBREL: 2, SUBSCRIBE: 2, UNSUBSCRIBE: 2}
 """The lower four bits of a packet's first byte where they are not 0 [2.1.3-1]. Those of PUBLISH vary."""
 
+V31: Final = 3
+"""The protocol level of MQTT 3.1 (IBM 2010). It has the packets of 3.1.1, with laxer flags and no Session Present."""
 V3: Final = 4
 """The protocol level of MQTT 3.1.1."""
 V5: Final = 5
@@ -319,8 +321,8 @@ def read_connect(fields: PacketReader) -> ConnectRequest:
     is_bridge, level = divmod(fields.number(1), BRIDGE_BIT)
     if name not in (b"MQTT", b"MQIsdp"):  # [3.1.2-1]
         raise PacketError(Reason.PROTOCOL_ERROR, f"the protocol {name[:10]!r} is not MQTT")
-    if name != b"MQTT" or level not in (V3, V5):  # [3.1.2-2]
-        raise PacketError(Reason.UNSUPPORTED_VERSION, f"the protocol level is {level}: use MQTT 3.1.1 or 5")
+    if level not in ((V3, V5) if name == b"MQTT" else (V31,)):  # [3.1.2-2]
+        raise PacketError(Reason.UNSUPPORTED_VERSION, f"the protocol level is {level}: use MQTT 3.1, 3.1.1 or 5")
     fields.version = level
     flags = fields.number(1)
     is_clean = bool(flags & 2)
@@ -329,8 +331,9 @@ def read_connect(fields: PacketReader) -> ConnectRequest:
     will_retain = bool(flags & 32)
     has_password = flags & 64
     has_user = flags & 128
-    is_wrong_will = will_qos > 2 if has_will else will_qos or will_retain  # [3.1.2-11, -12, -13]
-    if flags & 1 or is_wrong_will or (level == V3 and has_password and not has_user):  # [3.1.2-3], [v3 3.1.2-22]
+    has_unused_flags = flags & 1 or (not has_will and (will_qos or will_retain))  # [3.1.2-3, -11, -13]
+    lacks_user = level == V3 and has_password and not has_user  # [v3 3.1.2-22]
+    if (has_will and will_qos > 2) or lacks_user or (has_unused_flags and level != V31):  # [3.1.2-12]
         raise PacketError(Reason.MALFORMED, f"CONNECT cannot have the flags {flags:08b}")
     keep_alive_s = fields.number(2)
     numbers = fields.properties(_OF_CONNECT).numbers
@@ -342,8 +345,9 @@ def read_connect(fields: PacketReader) -> ConnectRequest:
         of_will, forwarded = fields.properties(_OF_WILL)
         times = (of_will.get(MESSAGE_EXPIRY), of_will.get(WILL_DELAY, 0))
         will = WillRequest(fields.topic(), fields.binary(), will_qos, will_retain, forwarded, *times)
-    user = fields.text() if has_user else None
-    password = fields.binary() if has_password else None
+    # In MQTT 3.1 the packet may end before the fields that its flags announce.
+    user = fields.text() if has_user and (fields.has_more or level != V31) else None
+    password = fields.binary() if has_password and (fields.has_more or level != V31) else None
     fields.end()
     if len(client.encode()) > TOPIC_BYTES or not (client or is_clean or level == V5):  # [3.1.3-6], [v3 3.1.3-8]
         advice = f"use at most {TOPIC_BYTES:,} bytes, and at least one for a persistent session"

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from itertools import takewhile
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
@@ -42,6 +43,10 @@ class SessionTable:
         if session is None and user is None:
             return next(reversed(owners.values()), None)
         return session
+
+    def before(self, session: MqttSession) -> Iterator[MqttSession]:
+        """Return the sessions of other users with the same client id that were added before `session`."""
+        return takewhile(lambda each: each is not session, self._by_name.get(session.name, {}).values())
 
     def add(self, session: MqttSession) -> None:
         """Add a session whose user has no other with that client id."""

@@ -71,6 +71,7 @@ class SessionClient(Protocol):
     version: int
     window: int
     packet_bytes: int
+    address: str
 
     @property
     def has_waiting_input(self) -> bool:
@@ -81,6 +82,9 @@ class SessionClient(Protocol):
 
     def refuse(self, error: PacketError) -> None:
         """End the connection, and tell the client why if its version allows that."""
+
+    def give_way(self, address: str) -> None:
+        """End the connection, because one from `address` takes over its session."""
 
 
 class SessionLedger:
@@ -193,6 +197,11 @@ class MqttSession:
         self._ledger = ledger
         self._unreleased = 0
         """How many in `flying` have QoS 2, and are not released."""
+
+    def share_of_backlog(self) -> float:
+        """Return its part of `SessionLedger.size`, in O(deliveries). Sessions that share a message divide its bytes."""
+        messages = (each.message for each in chain(self.flying.values(), self.queue))
+        return sum(DELIVERY_OVERHEAD + each.memory / each.users for each in messages)
 
     def touch(self, *, urgent: bool = False) -> None:
         """Have the next save write this session. If that is `urgent`, all output waits for the save."""

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, Literal, NamedTuple, TypeAlias
 
 from causalcast.mqtt.limits import PACKET_BYTES, RETAINED_BYTES, WINDOW
 
 if TYPE_CHECKING:
     import ssl
     from collections.abc import Sequence
+
+LoginMethod: TypeAlias = Literal["password", "certificate", "anonymous"]
 
 
 class MqttPort(NamedTuple):
@@ -18,6 +20,8 @@ class MqttPort(NamedTuple):
     port: int
     tls: ssl.SSLContext | None = None
     is_websocket: bool = False
+    login: LoginMethod | None = None
+    """How its clients log in. By default they need all that the node has: a password, and with TLS a certificate."""
 
     @property
     def demands_certificates(self) -> bool:

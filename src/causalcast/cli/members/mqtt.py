@@ -4,47 +4,73 @@ from __future__ import annotations
 
 import ipaddress
 import os
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, get_args
 
 from causalcast.cli.common.errors import CommandError
 from causalcast.extras import require
 from causalcast.mqtt.filters import FILTER_RULE, is_filter
 from causalcast.mqtt.messages import ALL, HERE, UP
-from causalcast.mqtt.settings import MqttPort
+from causalcast.mqtt.settings import LoginMethod, MqttPort
 from causalcast.runtime.transport.address import Address
 
 if TYPE_CHECKING:
     import ssl
-    from collections.abc import Sequence
+    from collections.abc import Callable, Sequence
 
 SCHEMES: Final = ("mqtt", "mqtts", "ws", "wss")
+LOGINS: Final[dict[str, LoginMethod]] = {f"login={each}": each for each in get_args(LoginMethod)}
 
 
-def parse_ports(texts: Sequence[str], tls: ssl.SSLContext | None, *, may_be_public: bool) -> list[MqttPort]:
+def parse_ports(
+    texts: Sequence[str],
+    tls: ssl.SSLContext | None,
+    tls_for_all: Callable[[], ssl.SSLContext | None],
+    *,
+    has_passwords: bool,
+    allows_anonymous: bool,
+) -> list[MqttPort]:
     """Return the listeners of `--mqtt`. An address without a scheme has TLS if there is a certificate.
 
-    Unless it `may_be_public`, a listener beyond loopback must demand client certificates. Raises `CommandError`,
+    `tls_for_all` makes a context like `tls` that demands no client certificates. Raises `CommandError`, `SecretError`,
     `InvalidAddressError` and `MissingExtraError`.
     """
     ports = []
     for text in texts:
-        scheme, _, address = text.rpartition("://")
-        scheme = scheme or ("mqtts" if tls else "mqtt")
-        if scheme not in SCHEMES:
-            raise CommandError(f"--mqtt: the scheme of {text!r} is none of {', '.join(SCHEMES)}", 2)
-        has_tls = scheme in ("mqtts", "wss")
-        if has_tls and tls is None:
-            raise CommandError(f"--mqtt {text} needs --client-tls-certificate", 2)
-        port = MqttPort(*Address.parse(address.removesuffix("/")), tls if has_tls else None, scheme in ("ws", "wss"))
-        if port.is_websocket:
-            require(f"--mqtt {text}", "websocket", "websockets")
-        if not (may_be_public or port.demands_certificates or _is_loopback(port.host)):
+        port = _parse_port(text, tls)
+        if port.login == "certificate" and not port.demands_certificates:
+            raise CommandError(f"--mqtt {text} needs TLS at this listener, and --client-tls-authority", 2)
+        if port.login == "password" and not has_passwords:
+            raise CommandError(f"--mqtt {text} needs --mqtt-password-file", 2)
+        if not (
+            port.login or has_passwords or allows_anonymous or port.demands_certificates or _is_loopback(port.host)
+        ):
             advice = "give --mqtt-password-file, or TLS with --client-tls-authority, or else --mqtt-allow-anonymous"
             raise CommandError(f"MQTT at {text} would be open to everybody who reaches it: {advice}", 2)
+        if port.demands_certificates and port.login in ("password", "anonymous"):
+            port = port._replace(tls=tls_for_all())
         ports.append(port)
     if tls is not None and not any(port.tls for port in ports):
         raise CommandError("no listener uses --client-tls-certificate: give --mqtt with mqtts:// or wss://", 2)
     return ports
+
+
+def _parse_port(text: str, tls: ssl.SSLContext | None) -> MqttPort:
+    """Return the listener `[SCHEME://]HOST:PORT[?login=METHOD]`."""
+    location, has_query, query = text.partition("?")
+    if has_query and query not in LOGINS:
+        raise CommandError(f"--mqtt: what follows the ? in {text!r} is none of {', '.join(LOGINS)}", 2)
+    scheme, _, address = location.rpartition("://")
+    scheme = scheme or ("mqtts" if tls else "mqtt")
+    if scheme not in SCHEMES:
+        raise CommandError(f"--mqtt: the scheme of {text!r} is none of {', '.join(SCHEMES)}", 2)
+    has_tls = scheme in ("mqtts", "wss")
+    if has_tls and tls is None:
+        raise CommandError(f"--mqtt {text} needs --client-tls-certificate", 2)
+    host, number = Address.parse(address.removesuffix("/"))
+    is_websocket = scheme in ("ws", "wss")
+    if is_websocket:
+        require(f"--mqtt {text}", "websocket", "websockets")
+    return MqttPort(host, number, tls if has_tls else None, is_websocket, LOGINS.get(query))
 
 
 def _is_loopback(host: str) -> bool:

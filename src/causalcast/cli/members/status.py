@@ -159,6 +159,7 @@ def _show(state: Status, *, tables: bool) -> None:
         *((name, f"{getattr(state, name):,}") for name in _COUNTS if state.has_stability or "stable" not in name),
         ("missed", f"{state.missed:,} messages" if state.missed else ""),
         ("waits for", state.obstacle),
+        ("lockout", state.lockout),
         ("conflict", state.conflict),
         ("isolated", state.isolation and f"{state.isolation}; see `causalcast moved --help`"),
         ("exposed", state.exposure),

@@ -5,22 +5,25 @@ from __future__ import annotations
 import asyncio
 import hmac
 import logging
+import stat
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Final
+from functools import partial
+from typing import TYPE_CHECKING, Final, cast
 
 from causalcast import SecretError
 from causalcast.mqtt.auth.acl import TopicAcl
 from causalcast.mqtt.auth.edited_file import EditedFile
 from causalcast.mqtt.auth.passwords import extend_passwords, parse_passwords
 from causalcast.mqtt.packets import PacketError, Reason
+from causalcast.secret_files import read_private
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
     from pathlib import Path
 
     from causalcast.mqtt.auth.passwords import PasswordHash, Passwords
-    from causalcast.mqtt.settings import MqttPort
+    from causalcast.mqtt.settings import LoginMethod, MqttPort
 
 logger = logging.getLogger("causalcast")
 
@@ -38,8 +41,28 @@ class MqttLogin:
     password: bytes | None = field(repr=False)
     common_name: str | None
     """That of its verified certificate, if it has one."""
+    method: LoginMethod | None = None
+    """That of its listener."""
     matched: PasswordHash | None = None
     """The hash that its password was last found to have."""
+
+    @property
+    def needs_shared_password(self) -> bool:
+        """Whether it must show the one password of all clients, if the node has such a password."""
+        return self.method in (None, "password")
+
+
+def _mode(path: Path) -> int:
+    """Return the permissions of a file, or 0 if it cannot be found."""
+    try:
+        return path.stat().st_mode
+    except OSError:
+        return 0
+
+
+def _read_passwords(path: Path) -> bytes:
+    """Raises `SecretError`, also if all users can write the file. Whether they may read it depends on its content."""
+    return read_private(path, is_secret=bool(_mode(path) & stat.S_IWOTH))
 
 
 class MqttAccess:
@@ -52,12 +75,19 @@ class MqttAccess:
         self._password_file: EditedFile[Passwords] | None = None
         self._acl_file: EditedFile[TopicAcl] | None = None
         if password_file is not None:
-            self._password_file = EditedFile(password_file, parse_passwords, extend_passwords, is_secret=True)
+            self._password_file = EditedFile(password_file, _read_passwords, parse_passwords, extend_passwords)
+            if isinstance(self.passwords, bytes) and _mode(password_file) & stat.S_IROTH:
+                advice = f"run `chmod 600 {password_file}`"
+                raise SecretError(f"{password_file} holds passwords and is open to all users: {advice}")
         if acl_file is not None:
-            self._acl_file = EditedFile(acl_file, lambda data, _: TopicAcl(data), TopicAcl.extended, is_secret=False)
+            read = partial(read_private, is_secret=False)
+            self._acl_file = EditedFile(acl_file, read, lambda data, _: TopicAcl(data), TopicAcl.extended)
         self._files = [each for each in (self._password_file, self._acl_file) if each is not None]
         self._allows_anonymous = allow_anonymous
-        self._has_certificates = False
+        self._password_path = password_file
+        self._is_exposed = False
+        """Whether all users could read the password file when it was last loaded."""
+        self._ports: Sequence[MqttPort] = ()
         self._reading = asyncio.Lock()
         self._refreshes = 0
         self._login_threads = ThreadPoolExecutor(HASH_THREADS, "causalcast passwords")
@@ -66,7 +96,8 @@ class MqttAccess:
 
     def guard(self, ports: Sequence[MqttPort]) -> None:
         """Learn the node's listeners, and warn of what its administrator will hardly have meant."""
-        self._has_certificates = any(port.demands_certificates for port in ports)
+        self._ports = ports
+        self._warn_if_exposed()
         passwords = self.passwords
         if passwords == {}:
             logger.warning("MQTT: the password file has only comments, so it admits nobody: run mosquitto_passwd")
@@ -75,9 +106,33 @@ class MqttAccess:
                 "MQTT: the one word in the password file is everybody's password, even if meant as a comment"
             )
         for port in ports:
-            if self.acl is not None and not (isinstance(passwords, dict) or port.demands_certificates):
+            is_checked = isinstance(passwords, dict) or port.demands_certificates or port.login == "anonymous"
+            if self.acl is not None and not is_checked:
                 advice = "give a file of mosquitto_passwd too, or demand client certificates there"
                 logger.warning("MQTT: at port %d a client can claim any user of the ACL: %s", port.port, advice)
+
+    def _warn_if_exposed(self) -> None:
+        """Warn if all users can read the password file. A refusal would lock devices out, or keep an old password."""
+        path = self._password_path
+        was_exposed = self._is_exposed
+        self._is_exposed = path is not None and bool(_mode(path) & stat.S_IROTH)
+        if self._is_exposed and not was_exposed:
+            harm = "the hashes" if isinstance(self.passwords, dict) else "the password, so the next start will fail"
+            logger.warning("MQTT: all users can read %s: run `chmod 600 %s`", harm, path)
+
+    def lockout(self) -> str:
+        """Return why a damaged file closes a listener, or why no listener admits anybody. Otherwise this is empty."""
+        methods = [port.login for port in self._ports]
+        if damage := next(filter(None, map(self._damage, methods)), ""):
+            return damage
+        if self.passwords == {} and all(map(self._needs_own_password, methods)):
+            return f"{self._password_path} has no users: add one with mosquitto_passwd"
+        return ""
+
+    def _damage(self, method: LoginMethod | None) -> str:
+        """Return what is wrong with a file on which logins of this method depend, if anything is."""
+        files = (self._acl_file,) if method == "certificate" else self._files
+        return next((each.damage for each in files if each and each.damage), "") if self._files_name_users else ""
 
     # ------------------------------------------------------------------ the files
 
@@ -85,6 +140,11 @@ class MqttAccess:
     def passwords(self) -> Passwords | None:
         """The passwords in force. An edit makes a new object."""
         return None if self._password_file is None else self._password_file.content
+
+    @property
+    def complete_passwords(self) -> Passwords | None:
+        """The passwords without the changes of an edit that may be unfinished."""
+        return None if self._password_file is None else self._password_file.complete
 
     @property
     def acl(self) -> TopicAcl | None:
@@ -111,12 +171,15 @@ class MqttAccess:
             if self._refreshes > begun:
                 return
             self._refreshes += 1
+            passwords = self.passwords
             for file in self._files:
                 try:
                     await file.refresh()
                 except SecretError as error:
                     outcome = "admits no further client" if self._files_name_users else "keeps its earlier password"
                     logger.warning("MQTT: %s: %s", outcome, error)
+            if self.passwords is not passwords:
+                self._warn_if_exposed()
 
     # ------------------------------------------------------------------ logins
 
@@ -151,23 +214,44 @@ class MqttAccess:
             next(iter(passwords.values()))[0].matches(password)
         return hashes, next((each for each in hashes if each.matches(password)), None)
 
+    def is_withdrawn(self, login: MqttLogin) -> bool:
+        """Return whether a connected client's user is removed, or the shared password that admitted it is replaced.
+
+        Half a password must disconnect nobody, so the last complete version of the file counts too.
+        """
+        if login.matched is not None:
+            return not self.hashes_of(login)
+        versions = (self.passwords, self.complete_passwords)
+        return not any(
+            isinstance(each, bytes) and hmac.compare_digest(each, login.password or b"") for each in versions
+        )
+
+    def rests_on_password(self, login: MqttLogin) -> bool:
+        """Return whether a client that has just been admitted owes that to a password."""
+        return login.matched is not None or (isinstance(self.passwords, bytes) and login.needs_shared_password)
+
+    def _needs_own_password(self, method: LoginMethod | None) -> bool:
+        """Return whether a file of hashes keeps out the clients that name no user."""
+        return method == "password" or (method is None and not self._allows_anonymous)
+
     def user_of(self, login: MqttLogin) -> str | None:
         """Return the client's user, as `MqttSession.user` has it. Raises `PacketError` if it may not connect.
 
-        A user's own password establishes the user. Otherwise a certificate does, whatever name the client has given.
+        A user's own password establishes the user. Otherwise a certificate does, whatever name the client has given,
+        but only under an ACL. Without one no right depends on the name, and a renewed certificate may have another.
         """
         passwords = self.passwords
-        if self._files_name_users and any(file.is_damaged for file in self._files):
+        if self._damage(login.method):
             raise PacketError(Reason.UNAVAILABLE, "the password file or the ACL file is damaged; see the node's log")
-        if isinstance(passwords, bytes) and not hmac.compare_digest(passwords, login.password or b""):
+        is_shared = isinstance(passwords, bytes) and login.needs_shared_password
+        if is_shared and not hmac.compare_digest(cast("bytes", passwords), login.password or b""):
             raise PacketError(Reason.BAD_PASSWORD, "the password is wrong")
         if login.matched is not None:
             return login.user
-        if isinstance(passwords, dict) and not (login.user is None and self._allows_anonymous):
+        if isinstance(passwords, dict) and (login.user is not None or self._needs_own_password(login.method)):
             raise PacketError(Reason.NOT_AUTHORIZED, f"the user {(login.user or '')[:80]!r} or its password is wrong")
-        # Beside passwords and without an ACL a name gives no rights, so anonymous clients stay with their sessions.
-        if login.common_name is not None and (self.acl is not None or not isinstance(passwords, dict)):
-            return login.common_name
-        if self._files_name_users:
-            return login.user or ""
-        return "" if self._has_certificates else None
+        if not self._files_name_users:
+            return None
+        if self.acl is None or login.method == "anonymous":
+            return ""
+        return (login.user or "") if login.common_name is None else login.common_name

@@ -15,7 +15,6 @@ from typing import TYPE_CHECKING, Final, Generic, TypeVar
 
 from causalcast import SecretError
 from causalcast.mqtt.auth.file_changes import FileChange, FileChanges
-from causalcast.secret_files import read_private
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -35,21 +34,27 @@ class EditedFile(Generic[T]):
     """The content of one file, as far as it is in force."""
 
     def __init__(
-        self, path: Path, parse: Callable[[bytes, T | None], T], extend: Callable[[T, T], T], *, is_secret: bool
+        self,
+        path: Path,
+        read: Callable[[Path], bytes],
+        parse: Callable[[bytes, T | None], T],
+        extend: Callable[[T, T], T],
     ) -> None:
         """Read the file. Raises `SecretError`.
 
-        `parse` gets the bytes and the earlier content, and raises `ValueError`. `extend` returns its first argument
-        with the additions of a draft. Both run in a thread.
+        `read` raises `SecretError`. `parse` gets the bytes and the earlier content, and raises `ValueError`. `extend`
+        returns its first argument with the additions of a draft. All three run in a thread.
         """
         self._path = path
         self._parse = parse
         self._extend = extend
-        self._is_secret = is_secret
+        self._read = read
         self._changes = FileChanges(path)
-        self.content = self._parsed(read_private(path, is_secret=is_secret), None)
-        self.is_damaged = False
-        """Whether the last complete version was unusable, and no usable one has followed. `content` is then older."""
+        self.content = self._parsed(read(path), None)
+        self.complete = self.content
+        """The content of the last complete version that was usable."""
+        self.damage = ""
+        """Why the last complete version was unusable, if no usable one has followed. `content` is then older."""
         self._is_unread = False
         self._is_declared_complete = False
         self._is_torn = False
@@ -96,7 +101,7 @@ class EditedFile(Generic[T]):
         self._is_declared_complete = False
         self._is_torn = False
         try:
-            data = await asyncio.to_thread(read_private, self._path, is_secret=self._is_secret)
+            data = await asyncio.to_thread(self._read, self._path)
             self._look()
             if self._is_torn:
                 return
@@ -104,15 +109,17 @@ class EditedFile(Generic[T]):
                 self._first_change_at = math.inf
                 self._last_change_at = math.inf
             self.content = await asyncio.to_thread(self._next_content, data, is_complete=is_complete)
-        except SecretError:
+        except SecretError as error:
             self._look()
             if is_complete and not self._is_torn:
-                self.is_damaged = True
+                self.damage = str(error)
                 self._first_change_at = math.inf
                 self._last_change_at = time.monotonic()  # its disk may have been at fault, so it is read again
                 raise
         else:
-            self.is_damaged = False
+            self.damage = ""
+            if is_complete:
+                self.complete = self.content
             logger.info("MQTT: has loaded %s%s", "" if is_complete else "the additions to ", self._path)
 
     def _next_content(self, data: bytes, *, is_complete: bool) -> T:

@@ -36,18 +36,28 @@ class MqttLogins:
         self._accept = accept
         self._pending: dict[MqttConnection, asyncio.Task[None]] = {}
         self._verified: dict[MqttConnection, MqttLogin] = {}
-        """The connected clients whose own password has established their user."""
+        """The connected clients that a password has admitted."""
         self._passwords = access.passwords
+        self._complete_passwords = access.complete_passwords
         self._has_new_passwords = asyncio.Event()
 
     def admit(self, connection: MqttConnection, request: ConnectRequest) -> None:
         """Accept the client or raise `PacketError`, or leave the decision to a task [3.1.4-2]."""
         access = self._access
-        login = MqttLogin(request.user, request.password, connection.transport.get_extra_info("common_name"))
+        common_name = connection.transport.get_extra_info("common_name")
+        if connection.login == "certificate":  # as on Mosquitto, a name and a password are ignored then
+            login = MqttLogin(None, None, common_name, connection.login)
+        else:
+            login = MqttLogin(request.user, request.password, common_name, connection.login)
         if access.needs_hash(login) or access.is_outdated() or self._would_cut_short(login, request):
             self._pending[connection] = asyncio.create_task(self._admit_later(connection, request, login))
         else:
-            self._accept(connection, request, access.user_of(login))
+            self._let_in(connection, request, login)
+
+    def _let_in(self, connection: MqttConnection, request: ConnectRequest, login: MqttLogin) -> None:
+        self._accept(connection, request, self._access.user_of(login))
+        if self._access.rests_on_password(login):
+            self._verified[connection] = login
 
     async def _admit_later(self, connection: MqttConnection, request: ConnectRequest, login: MqttLogin) -> None:
         access = self._access
@@ -58,9 +68,7 @@ class MqttLogins:
             await poll_until(lambda: not self._would_cut_short(login, request), deadline=time.monotonic() + TAKEOVER_S)
             await access.verify(login)  # which does nothing, unless the password file has changed meanwhile
             if connection.state is VERIFYING:
-                self._accept(connection, request, access.user_of(login))
-                if login.matched is not None:
-                    self._verified[connection] = login
+                self._let_in(connection, request, login)
         except PacketError as error:
             connection.fail(error)
         self._pending.pop(connection, None)
@@ -78,15 +86,17 @@ class MqttLogins:
             task.cancel()
 
     async def refresh(self) -> None:
-        """Take up the edits of both files, and disconnect the users that were removed."""
-        await self._access.refresh()
-        self._broker.enforce(self._access.acl)
-        if self._passwords is self._access.passwords:
+        """Take up the edits of both files, and disconnect the clients of a removed user or a replaced password."""
+        access = self._access
+        await access.refresh()
+        self._broker.enforce(access.acl)
+        if self._passwords is access.passwords and self._complete_passwords is access.complete_passwords:
             return
-        self._passwords = self._access.passwords
+        self._passwords = access.passwords
+        self._complete_passwords = access.complete_passwords
         self._has_new_passwords.set()
         for connection, login in [*self._verified.items()]:
-            if not self._access.hashes_of(login):
+            if access.is_withdrawn(login):
                 self._revoke(connection)
 
     async def follow_passwords(self) -> None:
@@ -95,11 +105,11 @@ class MqttLogins:
             await self._has_new_passwords.wait()
             self._has_new_passwords.clear()
             for connection, login in [*self._verified.items()]:
-                if connection in self._verified:
+                if connection in self._verified and login.matched is not None:
                     await self._access.verify(login)
                     if login.matched is None:
                         self._revoke(connection)
 
     def _revoke(self, connection: MqttConnection) -> None:
         self.forget(connection)
-        connection.fail(PacketError(Reason.NOT_AUTHORIZED, "the user's password holds no longer"))
+        connection.fail(PacketError(Reason.NOT_AUTHORIZED, "its password holds no longer"))
