@@ -57,6 +57,7 @@ spec:
             - --advertise=$(POD).mqtt.$(NAMESPACE).svc:7400
             - --pin-address
             - --mqtt=0.0.0.0:1883
+            - --mqtt-qos0-max-age=10  # commands with QoS 0 must not catch up after an outage
             - --mqtt-password-file=/run/secrets/password
             - --control=/tmp/control
           env:
@@ -127,6 +128,7 @@ spec:
             - --advertise=$(POD).mqtt.$(NAMESPACE).svc:7400
             - --pin-address
             - --mqtt=0.0.0.0:1883
+            - --mqtt-qos0-max-age=10  # commands with QoS 0 must not catch up after an outage
             - --mqtt-password-file=/run/secrets/password
             - --control=/tmp/control
           env:

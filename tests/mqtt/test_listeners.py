@@ -173,7 +173,7 @@ def test_a_node_that_cannot_save_its_sessions_says_that_it_admits_nobody(tmp_pat
             patch.setattr(MqttStorage, "write", fail)
             client = asyncio.create_task(node.client("device"))
             await asyncio.sleep(3)
-            assert node.server.lockout() == "MQTT admits no client: the disk is full"
+            assert node.server.lockout() == "MQTT refuses logins: the disk is full"
         await client
         assert not node.server.lockout()
 

@@ -1,6 +1,6 @@
 """A tree under kills, restarts, cuts, stalls, replacements and edits of its users and rules, in virtual time.
 
-Only what clients see is judged.
+One site has a prefix, and most drop old messages with QoS 0. Only what clients see is judged, and a quiet site's syncs.
 """
 
 from __future__ import annotations
@@ -14,12 +14,14 @@ from typing import NamedTuple
 
 import pytest
 
-from causalcast.mqtt import broker
+from causalcast.mqtt import broker, server
 from causalcast.mqtt import limits as bounds
+from causalcast.mqtt.ages import ANSWER_S, MessageAges
 from causalcast.mqtt.auth import edited_file
 from causalcast.mqtt.auth.access import MqttAccess
 from causalcast.mqtt.broker import MqttBroker
 from causalcast.mqtt.copier import RetainedCopier
+from causalcast.mqtt.messages import MqttPublication
 from causalcast.mqtt.retained import RetainedMessages
 from causalcast.mqtt.sessions import MqttSession, SessionLedger, SharedMessage
 from harness.mqtt import password_line
@@ -29,7 +31,11 @@ from tests.mqtt import edits
 from tests.mqtt.nodes import PUBACK, PUBCOMP, PUBREC, PUBREL, login, parse_publish
 from tests.mqtt.virtual import simulate
 
-NAMES = ("hq", "hq.hub", "hq.hub.a", "hq.hub.b", "hq.hub.a.x", "hq.side")
+NAMES = ("hq", "hq.hub", "hq.hub.a", "hq.hub.b", "hq.hub.a.x", "hq.side", "hq.hub.home")
+HOME = NAMES[-1]
+PREFIX = b"all/home/"
+MAX_AGE_S = 2
+SETTINGS = {name: {"max_age_s": MAX_AGE_S, "prefix": PREFIX if name == HOME else b""} for name in NAMES[1:]}
 LEAVES = ("hq.hub.b", "hq.hub.a.x")
 FAULTS = 12
 KEEP_ALIVE_S = 8
@@ -42,6 +48,10 @@ BACKLOG_BYTES = 10 * len(FIRMWARE)
 """Enough for the day's traffic, but not for a copy of the firmware for each lamp."""
 
 
+def now():
+    return asyncio.get_running_loop().time()
+
+
 class Device:
     """A client with a persistent session, which reconnects and repeats what is not acknowledged."""
 
@@ -51,6 +61,7 @@ class Device:
         self.node = node
         self.status = status
         self.got = []
+        self.got_at = {}
         self.seen = []
         """The payloads of the events that it has published or received."""
         self.sessions = 0
@@ -69,8 +80,10 @@ class Device:
 
     def publish(self, topic, payload, qos, *, retain=False):
         number = next(self.numbers)
-        self.unacknowledged[number] = publish(topic, payload, qos, number, retain=retain)
-        self.send(self.unacknowledged[number])
+        packet = publish(topic, payload, qos, number, retain=retain)
+        if qos:
+            self.unacknowledged[number] = packet
+        self.send(packet)
 
     def go_away(self, seconds):
         self.pause_s = seconds
@@ -113,9 +126,11 @@ class Device:
                 self.got.append(got)
                 if got.topic.endswith(b"event"):
                     self.seen.append(got.payload)
+                    self.got_at[got.payload] = now()
             if got.qos == 2:
                 self.unreleased.add(got.number)
-            self.client.acknowledge(PUBREC if got.qos == 2 else PUBACK, got.number)
+            if got.qos:
+                self.client.acknowledge(PUBREC if got.qos == 2 else PUBACK, got.number)
         elif first == PUBREL:
             self.unreleased.discard(number)
             self.client.acknowledge(PUBCOMP, number)
@@ -128,15 +143,29 @@ class Device:
 
 
 class Published(NamedTuple):
-    """An event: a publication with QoS 2 that is not retained."""
+    """An event: a publication with QoS 0 or 2 that is not retained."""
 
     by: Device
     reach: bytes
     causes: list[bytes]
     subscribers: list[Device]
+    """Those who must get it."""
+    topic: bytes
+    qos: int
+    at: float
+
+    def topic_at(self, node):
+        """Its topic at a node, or `None` if it must not come in."""
+        if node is self.by.node:
+            return self.topic
+        if node.name == HOME:
+            return self.topic.removeprefix(PREFIX) if self.topic.startswith(PREFIX) else None
+        return PREFIX + self.topic if self.by.node.name == HOME else self.topic
 
     def reaches(self, node):
         origin = self.by.node.name
+        if self.topic_at(node) is None:
+            return False
         return {b"all": True, b"up": f"{origin}.".startswith(f"{node.name}."), b"local": node.name == origin}[
             self.reach
         ]
@@ -163,12 +192,18 @@ class Day:
             for node in nodes:
                 node.machine.clock_offset_s = self.chance.uniform(-3600, 3600)
 
-    def say(self, writer, reach):
+    def topic(self, writer, name):
+        """Half of what other nodes publish for all is for the site with the prefix."""
+        is_for_home = name.startswith(b"all/") and writer.node.name != HOME and self.chance.random() < 0.5
+        return PREFIX + name if is_for_home else name
+
+    def say(self, writer, reach, qos=2, *, is_calm=False):
         payload = (b"%d" % len(self.events)).ljust(self.chance.choice((1, 1, 4000)))
-        subscribers = [each for each in self.readers.values() if each.is_subscribed]
-        self.events[payload] = Published(writer, reach, [*writer.seen], subscribers)
+        subscribers = [each for each in self.readers.values() if each.is_subscribed and (qos or is_calm)]
+        topic = self.topic(writer, reach + b"/event")
+        self.events[payload] = Published(writer, reach, [*writer.seen], subscribers, topic, qos, now())
         writer.seen.append(payload)
-        writer.publish(reach + b"/event", payload, 2)
+        writer.publish(topic, payload, qos)
 
     async def work(self):
         chance = self.chance
@@ -178,10 +213,10 @@ class Day:
             reach = chance.choice((b"all", b"all", b"up", b"local"))
             draw = chance.random()
             if draw < 0.45:
-                self.say(writer, reach)
+                self.say(writer, reach, chance.choice((0, 2, 2)))
             elif draw < 0.95 and (reach != b"up" or writer.node.name in LEAVES):
                 # The topics move on, so that a later value does not hide an earlier fault.
-                topic = b"%b/value/%d" % (reach, number // 30 + chance.randrange(2))
+                topic = self.topic(writer, b"%b/value/%d" % (reach, number // 30 + chance.randrange(2)))
                 writer.publish(topic, b"%d" % number if draw < 0.8 else b"", chance.choice((1, 2)), retain=True)
             elif draw > 0.97:
                 writer.go_away(chance.uniform(0, 8))
@@ -243,7 +278,7 @@ class Day:
         chance = self.chance
         node = chance.choice(self.nodes)
         kind = chance.choice(("kill", "kill", "stop", "cut", "cut", "stall", "heal", "replace"))
-        if node.process is not None and chance.random() < 0.3:
+        if node.process is not None and node.name != HOME and chance.random() < 0.3:
             await self.add_lamps(node)
         if node.process is None:
             await self.start(node)
@@ -275,7 +310,22 @@ class Day:
             self.replacements += 1
         cart = self.carts.pop(0)
         cart.fall_silent()
-        self.carts.append(Device(cart.name, chance.choice(self.nodes), cart.status))
+        self.carts.append(Device(cart.name, chance.choice(self.nodes[:-1]), cart.status))
+
+    async def be_calm(self):
+        """All nodes are up and connected. Local QoS 0 must cause no sync, and no clock may cost a live message."""
+        syncs = [node.machine.disk.sync_count for node in self.nodes]
+        for reader in self.readers.values():
+            self.say(reader, b"local", 0, is_calm=True)
+        await asyncio.sleep(0.2)
+        # A node's save of the minute may fall into this moment.
+        if all(node.machine.disk.sync_count > count for node, count in zip(self.nodes, syncs, strict=True)):
+            self.found.append(("written", syncs))
+        for reach in (b"all", b"up", b"all"):
+            self.chance.choice(self.nodes).machine.clock_offset_s += self.chance.uniform(-3600, 3600)
+            for reader in self.readers.values():
+                self.say(reader, reach, 0, is_calm=True)
+            await asyncio.sleep(ANSWER_S)
 
     async def play(self):
         await (await self.nodes[0].client("maker", **login("lamp"))).publish(b"firmware", FIRMWARE, retain=True)
@@ -291,6 +341,7 @@ class Day:
         await asyncio.sleep(2)
         self.carts[0].fall_silent()
         await asyncio.sleep(100)
+        await self.be_calm()
         retained = {node.name: await node.retained(**login("reader")) for node in self.nodes}
         for each in (*self.readers.values(), *self.carts[1:]):
             each.fall_silent()
@@ -307,18 +358,27 @@ class Day:
                 yield "refused", node.name
             if reader.sessions > 1 or reader.unacknowledged:
                 yield "session", node.name
+            topics = {each.payload: each.topic for each in reader.got if each.topic.endswith(b"event")}
             for payload, event in self.events.items():
                 where = node.name, event.by.node.name, event.reach, int(payload)
                 if payload not in places:
                     # The last messages of a replaced node may have gone with its disk.
                     if event.reaches(node) and reader in event.subscribers and event.by in self.readers.values():
-                        yield "lost", where
+                        yield "lost" if event.qos else "dropped", where
                 elif not event.reaches(node):
                     yield "leaked", where
+                elif topics[payload] != event.topic_at(node):
+                    yield "renamed", where
+                elif not event.qos and node.name in SETTINGS and self.is_old(reader.got_at[payload] - event.at):
+                    yield "old", where
                 else:
                     late = (self.events[each] for each in event.causes if places.get(each, 0) > places[payload])
                     if any((cause.reach, event.reach) != (b"up", b"all") for cause in late):
                         yield "order", where
+
+    def is_old(self, age_s):
+        """With wrong clocks, a node cannot know the age of a message whose origin is dead."""
+        return age_s > MAX_AGE_S + ANSWER_S + 1.5 and not self.has_wrong_clocks
 
     def judge_values(self, retained):
         def part(name, prefix):
@@ -328,7 +388,9 @@ class Day:
             last = {each.topic: each.payload for each in reader.got if not each.topic.endswith(b"event")}
             for topic, _ in {each for each in last.items() if each[1]} ^ part(node.name, b""):
                 yield "stale", (node.name, topic)
-            for topic, _ in part(node.name, b"all/") ^ part("hq", b"all/"):
+            prefix = PREFIX if node.name == HOME else b""
+            shared = {(prefix + topic, value) for topic, value in part(node.name, b"all/")}
+            for topic, _ in shared ^ part("hq", prefix + b"all/"):
                 yield "differs", (node.name, topic)
         # A second replacement may take the last copy of a value below the root.
         if self.replacements < 2 and part("hq.hub", b"up/") != part("hq", b"up/"):
@@ -349,7 +411,9 @@ def faults_of(seed, folder):
     files = folder / "users", folder / "acl"
     edits.replace(files[0], "".join(map(password_line, USERS)))
     edits.replace(files[1], RULES)
-    return simulate(lambda network, *nodes: Day(seed, network, nodes).play(), folder / str(seed), NAMES, seed, files)
+    return simulate(
+        lambda network, *nodes: Day(seed, network, nodes).play(), folder / str(seed), NAMES, seed, files, SETTINGS
+    )
 
 
 @pytest.mark.parametrize("seed", range(examples(gate=1, full=100)))
@@ -383,6 +447,10 @@ PLANTED = {
     "order": (MqttBroker, "connect", reversing),
     "refused": (edited_file, "REST_S", 0),
     "revoked": (MqttAccess, "verify", comparing_hashes),
+    "old": (MessageAges, "check", lambda *_: None),
+    "dropped": (MessageAges, "receive", lambda *_: None),
+    "written": (MqttPublication, "is_fleeting", False),
+    "renamed": (server, "with_prefix", lambda message, _: message),
     "guest": (MqttAccess, "reload", lambda _: None),
     "firmware": (SessionLedger, "share_retained", lambda self, value: SharedMessage(value, value.memory, self.round)),
 }

@@ -305,6 +305,15 @@ def test_a_file_of_format_1_opens_and_a_later_format_is_refused(tmp_path):
     play(scene, tmp_path)
 
 
+def test_a_file_with_a_prefix_opens(tmp_path):
+    async def main():
+        MqttStorage(shutil.copy(STORED.with_name("sessions-2-prefix.mqtt"), tmp_path), found.append).close()
+
+    found = []
+    asyncio.run(main())
+    assert (found[0].node.prefix, found[0].retained[b"door"].payload) == (b"oslo/", b"open")
+
+
 def test_a_file_of_format_2_opens_whole(tmp_path):
     async def main():
         MqttStorage(shutil.copy(STORED.with_name("sessions-2.mqtt"), tmp_path), found.append).close()

@@ -22,8 +22,11 @@ SETTINGS = MqttSettings([MqttPort("", 1883)], [(b"up/#", UP), (b"local/#", HERE)
 
 
 class PoweredDisk(Disk):
+    sync_count = 0
+
     def sync(self, descriptor, now_s):
         """No machine loses power here, and following what is durable would take a third of the time."""
+        self.sync_count += 1
 
 
 class VirtualNode:
@@ -35,6 +38,7 @@ class VirtualNode:
         self.machine = VirtualMachine(name, PoweredDisk(folder / name, random.Random(name)))
         self.contact = name.rpartition(".")[0]
         self.files = files
+        self.settings = SETTINGS
         self.process = None
         self.clients = []
         network.site_hosts.add(name)
@@ -43,7 +47,7 @@ class VirtualNode:
         journal = self.machine.disk.folder / "journal"
         options = {"join": [f"{self.contact}:7400"] if self.contact else [], "journal": journal, "redeliver": True}
         async with causalcast.open(self.name, listen=f"{self.name}:7400", stack="locamu", **options) as group:
-            self.server = MqttServer(group, SETTINGS, MqttAccess(*self.files), journal)
+            self.server = MqttServer(group, self.settings, MqttAccess(*self.files), journal)
             await self.server.run()
 
     async def start(self):
@@ -71,10 +75,13 @@ class VirtualNode:
         self.contact = self.contact or "hq.hub"
         await self.start()
 
+    async def dial(self):
+        self.clients.append(RawClient(*await asyncio.open_connection(self.name, 1883)))
+        return self.clients[-1]
+
     async def client(self, name, *patterns, **options):
         """Raises `OSError` if the node does not answer."""
-        client = RawClient(*await asyncio.open_connection(self.name, 1883))
-        self.clients.append(client)
+        client = await self.dial()
         if (answer := await client.ask(connect(name, **options))) is None:
             raise ConnectionResetError
         client.connack = answer[1]
@@ -95,8 +102,11 @@ class VirtualNode:
         return values
 
 
-def simulate(scene, folder, names, seed=1, files=()):
-    """Run `scene` with the network and the started nodes, and return its result. `files` are those of `MqttAccess`."""
+def simulate(scene, folder, names, seed=1, files=(), settings=None):
+    """Run `scene` with the network and the started nodes, and return its result.
+
+    `files` are those of `MqttAccess`. `settings` has, by name of a node, what it has beside `SETTINGS`.
+    """
 
     async def main():
         try:
@@ -115,5 +125,6 @@ def simulate(scene, folder, names, seed=1, files=()):
     with contextlib.ExitStack() as exits, Cluster(seed, time_of_day=1_800_000_000) as cluster:
         nodes = [VirtualNode(name, folder, cluster.network, files) for name in names]
         for node in nodes:
+            node.settings = SETTINGS._replace(**(settings or {}).get(node.name, {}))
             exits.callback(node.machine.disk.close)
         return cluster.run(main(), 3600)

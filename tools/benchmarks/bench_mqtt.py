@@ -11,6 +11,8 @@ all else is as above. Our tree has `--f 0`, so nothing can bypass the hub.
 
 *A fleet.* Memory and logins with up to 10,000 devices, see `mqtt_fleet`. The result is a table of its own.
 
+*A quiet home.* The bytes that a site sends to its disk, see `mqtt_disk`. That is a third table.
+
 Run with `python -m benchmarks.bench_mqtt`.
 """
 
@@ -30,6 +32,7 @@ from typing import Final
 from paho.mqtt.client import Client
 from paho.mqtt.enums import CallbackAPIVersion
 
+from benchmarks.mqtt_disk import measure_disk
 from benchmarks.mqtt_fleet import DEVICES, cpu_us, measure_fleet
 from benchmarks.report import Case, write
 from harness.mqtt import MOSQUITTO, BrokerChild, PahoClient, mosquitto, mqtt_node
@@ -153,7 +156,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--messages", type=int, default=20_000, help="in one burst")
     parser.add_argument("--rounds", type=int, default=3)
-    parser.add_argument("--only", choices=("messages", "fleet"), help="run one of the two tables")
+    parser.add_argument("--only", choices=("messages", "fleet", "disk"), help="run one of the three tables")
     parser.add_argument("--client", nargs=3, help=argparse.SUPPRESS)
     options = parser.parse_args()
     if MOSQUITTO is None:
@@ -165,10 +168,12 @@ def main() -> None:
     hard = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
     resource.setrlimit(resource.RLIMIT_NOFILE, (min(hard, 2 * DEVICES), hard))
     with tempfile.TemporaryDirectory() as folder:
-        if options.only != "fleet":
+        if options.only in (None, "messages"):
             write("mqtt", asyncio.run(measure(Path(folder), options.messages, options.rounds)))
-        if options.only != "messages":
+        if options.only in (None, "fleet"):
             write("mqtt_fleet", asyncio.run(measure_fleet(Path(folder))))
+        if options.only in (None, "disk"):
+            write("mqtt_disk", asyncio.run(measure_disk(Path(folder))))
 
 
 if __name__ == "__main__":

@@ -70,6 +70,9 @@ class _LoneNode:
         assert messages.decode(messages.encode(message)) == message, "other nodes would not read it"
         return True
 
+    def send_to(self, message: NodeMessage, nodes: object) -> bool:
+        return self.send(message)
+
     def is_near(self, identity: str) -> bool:
         return False
 

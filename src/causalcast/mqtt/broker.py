@@ -3,6 +3,9 @@
 The module has no input or output of its own. Its state follows from the last save and the broadcasts since then, so
 `receive` also serves to repeat those after a crash. What a client changes in any other way is saved before the client
 is told of it.
+
+A *fleeting* message is neither acknowledged nor retained. Only connected clients get it, so no state follows from it,
+and a local one needs no broadcast. It takes its place in the same queues as all others.
 """
 
 from __future__ import annotations
@@ -15,6 +18,7 @@ from typing import TYPE_CHECKING, Final, TypeAlias
 
 from msgspec.structs import replace
 
+from causalcast.mqtt.ages import MessageAges
 from causalcast.mqtt.auth.acl import WRITE
 from causalcast.mqtt.copier import RetainedCopier
 from causalcast.mqtt.filters import FILTER_RULE, FilterTree, is_filter
@@ -27,7 +31,7 @@ from causalcast.mqtt.limits import (
     SESSIONS,
     SUBSCRIPTIONS,
 )
-from causalcast.mqtt.messages import HERE, MqttPublication, RetainedCopied
+from causalcast.mqtt.messages import HERE, ClockAnswer, ClockQuestion, MqttPublication, RetainedCopied
 from causalcast.mqtt.packets import ALWAYS, IF_NEW, NEVER, NOT_AT_ALL, PacketError, Reason, SubscriptionOptions
 from causalcast.mqtt.reaches import ReachRules
 from causalcast.mqtt.records import BrokerRecords, SavedNode
@@ -63,6 +67,7 @@ class MqttBroker:
         self.copier = RetainedCopier(self.retained, tree, self.node)
         self.subscriptions = 0
         self._filters = FilterTree[MqttSession, SubscriptionOptions]()
+        self._ages = MessageAges(tree, self.ledger, settings.max_age_s)
         self._reaches = ReachRules(settings.reaches)
         self._acl: TopicAcl | None = None
         # A session must be able to take all retained messages at once, also with QoS 0.
@@ -154,12 +159,22 @@ class MqttBroker:
             self._timed[session] = None
         self.node.window = max(self.node.window, self.settings.window)
 
+    def adopt_prefix(self) -> None:
+        """Change to the prefix of the settings. Call this after `resume`, and save before any further broadcast.
+
+        The retained values that the node has would mean other topics in the tree now. They stay for its own clients.
+        """
+        self.node.prefix = self.settings.prefix
+        self.retained.confine()
+        self.copier.begin()
+
     def tick(self) -> None:
         """Do what depends on the time. Call this once a second."""
         now = time.time()
         for session in [*self._timed]:
             self._follow_clock(session, now)
         self.copier.tick()
+        self._ages.tick()
         self._ticks += 1
         if self._ticks % EXPIRY_TICKS == 0:
             self.retained.expire()
@@ -214,6 +229,8 @@ class MqttBroker:
                 break
             held -= shares[session]
             self._give_up(session, f"{why} absent one")
+        if self.ledger.size <= self._backlog_bytes:
+            return
         for session in ranked:
             if self.ledger.size <= goal:
                 break
@@ -323,6 +340,8 @@ class MqttBroker:
             # Waiting would hold up the client's local messages for as long as the cut lasts.
             publication.reach = HERE
             tree.report("dropped", f"is cut off and full, so {topic[:80]!r} with QoS 0 reaches only its own clients")
+        if publication.is_fleeting and publication.reach != HERE:
+            publication.stamp = self._ages.stamp()
         if self._wills or not self._send(publication):
             return False
         if will is not None and will.topic == topic:
@@ -345,9 +364,10 @@ class MqttBroker:
                 earlier.touch(urgent=True)
 
     def _send(self, publication: MqttPublication) -> bool:
-        if not self.tree.send(publication, publication.reach):
+        needs_broadcast = publication.reach != HERE or not publication.is_fleeting
+        if needs_broadcast and not self.tree.send(publication, publication.reach):
             return False
-        self._apply(publication, is_own=True)
+        self._apply(publication, self.tree.identity)
         return True
 
     def show_links(self, near: Collection[str], connected: Collection[str]) -> None:
@@ -392,13 +412,15 @@ class MqttBroker:
 
     def receive(self, origin: str, message: NodeMessage, *, again: bool) -> None:
         """Act on a broadcast. One that comes `again` after a restart may be this node's own, and gets no answer."""
-        is_own = origin == self.tree.identity
         if isinstance(message, MqttPublication):
             if message.has_expired and not again:
                 text = f"a message of {message.topic[:80]!r} from {origin} arrives expired"
                 self.tree.report("expired", f"{text}; unless it was delayed, compare the two nodes' clocks")
-            self._apply(message, is_own=is_own)
-        elif not is_own:
+            self._apply(message, origin)
+        elif isinstance(message, ClockQuestion | ClockAnswer):
+            if not again:
+                self._ages.receive(origin, message)
+        elif origin != self.tree.identity:
             if isinstance(message, RetainedCopied):
                 for publication in message.publications:
                     self._merge(publication)
@@ -419,13 +441,17 @@ class MqttBroker:
             willing = {each: options for each, options in subscribers.items() if options.retain_handling != NOT_AT_ALL}
             self._deliver(copied, willing, is_stored=True)
 
-    def _apply(self, publication: MqttPublication, *, is_own: bool) -> None:
+    def _apply(self, publication: MqttPublication, origin: str) -> None:
+        is_own = origin == self.tree.identity
         publisher = self.sessions.find(publication.user, publication.client) if is_own and publication.client else None
         if publisher is not None and publication.packet_id:
             publisher.received.add(publication.packet_id)
             publisher.touch()
         if subscribers := self._subscribers(publication.topic, publisher):
-            self._deliver(publication, subscribers)
+            message = SharedMessage(publication, publication.memory, self.ledger.round)
+            self._queue(message, subscribers, is_stored=False)
+            if not is_own:
+                self._ages.check(origin, message, subscribers)
         if not publication.version:
             return
         known = self.retained.get(publication.topic)

@@ -5,6 +5,9 @@ broadcasts through outages, so only a copy whose source stops needs another atte
 passes. A source that lacks values itself is a last resort: two new nodes must not satisfy each other.
 
 No single node has all values that go up. So the nodes below an asker each send theirs, without an offer.
+
+A node with a prefix has only a part of the values, so it makes no offer. If an asker has found no source nearby, as the
+replaced root of sites that all have prefixes, each such node sends its part.
 """
 
 from __future__ import annotations
@@ -61,7 +64,7 @@ class RetainedCopier:
         if not self._node.lacks_retained:
             return
         is_due = not self._source and self._waited_s in (0, ASK_ALL_S)
-        if not is_due or self._tree.send(RetainedWanted(of_all=self._waited_s > 0)):
+        if not is_due or self._tree.send(RetainedWanted(self._waited_s > 0, self._node.prefix)):
             self._waited_s += 1
         if self._source and self._waited_s > STALLED_COPY_S:
             self.begin()
@@ -71,7 +74,7 @@ class RetainedCopier:
         tree = self._tree
         lacks = self._node.lacks_retained
         match message:
-            case RetainedWanted(of_all) if of_all or tree.is_near(origin):
+            case RetainedWanted(of_all) if (of_all or tree.is_near(origin)) and not self._node.prefix:
                 if not lacks or (of_all and self._retained.topics(ALL)):
                     tree.send(RetainedOffered(origin, is_whole=not lacks))
             case RetainedOffered(tree.identity, is_whole) if lacks and not self._is_source_whole:
@@ -90,10 +93,15 @@ class RetainedCopier:
                     self._node.lacks_retained = not self._is_source_whole
 
     def note(self, origin: str, message: NodeMessage) -> None:
-        """Remember an ancestor's request. Unlike `receive` this sends nothing, and so is repeated after a restart."""
-        is_above = self._tree.identity.startswith(f"{member_name(origin)}.")
-        if is_above and message == RetainedWanted(of_all=False):
-            self.owe_ancestors()
+        """Remember a request that gets no offer. Unlike `receive` this sends nothing, so a restart repeats it."""
+        if not isinstance(message, RetainedWanted):
+            return
+        prefix = self._node.prefix
+        if not message.of_all:
+            if self._tree.identity.startswith(f"{member_name(origin)}."):
+                self.owe_ancestors()
+        elif prefix and (prefix.startswith(message.prefix) or message.prefix.startswith(prefix)):
+            self._unsent[origin] = deque(self._retained.topics(ALL))
 
     def _send_copies(self) -> None:
         while self._unsent and self._tree.has_room(ALL):

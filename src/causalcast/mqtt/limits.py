@@ -10,6 +10,8 @@ CONNECT_BYTES: Final = 72 * 1024
 """The largest CONNECT packet, which comes before the client has shown a password. A will of 64 KiB fits."""
 TOPIC_BYTES: Final = 1_024
 """The longest topic, filter or client id."""
+PREFIX_BYTES: Final = 256
+"""The longest prefix of a node. In the tree, a topic is longer by its prefix."""
 FILTER_LEVELS: Final = 32
 """The most levels in a filter."""
 
@@ -65,6 +67,9 @@ READ_AHEAD_BYTES: Final = 16 * 1024
 """A connection that waits for the node goes on reading up to so many bytes, and so notices if its client has left."""
 
 SAVE_BYTES: Final = 8 * 2**20
-"""The state is saved once a second, and earlier after so many bytes of messages."""
+"""The state is saved after so many bytes of messages, even if no save is due yet."""
+SAVE_TICKS: Final = 60
+"""The state is saved each second while persistent sessions change, and otherwise once in so many seconds. A save costs
+several pages in two files, and the journal has the messages anyway."""
 UNSAVED_BYTES: Final = 32 * 2**20
 """With so many bytes of messages since the last save, no more are accepted from clients or from the tree."""

@@ -7,17 +7,29 @@ other programs may share the tree, and a later release may add kinds.
 from __future__ import annotations
 
 import time
-from typing import Annotated, Final, Protocol, TypeAlias
+from typing import TYPE_CHECKING, Annotated, Final, Protocol, TypeAlias
 
 import msgspec
 
 from causalcast.mqtt.limits import MESSAGE_OVERHEAD
+
+if TYPE_CHECKING:
+    from collections.abc import Collection
 
 ALL: Final = ""
 UP: Final = "@.."
 HERE: Final = "@."
 REACHES: Final = (ALL, UP, HERE)
 """The tree's topics for all nodes, for a node and its ancestors, and for one node. The widest comes first."""
+
+
+class ClockStamp(msgspec.Struct, array_like=True, frozen=True, gc=False):
+    """A moment by the two clocks of one node."""
+
+    run: int
+    """Differs between the starts of that node. Only within one run can its monotonic times be compared."""
+    monotonic_s: float
+    time_of_day: float
 
 
 class MqttPublication(msgspec.Struct, array_like=True, omit_defaults=True, gc=False, tag="mqtt"):
@@ -41,6 +53,13 @@ class MqttPublication(msgspec.Struct, array_like=True, omit_defaults=True, gc=Fa
     """For a birth message, which a client retains on the topic of its own will: the node of that client."""
     user: str | None = None
     """The user of `client`. Up to 0.6.0 it was not recorded, and a client id had only one session."""
+    stamp: ClockStamp | None = None
+    """When it was published, if it is fleeting, leaves its node and is no will. Up to 0.7.0 there were no stamps."""
+
+    @property
+    def is_fleeting(self) -> bool:
+        """Whether it is neither acknowledged nor retained."""
+        return not (self.qos or self.version)
 
     @property
     def has_expired(self) -> bool:
@@ -58,6 +77,8 @@ class RetainedWanted(msgspec.Struct, array_like=True, tag="mqtt wanted"):
 
     of_all: bool
     """Whether every node is to answer. Otherwise only the near ones do."""
+    prefix: bytes = b""
+    """The origin's prefix. It has no use for other topics."""
 
 
 class RetainedOffered(msgspec.Struct, array_like=True, tag="mqtt offered"):
@@ -88,8 +109,29 @@ class SaveMark(msgspec.Struct, array_like=True, tag="mqtt saved"):
     saves: int
 
 
+class ClockQuestion(msgspec.Struct, array_like=True, tag="mqtt time?"):
+    """The origin asks some nodes for their time."""
+
+    nodes: list[str]
+    asked: ClockStamp
+
+
+class ClockAnswer(msgspec.Struct, array_like=True, tag="mqtt time"):
+    """The origin's time for some askers."""
+
+    readings: dict[str, tuple[ClockStamp, ClockStamp]]
+    """By asker, the stamp of its question, and the origin's when that arrived."""
+
+
 NodeMessage: TypeAlias = (
-    MqttPublication | RetainedWanted | RetainedOffered | RetainedOrdered | RetainedCopied | SaveMark
+    MqttPublication
+    | RetainedWanted
+    | RetainedOffered
+    | RetainedOrdered
+    | RetainedCopied
+    | SaveMark
+    | ClockQuestion
+    | ClockAnswer
 )
 
 encode: Final = msgspec.msgpack.Encoder().encode
@@ -123,6 +165,9 @@ class TreeAccess(Protocol):
 
     def send(self, message: NodeMessage, reach: str = ALL) -> bool:
         """Broadcast `message`, even without room. Returns false, and does nothing, if it cannot be written down."""
+
+    def send_to(self, message: NodeMessage, nodes: Collection[str]) -> bool:
+        """Do what `send` does, with the shortest reach that has these nodes."""
 
     def report(self, kind: str, text: str, client: str = "") -> None:
         """Count an incident of this kind, and log it. Those that name one `client` are logged less often."""

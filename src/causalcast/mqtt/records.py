@@ -26,6 +26,8 @@ class SavedNode(msgspec.Struct):
     window: int = WINDOW
     links: list[str] = []
     """The nodes that have a topic for the state of their link."""
+    prefix: bytes = b""
+    """The node's prefix. The broadcasts since the last save are repeated with it, whatever the settings say."""
 
 
 class SavedSession(msgspec.Struct, array_like=True):

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from causalcast.mqtt.filters import TopicIndex
 from causalcast.mqtt.limits import DELETIONS
-from causalcast.mqtt.messages import MqttPublication
+from causalcast.mqtt.messages import HERE, MqttPublication
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -115,6 +115,11 @@ class RetainedMessages:
             oldest = next(iter(self._deleted))
             del self._deleted[oldest], self._by_topic[oldest]
             self._changed[oldest] = None
+
+    def confine(self) -> None:
+        """Make all values and deletions local, so that no copy has them. Their order stays. This takes O(topics)."""
+        for each in [*self._by_topic.values()]:
+            self.put(replace(each, reach=HERE))
 
     def expire(self) -> None:
         """Delete the values whose time is up, in O(topics)."""

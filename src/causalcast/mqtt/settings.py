@@ -1,4 +1,4 @@
-"""The settings of a broker are what its operator chooses: listeners, the reach of topics, and three limits."""
+"""The settings of a broker are what its operator chooses: listeners, the reach and prefix of topics, and limits."""
 
 from __future__ import annotations
 
@@ -38,3 +38,7 @@ class MqttSettings(NamedTuple):
     packet_bytes: int = PACKET_BYTES
     window: int = WINDOW
     retained_bytes: int = RETAINED_BYTES
+    max_age_s: float | None = None
+    """A fleeting message that took longer from another node is dropped."""
+    prefix: bytes = b""
+    """It is added to the topics that leave the node. Only topics with it come in, and they lose it."""

@@ -117,9 +117,9 @@ _NODE: Final = Form(
         "Disk": "--journal --durability --pin-address",
         "As a replica of the data types": "--replica --hold --followers --load --export",
         "As an MQTT broker": (
-            "--mqtt --mqtt-local --mqtt-up --mqtt-all --mqtt-password-file --mqtt-acl-file --mqtt-allow-anonymous "
-            "--client-tls-certificate --client-tls-key --client-tls-authority --mqtt-packet-bytes --mqtt-window "
-            "--mqtt-retained-bytes"
+            "--mqtt --mqtt-local --mqtt-up --mqtt-all --mqtt-prefix --mqtt-qos0-max-age --mqtt-password-file "
+            "--mqtt-acl-file --mqtt-allow-anonymous --client-tls-certificate --client-tls-key --client-tls-authority "
+            "--mqtt-packet-bytes --mqtt-window --mqtt-retained-bytes"
         ),
         "Security": "--secret-file --tls-certificate --tls-key --tls-authority",
         "Settings and monitoring": "--config --control --metrics --health --log-level --trace --link-trace",

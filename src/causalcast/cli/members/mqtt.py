@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Final, get_args
 from causalcast.cli.common.errors import CommandError
 from causalcast.extras import require
 from causalcast.mqtt.filters import FILTER_RULE, is_filter
+from causalcast.mqtt.limits import PREFIX_BYTES
 from causalcast.mqtt.messages import ALL, HERE, UP
 from causalcast.mqtt.settings import LoginMethod, MqttPort
 from causalcast.runtime.transport.address import Address
@@ -78,6 +79,15 @@ def _is_loopback(host: str) -> bool:
         return ipaddress.ip_address(host).is_loopback
     except ValueError:
         return host == "localhost"
+
+
+def parse_prefix(text: str) -> bytes:
+    """Return the prefix of `--mqtt-prefix`, which may be empty. Raises `CommandError`."""
+    is_topic = text.isprintable() and "+" not in text and "#" not in text and len(text.encode()) <= PREFIX_BYTES
+    if text and not (is_topic and text.endswith("/")):
+        advice = f"write a topic of at most {PREFIX_BYTES} bytes that ends with / and has no + or #, such as oslo/"
+        raise CommandError(f"--mqtt-prefix: {text!r} is invalid: {advice}", 2)
+    return text.encode()
 
 
 def parse_reaches(

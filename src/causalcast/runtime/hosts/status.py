@@ -104,7 +104,7 @@ class Status(msgspec.Struct, frozen=True):
     certificate_due: str = ""
     """A warning while a certificate has less than 14 days and less than a fifth of its life left. Otherwise empty."""
     lockout: str = ""
-    """Why the member's MQTT broker lets no client log in, which makes it not ready. Otherwise empty."""
+    """Why the member's MQTT broker refuses all logins at a listener, which makes it not ready. Otherwise empty."""
 
     def keys(self) -> tuple[str, ...]:
         """Return the names of the fields. So `dict(status)` is plain data for JSON, and FastAPI can return a status."""
