@@ -87,7 +87,7 @@ def test_every_command_line_in_the_pages_has_only_options_that_exist() -> None:
     for path in PAGES:
         text = path.read_text(encoding="utf-8").replace("\\\n", "")
         for name, rest in re.findall(r"(?m)(?:^ +|\$ |`|^(?=.* --))causalcast ((?:lab )?[a-z][a-z-]*)([^`|\n]*)", text):
-            assert set(re.findall(r"--[a-z-]+", rest)) - {"--help"} <= options[name], (path.name, name, rest)
+            assert set(re.findall(r"--[a-z][a-z0-9-]*", rest)) - {"--help"} <= options[name], (path.name, name, rest)
 
 
 def test_stacks_take_a_line_each_and_a_name_gives_the_rest() -> None:
