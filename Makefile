@@ -41,9 +41,10 @@ conformance: $(VENV)/.has-dev $(VENV)/.has-clients $(VENV)/.has-redis build/node
 	$(BIN)/python -m conformance.queues_on_bad_links
 
 SECONDS := 600
-simulate: $(VENV)/.has-dev $(VENV)/.has-redis compile ## The five systems, and then whole sites, on fresh seeds under faults, on all cores, for SECONDS=600 in all
+simulate: $(VENV)/.has-dev $(VENV)/.has-redis compile ## The five systems, buses on them, and then whole sites, on fresh seeds under faults, on all cores, for SECONDS=600 in all
 	@$(BIN)/python -m chaos.groups --seconds $$(( ($(SECONDS) + 1) / 2 )); failed=$$?; \
-		$(BIN)/python -m chaos.sites --seconds $$(( ($(SECONDS) + 1) / 2 )) && exit $$failed
+		$(BIN)/python -m chaos.buses --seconds $$(( ($(SECONDS) + 9) / 10 )) || failed=1; \
+		$(BIN)/python -m chaos.sites --seconds $$(( (2 * $(SECONDS) + 4) / 5 )) && exit $$failed
 
 fleets: $(VENV)/.has-dev ## A fleet's ordinary days on the five systems, with 24 members; SIZE=large has 100 to 500
 	@$(BIN)/python -m chaos.fleets $(if $(SIZE),--size $(SIZE))
@@ -121,7 +122,7 @@ compile: $(VENV)/.has-tools ## Compile the store's core, if there is a C compile
 OLDEST_TESTS := tests/audit/engine/test_engines.py::test_a_violation_is_shown_with_status_1_and_a_report \
 	tests/audit/mapping/test_shapes.py::test_a_dataframe_is_mapped_in_the_order_of_its_rows \
 	tests/audit/queues/test_database.py tests/trace/test_files.py tests/cli/test_commands.py tests/audit/mapping/test_blocks.py tests/audit/mapping/test_patterns.py \
-	tests/mqtt/test_websocket.py tests/audit/reading/test_writers.py::test_libraries tests/audit/reading/test_writers.py::test_columns_of_parquets_type_json \
+	tests/web tests/mqtt/test_websocket.py tests/audit/reading/test_writers.py::test_libraries tests/audit/reading/test_writers.py::test_columns_of_parquets_type_json \
 	tests/cli/members/test_status.py::test_prometheus_gets_counters_tables_and_links \
 	tests/audit/queues/test_rules.py::test_a_consumer_alone_is_judged_by_its_offsets tests/audit/broadcasts/test_verdicts.py tests/lab/verdicts/test_compare.py
 test-oldest: $(VENV)/.has-dev $(VENV)/.has-java $(VENV)/.has-oldest ## A quick part of the tests on the oldest libraries that pyproject.toml allows

@@ -27,6 +27,7 @@ nav:
       - Choosing: start/choosing.md
   - The five systems:
       - Overview: systems/works.md
+      - The bus: systems/bus.md
       - TCB: systems/tcb.md
       - PC-broadcast and CPTCast: systems/overlays.md
       - VCube-PS: systems/vcube-ps.md

@@ -2,14 +2,13 @@
 
 The first example::
 
-    async with causalcast.open("paris", listen="0.0.0.0:7400", peers={"london": "london:7400"}) as group:
-        sent = await group.broadcast(b"hello")
-        async for event in group:
-            match event:
-                case causalcast.Delivered(message):
-                    print(message.payload, message.tag.concurrent_with(sent))
-                case causalcast.Stable(tag):
-                    print(tag, "is behind everyone")
+    async with causalcast.Bus("paris", listen="0.0.0.0:7400", peers={"london": "london:7400"}) as bus:
+        async with bus.subscribe("news") as messages:
+            await bus.publish("news", b"hello")
+            async for message in messages:
+                print(message.topic, message.payload)
+
+`causalcast.open` gives the member beneath a bus, with tags, journals and replicated state.
 """
 
 from importlib import import_module
@@ -58,6 +57,8 @@ from causalcast.version import __version__
 if TYPE_CHECKING:
     from causalcast import datatypes as datatypes
     from causalcast.runtime import (
+        Bus,
+        BusStatus,
         Durability,
         Group,
         InvalidAddressError,
@@ -68,10 +69,14 @@ if TYPE_CHECKING:
         PeerStatus,
         State,
         Status,
+        Subscription,
+        SyncBus,
         SyncGroup,
+        SyncSubscription,
         Tls,
         TlsError,
         Topic,
+        WorkerBus,
         member_name,
         open,
     )
@@ -91,6 +96,8 @@ else:
 
 __all__ = [
     "ApplyError",
+    "Bus",
+    "BusStatus",
     "CallError",
     "CausalcastError",
     "Delivered",
@@ -128,8 +135,11 @@ __all__ = [
     "StateTransferError",
     "Status",
     "Subscribed",
+    "Subscription",
     "SubscriptionTimeoutError",
+    "SyncBus",
     "SyncGroup",
+    "SyncSubscription",
     "Tag",
     "Tls",
     "TlsError",
@@ -140,6 +150,7 @@ __all__ = [
     "UnsupportedByStackError",
     "VersionVector",
     "Voided",
+    "WorkerBus",
     "__version__",
     "member_name",
     "open",

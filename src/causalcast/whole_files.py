@@ -15,7 +15,7 @@ import time
 from typing import TYPE_CHECKING, BinaryIO, Final
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
+    from collections.abc import Callable, Iterable, Iterator
     from pathlib import Path
 
 PRIVATE: Final = 0o600
@@ -104,3 +104,13 @@ def _remove_abandoned_drafts(path: Path) -> None:
             draft = path.with_name(name)
             if draft.stat().st_mtime < time.time() - ABANDONED_S:
                 draft.unlink()
+
+
+def write_lines(path: Path, lines: Iterable[bytes]) -> None:
+    """Put a file with these lines in the place of `path`, and on the disk."""
+    if path.exists() and not path.is_file():  # such as a pipe, which must not be replaced
+        with path.open("wb") as file:
+            file.writelines(line + b"\n" for line in lines)
+        return
+    with replacing(path.resolve()) as file:
+        file.writelines(line + b"\n" for line in lines)

@@ -13,6 +13,7 @@ from causalcast.protocols import STACKS
 
 BELOW = {
     "": "audit datatypes model protocols simulation testing trace lab.export runtime.metrics trace.importers",
+    "web.": "channels socketio",
     "model.": "errors properties",
     "protocols.": "dissemination membership ordering port",
     "simulation.": "check explorer schedule shrink",

@@ -300,3 +300,14 @@ def pubsub_topics(group):
 
 PREPARE_LEAVE = "causalcast.Group._prepare_leave"
 """The wait, before a leave begins, until some member would hear of it."""
+
+
+def group_of(bus):
+    """The present member of a bus."""
+    return bus._group
+
+
+async def crash_bus(bus, network):
+    """End a bus in a cluster without a word to the others."""
+    network.disconnect(bus._group._running.mesh)
+    await bus.close(0)

@@ -53,6 +53,12 @@ HEADINGS = {
     "joining_s": "Joining (s)",
     "contact_pause_ms": "Pause at the contact (ms)",
     "other_pause_ms": "Pause at the other member (ms)",
+    # The bus
+    "times_a_group": "Times a `Group`",
+    "us_a_subscription": "CPU for one of 10,000 (µs)",
+    "times_a_thousand": "10,000 cost so many times 1,000",
+    "us_a_group_send": "CPU for a `group_send` (µs)",
+    "times_channels_redis": "Times channels_redis with Redis",
     # MQTT
     "broker_us": "Broker's CPU for a delivery (µs)",
     "broker_over_mosquitto": "Times Mosquitto",

@@ -22,10 +22,10 @@ from causalcast.datatypes.hosting.host import GroupHost
 from causalcast.datatypes.hosting.machines import Quorum, machine_of, machines_of
 from causalcast.datatypes.hosting.termination import entering
 from causalcast.datatypes.recovery.export import ExportLoad, exported
-from causalcast.datatypes.recovery.files import write_lines
 from causalcast.datatypes.replica_base import NotEntered, ReplicaBase
 from causalcast.model import CausalcastError, NotAMemberError
 from causalcast.runtime import member_name
+from causalcast.whole_files import write_lines
 
 if TYPE_CHECKING:
     import os

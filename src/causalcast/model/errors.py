@@ -108,15 +108,15 @@ class SubscriptionTimeoutError(CausalcastError, TimeoutError):
 
 
 class GapError(CausalcastError):
-    """The iteration of a topic has come to messages that this member will never get. Iterate again to go on."""
+    """An iteration of topics has come to messages that it will never get. Iterate again to go on."""
 
-    def __init__(self, gaps: tuple[Gap, ...]) -> None:
+    def __init__(self, gaps: tuple[Gap, ...], reason: str = "") -> None:
         count = sum(gap.last - gap.first + 1 for gap in gaps)
-        super().__init__(
-            f"{count:,} messages of the topic {gaps[0].topic!r} were not kept for this member; "
-            "catch GapError, and iterate the topic again for the messages that follow"
-        )
+        self.reason = reason or f"{count:,} messages of the topic {gaps[0].topic!r} were not kept for this member"
+        """Why the messages are missing."""
+        super().__init__(f"{self.reason}; catch GapError, and iterate the topic again for the messages that follow")
         self.gaps = gaps
+        """The missing messages, as far as they are known. On a bus there may be more, also if this is empty."""
 
 
 class LastHolderError(CausalcastError, RuntimeError):

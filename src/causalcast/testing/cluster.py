@@ -19,6 +19,8 @@ from causalcast import datatypes, protocols, runtime
 from causalcast.datatypes import Follower, Replica, SyncReplica, Worker
 from causalcast.datatypes.core.options import check_seconds
 from causalcast.model import GroupClosedError, NoRoomError, NotAMemberError
+from causalcast.protocols.registry import means_the_system_tcb
+from causalcast.runtime import Bus
 from causalcast.runtime.hosts.dynamic.host import DynamicHost
 from causalcast.testing.bottleneck import BUFFER_BYTES, Bottleneck
 from causalcast.testing.disk import Disk
@@ -52,19 +54,20 @@ _OWN_OPTIONS: Final = "--listen", "--advertise", "--port", "--bind", "--journal"
 
 @dataclass
 class _Member:
-    opener: Callable[..., Replica | Group]
+    opener: Callable[..., Replica | Group | Bus]
     options: dict[str, Any]
     host: str
     has_journal: bool
     kills: int = 0
     """How often the member was killed. Each time its journal gets a new folder."""
-    current: Replica | Group | None = None
+    current: Replica | Group | Bus | None = None
 
     @property
     def is_fixed(self) -> bool:
         """Whether the member's stack has fixed members."""
         stack = self.options.get("stack")
-        return stack is not None and not protocols.stack(stack).dynamic
+        is_fixed = stack is not None and not protocols.stack(stack).dynamic
+        return is_fixed and not (means_the_system_tcb(stack) and self.opener is _open_bus)
 
     @property
     def is_contact(self) -> bool:
@@ -81,7 +84,7 @@ class _Member:
     @property
     def group(self) -> Group | None:
         """The member beneath, while it is one."""
-        group = self.current.group if isinstance(self.current, Replica) else self.current
+        group = None if self.current is None else _group_of(self.current)
         return group if group is not None and group.status().phase == "member" else None
 
 
@@ -211,6 +214,11 @@ class Cluster:
         """
         group: Group = self._add(name, runtime.open, journal, options)
         return group
+
+    def bus(self, name: str, **options: Any) -> Bus:
+        """Start a `causalcast.Bus` as `group` starts a member. Subscribe and publish inside `run`."""
+        bus: Bus = self._add(name, _open_bus, False, options)
+        return bus
 
     def site(self, name: str, *options: str, journal: bool = True, start: bool = True) -> Site:
         """Start a site of the store, which founds the store or joins it; time passes until the site is ready.
@@ -387,7 +395,7 @@ class Cluster:
         member = self._member(name)
         current = self[name]
         self._record(f"kill {name}")
-        group = current.group if isinstance(current, Replica) else current
+        group = _group_of(current)
         if group.status().phase != "closed":
             self._loop.network.disconnect(cast("Endpoint[Any]", group._running.mesh))
         if isinstance(current, Worker):
@@ -594,7 +602,7 @@ class Cluster:
             del self._members[name]
             raise
 
-    def _open(self, name: str, member: _Member) -> Replica | Group:
+    def _open(self, name: str, member: _Member) -> Replica | Group | Bus:
         """Make the member's next replica or group, without entering it."""
         others = {peer: each for peer, each in self._members.items() if each is not member}
         way: dict[str, Any]
@@ -613,8 +621,12 @@ class Cluster:
         for name in self._unstarted:
             member = self._members[name]
             # The test holds the group since it was named, so the same object gets the complete settings.
-            group = cast("Group", member.current)
-            runtime.Group.__init__(group, cast("Group", self._open(name, member))._launch.settings)
+            group = cast("Group | Bus", member.current)
+            complete = self._open(name, member)
+            if isinstance(group, Bus):
+                vars(group).update(vars(complete))
+            else:
+                runtime.Group.__init__(group, cast("Group", complete)._launch.settings)
             groups.append(group)
         self._unstarted = []
 
@@ -726,6 +738,16 @@ class Cluster:
                 await asyncio.wait(tasks)
 
         self._run(close_all(), PATIENCE_S, with_last_turn=True)
+
+
+def _open_bus(name: str, *, journal: None, **options: Any) -> Bus:
+    return Bus(name, **options)
+
+
+def _group_of(member: Replica | Group | Bus) -> Group:
+    if isinstance(member, Bus):
+        return member._group
+    return member.group if isinstance(member, Replica) else member
 
 
 def _unrest_in_mesh(member: _Member, host: DynamicHost, near: dict[str, _Member], dial_only: set[str]) -> str:

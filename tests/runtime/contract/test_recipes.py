@@ -24,7 +24,7 @@ from tests.runtime.contract.scene import SYSTEMS, promise, systems_with, until, 
 
 RECIPES = re.findall(r"(?s)```python\n(.*?)```", (ROOT / "docs/systems/groups.md").read_text(encoding="utf-8"))
 # A new block on the page fails here, until it has a name and a test.
-HELLO, ROOM, CACHE, CONSUMER, THREADS, PUBLISHER, TOPIC_READER = RECIPES
+HELLO, CACHE, CONSUMER, THREADS, PUBLISHER, TOPIC_READER = RECIPES
 
 
 def topics_of(stack):
@@ -120,45 +120,6 @@ async def test_the_consumer_stores_each_message_once_over_crashes_and_a_replaced
         sender = await start(scene, "r.a", send_only=True)
         sent += await publish(scene, sender.broadcast, "replaced")
         assert sorted(payload for (payload,) in db.execute("select payload from log")) == sorted(sent)
-
-
-@promise()
-async def test_every_visitor_of_a_room_gets_every_message_under_an_id_of_its_own(scene):
-    async def open_room(name):
-        room = (await run(ROOM))["Room"](await start(scene, name, journal=True))
-        scene.spawn(room.run())
-        for visitor in visitors[name]:
-            scene.spawn(room.visit(visitor.put))
-        await asyncio.sleep(3)
-        return room
-
-    visitors = {name: [asyncio.Queue(), asyncio.Queue()] for name in ("r", "r.b")}
-    here = await open_room("r")
-    sent = []
-    for word in ("before", "after"):
-        there = await open_room("r.b")
-        sent += await publish(scene, here.say, f"here {word}")
-        sent += await publish(scene, there.say, f"there {word}")
-        await scene.kill("r.b")
-    seen = [[each.get_nowait() for _ in range(each.qsize())] for each in itertools.chain(*visitors.values())]
-    first, *others = (sorted((message.id, message.payload) for message in each) for each in seen)
-    assert others == [first] * 3
-    assert len(first) == len(sent)
-    assert sorted(dict(first).values()) == sorted(sent)
-    assert "several readers" not in scene.log.text
-
-
-def test_a_visitor_that_falls_behind_is_told():
-    async def main():
-        room = (await run(ROOM))["Room"](None)
-        visit = asyncio.create_task(room.visit(asyncio.Queue().put))
-        await asyncio.sleep(0)
-        for number in range(10_001):
-            room.show(number)
-        await visit
-
-    with pytest.raises(ConnectionError, match="behind"):
-        asyncio.run(main())
 
 
 @promise("state")

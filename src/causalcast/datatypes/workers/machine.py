@@ -20,7 +20,6 @@ machines answer and no slot has data, and slot 0 of the first machine by name fo
 from __future__ import annotations
 
 import asyncio
-import socket
 import time
 from contextlib import suppress
 from functools import partial
@@ -28,13 +27,12 @@ from typing import TYPE_CHECKING, Any, Final
 
 from causalcast.datatypes.hosting.host import GroupHost
 from causalcast.datatypes.workers.reporter import Reporter
-from causalcast.datatypes.workers.slots import Slots
 from causalcast.model import CausalcastError, LastHolderError
 from causalcast.printable import logger_named
-from causalcast.runtime import InvalidAddressError, JoinError, JournalError, member_name
+from causalcast.runtime import JoinError, JournalError, member_name
 from causalcast.runtime.links.rpc import ContactCheck
+from causalcast.runtime.slots import ATTEMPT_PAUSE_S, ATTEMPTS, LOOK_S, VACANT_S, SlotAddresses, Slots
 from causalcast.runtime.transport.address import Address
-from causalcast.runtime.transport.address_book import EVERYWHERE
 from causalcast.runtime.transport.frames import LinkError
 from causalcast.waiting import SLOW_POLL_S, poll_until
 
@@ -42,24 +40,14 @@ if TYPE_CHECKING:
     import os
     from collections.abc import Callable, Sequence
 
-    from causalcast.datatypes.workers.slots import Slot
     from causalcast.model import Event
     from causalcast.runtime.links.rpc import PeerAnswer
+    from causalcast.runtime.slots import Slot
 
-LOOK_S: Final = 1.0
-"""How often a worker looks for vacant slots. It opens at most one each time."""
-VACANT_S: Final = 5.0
-"""How long a slot is left for the worker that replaces its last one."""
 TRY_AGAIN_S: Final = 60.0
 """The pause after a vacant slot could not be opened."""
 FINISH_S: Final = 2.0
 """How long a worker that closes waits for a take-over."""
-ATTEMPTS: Final = 4
-"""How often a slot's member tries to enter its group.
-
-A killed process may let go of its slot before its port and journal, and a contact may end during a join.
-"""
-ATTEMPT_PAUSE_S: Final = 0.5
 
 _log = logger_named("causalcast.datatypes")
 
@@ -76,18 +64,12 @@ class Machine:
         join: Sequence[str],
         options: dict[str, Any],
     ) -> None:
-        self.slots = Slots(folder, lambda number: _shifted(self._reached, number))
+        self._addresses = SlotAddresses(listen, advertise)
+        self.slots = Slots(folder, self._addresses.reached)
         self.reporter = Reporter()
         self._name = name
         self._options = options
-        self._listen = Address.parse(listen)
-        self._reached = self._listen if advertise is None else Address.parse(advertise)
-        if self._reached.host in EVERYWHERE:
-            self._reached = self._reached._replace(host=socket.gethostname())
         self._others = [str(Address.parse(each)) for each in join]
-        for address in (self._listen, self._reached):
-            if not address.port:
-                raise InvalidAddressError(f"the workers take the ports from {address} upward; give a fixed port")
 
     async def open(
         self,
@@ -103,12 +85,12 @@ class Machine:
             )
         attempts = 1
         while True:
-            machine = self.slots.machine(self._name, f"{socket.gethostname()[:64]}-{self._listen.port}")
+            machine = self.slots.machine(self._name, self._addresses.default_machine)
             host = GroupHost(
                 f"{machine}-{slot.number}",
                 observe=observe,
-                listen=_shifted(self._listen, slot.number),
-                advertise=_shifted(self._reached, slot.number),
+                listen=self._addresses.listen(slot.number),
+                advertise=self._addresses.reached(slot.number),
                 join=self._contacts(slot),
                 journal=slot.journal,
                 **self._options,
@@ -147,7 +129,7 @@ class Machine:
         """
         if answer.label == folder_id:
             return
-        is_on_this_host = str(address) in (_shifted(self._reached, number) for number in self.slots.used())
+        is_on_this_host = str(address) in (self._addresses.reached(number) for number in self.slots.used())
         if not is_on_this_host and (str(address) in self._others or str(address) not in self.slots.addresses()):
             return
         if not answer.label and self.slots.runs_without_id(str(address), answer.identity):
@@ -162,7 +144,7 @@ class Machine:
         """Return the addresses at which the member of a slot looks for its group."""
         # A slot that is vacant now may soon run again, so the other slots list it. Slot 0 does not: it may have to
         # found the group, which it does only once every address on its list has answered.
-        here = [_shifted(self._reached, number) for number in self.slots.used()] if slot.number else []
+        here = [self._addresses.reached(number) for number in self.slots.used()] if slot.number else []
         return list(dict.fromkeys((*self.slots.addresses(), *here, *self._others)))
 
 
@@ -285,8 +267,3 @@ class Caretaker:
         slot.remove()
         _log.info("%s has taken over from %s, which has left", heir.group.name, host.group.name)
         return True
-
-
-def _shifted(address: Address, number: int) -> str:
-    """Return the address of slot `number`, given that of slot 0."""
-    return str(address._replace(port=address.port + number))

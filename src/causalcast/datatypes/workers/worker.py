@@ -13,10 +13,11 @@ from causalcast.datatypes.hosting.holder import names_to_hold
 from causalcast.datatypes.hosting.termination import GRACE_S, entering
 from causalcast.datatypes.replica import Replica
 from causalcast.datatypes.replica_base import CurrentDocument, NotEntered
-from causalcast.datatypes.workers.machine import ATTEMPT_PAUSE_S, Caretaker, Machine
+from causalcast.datatypes.workers.machine import Caretaker, Machine
 from causalcast.model import CausalcastError, EvictedError, GroupClosedError, NoRoomError, Roster
 from causalcast.printable import logger_named
 from causalcast.runtime import JoinError, JournalError
+from causalcast.runtime.slots import ATTEMPT_PAUSE_S
 from causalcast.waiting import SLOW_POLL_S, poll_until
 
 if TYPE_CHECKING:
@@ -27,9 +28,9 @@ if TYPE_CHECKING:
     from causalcast.datatypes.documents.document import Document
     from causalcast.datatypes.hosting.host import GroupHost
     from causalcast.datatypes.hosting.machines import Quorum
-    from causalcast.datatypes.workers.slots import Slot
     from causalcast.model import Event
     from causalcast.runtime import Group
+    from causalcast.runtime.slots import Slot
 
 _T = TypeVar("_T")
 

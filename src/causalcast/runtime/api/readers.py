@@ -38,7 +38,7 @@ class Readers:
         other = self._waiting.get(arrived)
         if other is not None and not other.cancelling():
             what = "its events" if topic is None else f"the topic {topic!r}"
-            advice = "iterate in one task, and pass the messages on from there"
+            advice = "iterate in one task and pass the messages on, or use causalcast.Bus"
             self._warn(host, f"has several readers of {what}, and each message goes to only one of them: {advice}")
         task = asyncio.current_task()
         self._waiting[arrived] = task

@@ -12,6 +12,8 @@
 | `N/identities` | those whose lost writes this slot applies again: its own, and those of slots that it took over |
 | `N/leaving` | marks a slot whose data another slot has, and whose member is to leave |
 
+The workers of a bus have no journal, and so use only the locks, `machine` and the addresses.
+
 A folder has at most 256 slots. Containers on one host may share a folder if they can reach each other.
 """
 
@@ -21,15 +23,18 @@ import fcntl
 import os
 import secrets
 import shutil
+import socket
 import struct
 from contextlib import contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from causalcast.datatypes.recovery.files import write_lines
-from causalcast.runtime import JournalError, member_name
 from causalcast.runtime.descriptors import close_lock, open_lock, try_lock
-from causalcast.whole_files import rename, sync_folder
+from causalcast.runtime.journal.journal import JournalError
+from causalcast.runtime.transport.address import Address, InvalidAddressError
+from causalcast.runtime.transport.address_book import EVERYWHERE
+from causalcast.runtime.transport.identity import member_name
+from causalcast.whole_files import rename, sync_folder, write_lines
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
@@ -39,7 +44,45 @@ MAX_SLOTS: Final = 256
 MAX_IDENTITIES: Final = 4096
 """The most identities whose lost writes a slot applies again. The latest are kept."""
 
+LOOK_S: Final = 1.0
+"""How often a worker looks for vacant slots. It opens at most one each time."""
+VACANT_S: Final = 5.0
+"""How long a slot is left for the worker that replaces its last one."""
+ATTEMPTS: Final = 4
+"""How often a slot's member tries to enter its group.
+
+A killed process may let go of its slot before its port and journal, and a contact may end during a join.
+"""
+ATTEMPT_PAUSE_S: Final = 0.5
+
 _TIME: Final = struct.Struct(">d")
+
+
+class SlotAddresses:
+    """Where the members of a machine's slots are: slot N has the port of slot 0 plus N."""
+
+    def __init__(self, listen: str, advertise: str | None) -> None:
+        """Both addresses are those of slot 0. Raises `InvalidAddressError`."""
+        self._listen = Address.parse(listen)
+        self._reached = self._listen if advertise is None else Address.parse(advertise)
+        if self._reached.host in EVERYWHERE:
+            self._reached = self._reached._replace(host=socket.gethostname())
+        for address in (self._listen, self._reached):
+            if not address.port:
+                raise InvalidAddressError(f"the workers take the ports from {address} upward; give a fixed port")
+
+    @property
+    def default_machine(self) -> str:
+        """The first part of the members' names, unless the program gives one."""
+        return f"{socket.gethostname()[:64]}-{self._listen.port}"
+
+    def listen(self, number: int) -> str:
+        """Return the address on which slot `number` listens."""
+        return str(self._listen._replace(port=self._listen.port + number))
+
+    def reached(self, number: int) -> str:
+        """Return the address at which other members reach slot `number`."""
+        return str(self._reached._replace(port=self._reached.port + number))
 
 
 class Slot:
@@ -148,6 +191,12 @@ class Slots:
         """Return where the used slots were last reached."""
         with self._alone():
             return [address for number in self.used() for address in _lines(self.folder / str(number) / "address")]
+
+    def held(self) -> dict[int, str]:
+        """Return the slots that a process holds now, this one included, each with its address."""
+        with self._alone():
+            numbers = [number for number in self.used() if self._is_locked(f"{number}.lock")]
+            return {number: "".join(_lines(self.folder / str(number) / "address")) for number in numbers}
 
     def claim(self, preferred: int | None = None) -> Slot:
         """Take a free slot, one with files if possible. Raises `JournalError` if there is none."""

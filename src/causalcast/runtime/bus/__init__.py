@@ -1,0 +1,10 @@
+"""The bus: publish and subscribe that is the same on all five systems, as a layer above `Group`.
+
+| Module | Its job |
+|---|---|
+| `bus` | runs the member, publishes, and joins again after an eviction |
+| `topics` | knows which subscriptions read which topic, and hands the member's events to them |
+| `subscription` | is one reader's bounded queue |
+| `workers` | finds a name, a port and the other members for a worker of a web server |
+| `sync` | runs a bus in a thread, for programs without an event loop |
+"""

@@ -1,0 +1,141 @@
+"""`Subscription` is one reader of a bus: a bounded queue of messages, with a `GapError` wherever some are missing."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from typing import TYPE_CHECKING, Self
+
+from causalcast.model import GapError
+from causalcast.runtime.limits import SUBSCRIBE_S, SUBSCRIPTION_BYTES, SUBSCRIPTION_MESSAGES
+
+if TYPE_CHECKING:
+    from causalcast.model import Gap, Message
+    from causalcast.runtime.bus.topics import TopicTable
+
+
+class Subscription:
+    """One reader of some topics. `Bus.subscribe` makes it, `async with` begins and ends it, and `async for` reads it.
+
+    From entering on, it gets every publication of its topics, once and in causal order. In the place of messages that
+    it will never get, the iteration raises `GapError`, and can then go on. The iteration ends when the block is left,
+    or when the bus has closed and all is read.
+
+    A reader that is 16,384 messages or 64 MiB behind loses those messages, and gets a gap. It holds up nobody.
+    Entering raises `SubscriptionTimeoutError` after 30 s in which other members do not confirm the subscription.
+    """
+
+    __slots__ = ("_awaited", "_changed", "_error", "_has_ended", "_is_open", "_queue", "_size", "_table", "topics")
+
+    def __init__(self, table: TopicTable, topics: tuple[str, ...]) -> None:
+        self.topics = topics
+        """The names of the topics."""
+        self._table = table
+        self._queue: deque[Message | GapError] = deque()
+        self._size = 0
+        """The bytes of payload in `_queue`."""
+        self._awaited: set[str] = set()
+        """The topics that the member does not get yet. While there is one, no message enters the queue."""
+        self._is_open = False
+        self._has_ended = False
+        self._error: BaseException | None = None
+        """What the iteration raises at its end, if the bus has failed."""
+        self._changed = asyncio.Event()
+
+    async def __aenter__(self) -> Self:
+        if self._is_open or self._has_ended or self._awaited:
+            raise RuntimeError("a subscription can be entered once; call subscribe again")
+        try:
+            self._table.add(self)
+            if self._awaited:
+                await self._wait_until_complete()
+        except BaseException:
+            await self.__aexit__()
+            raise
+        self._is_open = True
+        return self
+
+    async def _wait_until_complete(self) -> None:
+        try:
+            async with asyncio.timeout(SUBSCRIBE_S):
+                await self._changed.wait()
+        except TimeoutError:
+            raise self._table.timeout_error(self._awaited) from None
+        if self._has_ended:
+            self._table.check_open()
+
+    async def __aexit__(self, *_: object) -> None:
+        # Nothing is awaited here, so a cancellation cannot leave the subscription behind.
+        self._table.remove(self)
+        self._discard()
+        self._end(None)
+
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __anext__(self) -> Message:
+        queue = self._queue
+        while not queue:
+            if self._has_ended:
+                raise self._error or StopAsyncIteration
+            if not self._is_open:
+                raise RuntimeError("enter the subscription first: async with bus.subscribe(...) as messages")
+            self._changed.clear()
+            await self._changed.wait()
+        item = queue.popleft()
+        if isinstance(item, GapError):
+            raise item
+        self._size -= len(item.payload)
+        return item
+
+    async def _next_batch(self, most: int) -> list[Message]:
+        """Wait for the next message, and return it with those that follow it at once. Raises as the iteration does."""
+        batch = [await anext(self)]
+        while self._queue and len(batch) < most and not isinstance(self._queue[0], GapError):
+            batch.append(await anext(self))
+        return batch
+
+    # ------------------------------------------------------------------ for the `TopicTable`
+
+    def _put(self, messages: list[Message], size: int) -> None:
+        """Queue `messages`, which have `size` bytes of payload. A queue that is at a bound is discarded first."""
+        if self._awaited:
+            return
+        if not self._queue:
+            self._changed.set()
+        elif len(self._queue) >= SUBSCRIPTION_MESSAGES or self._size >= SUBSCRIPTION_BYTES:
+            reason = (
+                f"this reader fell {len(self._queue):,} messages and {self._size:,} bytes behind, and has lost them"
+            )
+            self._discard()
+            self._put_gap((), reason)
+        self._queue.extend(messages)
+        self._size += size
+
+    def _put_gap(self, gaps: tuple[Gap, ...], reason: str) -> None:
+        """Queue a gap, unless one is the last item already: that announces this loss as well."""
+        if self._awaited or (self._queue and isinstance(self._queue[-1], GapError)):
+            return
+        self._queue.append(GapError(gaps, reason))
+        self._table.gaps += 1
+        self._changed.set()
+
+    def _topic_began(self, key: str) -> None:
+        """Note that the member gets the topic `key` from now on. An open subscription has been without it."""
+        self._awaited.discard(key)
+        if self._awaited:
+            return
+        if self._is_open:
+            self._put_gap((), "this member was evicted and has joined again, so it lacks the messages in between")
+        # The task that enters runs later, and an eviction before that must give it a gap too.
+        self._is_open = True
+        self._changed.set()
+
+    def _discard(self) -> None:
+        self._queue.clear()
+        self._size = 0
+
+    def _end(self, error: BaseException | None) -> None:
+        self._has_ended = True
+        self._error = error
+        self._changed.set()

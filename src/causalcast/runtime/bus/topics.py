@@ -1,0 +1,219 @@
+"""`TopicTable` connects the subscriptions of a bus with its present member."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+from typing import TYPE_CHECKING, Final
+
+from msgspec.structs import replace
+
+from causalcast.model import (
+    Delivered,
+    GroupClosedError,
+    MembershipChanged,
+    NotAMemberError,
+    Stable,
+    Subscribed,
+    SubscriptionTimeoutError,
+)
+from causalcast.protocols.topics import check_topic
+from causalcast.runtime.api.internals import GroupInternals
+from causalcast.runtime.limits import SUBSCRIBE_S, SUBSCRIPTION_BYTES, SUBSCRIPTION_MESSAGES
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Collection, Iterable
+
+    from causalcast.model import Event, Gap, Message
+    from causalcast.runtime.api.group import Group
+    from causalcast.runtime.bus.subscription import Subscription
+
+LOSS_NOTICE: Final = b"\xffcausalcast: lost publications\x00\x9c\x5e\x1b\xd7\x42\xa8\x06\xf3"
+"""By this payload a member says that publications to a topic may be lost. Peers compare it, so never change it."""
+
+_TURN_SHARE: Final = 1 / 8
+"""The readers get a turn whenever this share of a subscription's bounds was queued."""
+
+
+class _Topic:
+    __slots__ = ("is_complete", "name", "readers")
+
+    def __init__(self, name: str) -> None:
+        self.name = name
+        self.readers: dict[Subscription, None] = {}
+        self.is_complete = False
+        """Whether the member's event `Subscribed` has come."""
+
+
+class TopicTable:
+    """The topics that have readers, by *key*: the name under which the member knows a topic.
+
+    The member subscribes for a topic's first reader, and unsubscribes after its last. It never unsubscribes before the
+    subscription is complete. So each `Subscribed` answers the latest request, and marks where the readers begin.
+    Adding or removing a reader costs O(its topics), and a message O(its readers).
+    """
+
+    def __init__(self, plain_topic: Callable[[str], str]) -> None:
+        self.subscriptions: dict[Subscription, tuple[str, ...]] = {}
+        """The subscriptions that are entered, each with the keys of its topics."""
+        self.topics: dict[str, _Topic] = {}
+        self.gaps = 0
+        """How many gaps were queued."""
+        self.is_turn_due = False
+        """Whether so much was queued that the readers must get a turn. Without one, a quick reader would overflow."""
+        self._queued = 0.0
+        self._plain_topic = plain_topic
+        self._group: Group | None = None
+        """The member, while it is in its group."""
+        self._loop: asyncio.AbstractEventLoop | None = None
+        self._end: BaseException | None = None
+
+    def key_of(self, topic: str) -> str:
+        """Return the key of `topic`. Raises `TypeError` and `TopicError`."""
+        if not isinstance(topic, str):
+            raise TypeError(f"the name of a topic is text, not {topic!r}")
+        key = self._plain_topic(topic)
+        check_topic(key)
+        return key
+
+    def check_not_ended(self) -> None:
+        """Raise the error with which the bus has ended, if it has."""
+        if self._end is not None:
+            raise self._end.with_traceback(None)
+
+    def check_open(self) -> None:
+        """Raise unless the bus is entered, has not ended, and runs on the caller's event loop."""
+        self.check_not_ended()
+        if self._loop is None:
+            raise RuntimeError("enter the bus first: async with causalcast.Bus(...) as bus")
+        if self._loop is not asyncio.get_running_loop():
+            raise RuntimeError("a bus belongs to the event loop that entered it; other threads need causalcast.SyncBus")
+
+    # ------------------------------------------------------------------ readers
+
+    def add(self, reader: Subscription) -> None:
+        """Let `reader` get its topics. After an error, `remove` undoes what was done."""
+        self.check_open()
+        names = {self.key_of(name): name for name in reader.topics}
+        self.subscriptions[reader] = tuple(names)
+        for key, name in names.items():
+            topic = self.topics.get(key)
+            if topic is None:
+                self._ask_for(key)
+                topic = _Topic(name)
+                self.topics[key] = topic
+            topic.readers[reader] = None
+            if not topic.is_complete:
+                reader._awaited.add(key)
+
+    def remove(self, reader: Subscription) -> None:
+        """Forget `reader`, and the topics that only it has read."""
+        for key in self.subscriptions.pop(reader, ()):
+            if (topic := self.topics.get(key)) is not None:
+                topic.readers.pop(reader, None)
+                self._release_if_unread(key, topic)
+
+    def timeout_error(self, keys: Collection[str]) -> SubscriptionTimeoutError:
+        """Return the error of a reader that still waits for `keys`."""
+        why = "it is joining its group again" if self._group is None else self._group.status().waiting
+        name = self.topics[min(keys)].name if keys else ""
+        return SubscriptionTimeoutError(f"the subscription to {name!r} is not complete after {SUBSCRIBE_S:g} s: {why}")
+
+    def _ask_for(self, key: str) -> None:
+        # The next member of an evicted one asks for all topics.
+        with suppress(NotAMemberError):
+            if self._group is not None:
+                self._group.subscribe(key)
+
+    def _release_if_unread(self, key: str, topic: _Topic) -> None:
+        if topic.readers or not (topic.is_complete or self._group is None):
+            return
+        del self.topics[key]
+        with suppress(NotAMemberError, GroupClosedError):
+            if self._group is not None:
+                GroupInternals(self._group).stop_receiving(key)
+
+    # ------------------------------------------------------------------ the member
+
+    def attach(self, group: Group) -> None:
+        """Read the topics through `group`, which has just entered."""
+        self._loop = asyncio.get_running_loop()
+        self._group = group
+        for key in self.topics:
+            self._ask_for(key)
+
+    def detach(self) -> None:
+        """Let all readers wait for the next member, because the present one was evicted."""
+        self._group = None
+        for key, topic in [*self.topics.items()]:
+            topic.is_complete = False
+            self._release_if_unread(key, topic)
+        for reader, keys in self.subscriptions.items():
+            reader._awaited.update(keys)
+
+    def end(self, error: BaseException, *, is_failure: bool) -> None:
+        """End all iterations, and refuse new readers with `error`. After a failure, the iterations raise it too."""
+        if self._end is None:
+            self._end = error
+            self._group = None
+            for reader in self.subscriptions:
+                reader._end(error if is_failure else None)
+
+    def dispatch(self, events: Iterable[Event]) -> None:
+        """Pass the member's events on, in their order. Consecutive messages of a topic go together."""
+        key = ""
+        span: list[Message] = []
+        for event in events:
+            if type(event) is Delivered and (message := event.message).payload != LOSS_NOTICE:
+                if message.topic != key:
+                    self.hand_out(key, span)
+                    key = message.topic
+                    span = []
+                span.append(message)
+            elif type(event) is not Stable:
+                self.hand_out(key, span)
+                span = []
+                self._handle(event)
+        self.hand_out(key, span)
+
+    def hand_out(self, key: str, messages: list[Message]) -> None:
+        """Give `messages` to the readers of the topic `key`."""
+        topic = self.topics.get(key)
+        if topic is None or not messages:
+            return
+        if topic.name != key:
+            messages = [replace(message, topic=topic.name) for message in messages]
+        size = 0
+        for message in messages:
+            size += len(message.payload)
+        for reader in topic.readers:
+            reader._put(messages, size)
+        self._queued += size / SUBSCRIPTION_BYTES + len(messages) / SUBSCRIPTION_MESSAGES
+        self.is_turn_due = self._queued >= _TURN_SHARE
+
+    async def give_turn(self) -> None:
+        """Let the readers run."""
+        self._queued = 0.0
+        self.is_turn_due = False
+        await asyncio.sleep(0)
+
+    def _handle(self, event: Event) -> None:
+        if type(event) is Subscribed and (topic := self.topics.get(event.topic)) and not topic.is_complete:
+            topic.is_complete = True
+            for reader in topic.readers:
+                reader._topic_began(event.topic)
+            self._release_if_unread(event.topic, topic)
+        elif type(event) is MembershipChanged and event.missed:
+            # The gaps of one event are all in one topic.
+            self._announce(
+                event.missed[0].topic, event.missed, "this member was away, and nobody has kept its messages"
+            )
+        elif type(event) is Delivered:
+            origin = event.message.tag.origin
+            self._announce(event.message.topic, (), f"{origin} was evicted, and its last publications may be lost")
+
+    def _announce(self, key: str, gaps: tuple[Gap, ...], reason: str) -> None:
+        """Give a gap to the readers of `key`. Without a key nobody knows the topics, so all readers get it."""
+        topic = self.topics.get(key)
+        for reader in self.subscriptions if not key else () if topic is None else topic.readers:
+            reader._put_gap(gaps, reason)
