@@ -1,0 +1,141 @@
+"""A channel layer for Django Channels, which connects the workers of a server over a bus. Needs the extra `channels`.
+
+::
+
+    CHANNEL_LAYERS = {
+        "default": {
+            "BACKEND": "causalcast.web.channels.BusChannelLayer",
+            "CONFIG": {"folder": "/run/chat", "listen": "127.0.0.1:7400"},
+        }
+    }
+
+All messages travel in one topic, so those to channels and to groups keep one causal order. Each process knows only its
+own channels and their groups, see `inboxes`. So a killed worker leaves nothing behind.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import threading
+from typing import TYPE_CHECKING, Any, ClassVar
+
+import msgspec
+
+from causalcast.extras import require
+from causalcast.runtime.limits import SUBSCRIPTION_MESSAGES
+from causalcast.web.inboxes import ADD, DISCARD, TO_CHANNEL, TO_GROUP, Inboxes
+from causalcast.web.process_bus import ProcessBus
+
+try:
+    from channels.layers import BaseChannelLayer
+except ImportError:
+    require("the channel layer", "channels", "channels")
+    raise
+
+if TYPE_CHECKING:
+    from causalcast.runtime.bus.bus import BusStatus
+
+__all__ = ["BusChannelLayer"]
+
+
+class BusChannelLayer(BaseChannelLayer):  # type: ignore[misc] # the library has no types
+    """The channel layer. Any thread and any event loop may call it, so `async_to_sync` works everywhere.
+
+    Args:
+        folder: With `options`, the arguments of `causalcast.WorkerBus`. The bus starts at each process's first call.
+        capacity: How many unread messages a channel keeps. Further ones are dropped, with a warning.
+        channel_capacity: Other capacities, by a pattern of the channel's name.
+        expiry: A channel with unread messages is deleted if nobody has received from it for so many seconds.
+        group_expiry: The same, for an empty channel that is still in a group.
+    """
+
+    extensions: ClassVar = ["groups", "flush"]
+
+    def __init__(
+        self,
+        folder: str | os.PathLike[str],
+        *,
+        capacity: int = SUBSCRIPTION_MESSAGES,
+        channel_capacity: dict[Any, int] | None = None,
+        expiry: float = 60,
+        group_expiry: float = 86_400,
+        **options: Any,
+    ) -> None:
+        super().__init__(expiry=expiry, capacity=capacity)
+        self.channel_capacity = self.compile_capacities(channel_capacity or {})
+        self.group_expiry = group_expiry
+        self._bus = ProcessBus("channels", folder, options)
+        self._inboxes: dict[int, Inboxes] = {}
+        """By process id: a forked child cannot use its parent's."""
+        self._locks: dict[int, threading.Lock] = {}
+
+    async def new_channel(self, prefix: str = "specific.") -> str:
+        """Return the name of a new channel, from which only this process can receive."""
+        return (await self._here()).new_channel(prefix)
+
+    async def send(self, channel: str, message: dict[str, Any]) -> None:
+        """Send `message` to a channel. One without `!` in its name gets it in every process that receives from it."""
+        self.require_valid_channel_name(channel)
+        if "!" not in channel:
+            (await self._here()).expect(channel)
+        await self._publish(TO_CHANNEL, channel, message)
+
+    async def receive(self, channel: str) -> Any:
+        """Wait for the next message of `channel`. If the call is cancelled, no message is lost."""
+        self.require_valid_channel_name(channel)
+        return msgspec.msgpack.decode(await (await self._here()).receive(channel))
+
+    async def group_add(self, group: str, channel: str) -> None:
+        """Add a channel of any process to `group`."""
+        await self._change(ADD, group, channel)
+
+    async def group_discard(self, group: str, channel: str) -> None:
+        """Remove a channel of any process from `group`, if it is in there."""
+        await self._change(DISCARD, group, channel)
+
+    async def group_send(self, group: str, message: dict[str, Any]) -> None:
+        """Send `message` to all channels of `group`."""
+        self.require_valid_group_name(group)
+        await self._publish(TO_GROUP, group, message)
+
+    async def flush(self) -> None:
+        """Delete this process's unread messages and its groups."""
+        if (inboxes := self._inboxes.get(os.getpid())) is not None:
+            inboxes.flush()
+
+    async def close(self) -> None:
+        """Leave the group now, as the process does at its exit. A later call starts a new bus."""
+        self._inboxes.pop(os.getpid(), None)
+        await asyncio.to_thread(self._bus.close)
+
+    def status(self) -> BusStatus:
+        """Return the status of this process's bus. Raises `RuntimeError` before the layer's first call."""
+        return self._bus.status()
+
+    async def _change(self, kind: int, group: str, channel: str) -> None:
+        self.require_valid_group_name(group)
+        self.require_valid_channel_name(channel)
+        inboxes = await self._here()
+        if "!" not in channel:
+            inboxes.expect(channel)
+        if inboxes.owns(channel):
+            inboxes.change(kind, group, channel)
+        else:
+            await self._publish(kind, group, channel)
+
+    async def _publish(self, kind: int, name: str, content: object) -> None:
+        await self._bus.publish_async(msgspec.msgpack.encode((kind, name, content)))
+
+    async def _here(self) -> Inboxes:
+        return self._inboxes.get(os.getpid()) or await asyncio.to_thread(self._start)
+
+    def _start(self) -> Inboxes:
+        pid = os.getpid()
+        with self._locks.setdefault(pid, threading.Lock()):
+            if pid not in self._inboxes:
+                messages = self._bus.subscribed()._subscription
+                inboxes = Inboxes(self.get_capacity, self.expiry, self.group_expiry)
+                self._bus.started()._thread.submit(lambda: inboxes.fill(messages))
+                self._inboxes[pid] = inboxes
+            return self._inboxes[pid]

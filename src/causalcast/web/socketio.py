@@ -1,0 +1,161 @@
+"""Client managers for python-socketio, which connect the workers of a server over a bus. Needs the extra `socketio`.
+
+Use `AsyncBusManager` with `socketio.AsyncServer`, and `BusManager` with a threaded `socketio.Server` or in a script::
+
+    manager = AsyncBusManager("/run/chat", listen="127.0.0.1:7400")
+    server = socketio.AsyncServer(async_mode="asgi", client_manager=manager)
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import time
+from typing import TYPE_CHECKING, Any, Final
+
+from causalcast.extras import require
+from causalcast.model import CausalcastError, GapError, GroupClosedError
+from causalcast.runtime.limits import QUICK_EVENTS_AT_ONCE
+from causalcast.web.process_bus import ProcessBus
+
+try:
+    from socketio.async_pubsub_manager import AsyncPubSubManager
+    from socketio.pubsub_manager import PubSubManager
+except ImportError:
+    require("a client manager", "socketio", "socketio")
+    raise
+
+if TYPE_CHECKING:
+    from collections.abc import AsyncIterator, Iterator
+
+    from causalcast.runtime.bus.bus import BusStatus
+
+__all__ = ["AsyncBusManager", "BusManager"]
+
+_RETRY_S: Final = 1.0
+"""The pause before a listener raises that its bus cannot start. The library logs that, and calls it again at once."""
+
+
+class _OverBus:
+    """What the two managers share. It stands before the library's class among their bases."""
+
+    name = "causalcast"
+    json: Any
+
+    def __init__(
+        self,
+        folder: str | os.PathLike[str],
+        *,
+        channel: str = "socketio",
+        write_only: bool = False,
+        logger: object = None,
+        json: object = None,
+        **options: Any,
+    ) -> None:
+        self._bus = ProcessBus(channel, folder, options)
+        super().__init__(channel=channel, write_only=write_only, logger=logger, json=json)  # type: ignore[call-arg]
+
+    @property
+    def host_id(self) -> str:
+        """What the library tells its own messages by. Workers that were forked from one parent must differ in it."""
+        pid = os.getpid()
+        return self._host_id if pid == self._parent else f"{self._host_id}-{pid}"
+
+    @host_id.setter
+    def host_id(self, drawn: str) -> None:
+        self._host_id = drawn
+        self._parent = os.getpid()
+
+    def status(self) -> BusStatus:
+        """Return the status of this process's bus. Raises `RuntimeError` before its first client or message."""
+        return self._bus.status()
+
+    def _encode(self, data: object) -> bytes:
+        text = self.json.dumps(data)
+        return text if isinstance(text, bytes) else str(text).encode()
+
+    def _report(self, gap: GapError) -> None:
+        self._get_logger().warning("the clients of this worker miss messages: %s", gap.reason)  # type: ignore[attr-defined]
+
+
+class AsyncBusManager(_OverBus, AsyncPubSubManager):  # type: ignore[misc] # the library has no types
+    """The client manager of a `socketio.AsyncServer`.
+
+    `folder` and `options` are the arguments of `causalcast.WorkerBus`. `channel`, `write_only`, `logger` and `json`
+    are those of the library's own managers. The bus starts with the first client or message of each process.
+    """
+
+    async def pre_connect(self, *arguments: Any, **named: Any) -> Any:
+        """Let the application's handler see a client only once this worker hears the others."""
+        return await self._once_subscribed(await super().pre_connect(*arguments, **named))
+
+    async def connect(self, *arguments: Any, **named: Any) -> Any:
+        """Do the same for the versions of the library that have no `pre_connect`."""
+        return await self._once_subscribed(await super().connect(*arguments, **named))
+
+    async def _once_subscribed(self, client: Any) -> Any:
+        if not self.write_only:
+            await self._bus.subscribed_async()
+        return client
+
+    async def _publish(self, data: object) -> None:
+        await self._bus.publish_async(self._encode(data))
+
+    async def _listen(self) -> AsyncIterator[str]:
+        try:
+            subscription = (await self._bus.subscribed_async())._subscription
+        except (CausalcastError, OSError):
+            await asyncio.sleep(_RETRY_S)
+            raise
+
+        async def next_batch() -> list[str]:
+            try:
+                return [message.payload.decode() for message in await subscription._next_batch(QUICK_EVENTS_AT_ONCE)]
+            except StopAsyncIteration:
+                raise asyncio.CancelledError from None  # the library takes that for the orderly end
+
+        while True:
+            try:
+                batch = await self._bus.run(next_batch)
+            except GapError as gap:
+                self._report(gap)
+            else:
+                for text in batch:
+                    yield text
+
+
+class BusManager(_OverBus, PubSubManager):  # type: ignore[misc] # the library has no types
+    """The client manager of a threaded `socketio.Server`, with the arguments of `AsyncBusManager`.
+
+    With `write_only=True`, synchronous code can `emit` through it to the clients of either kind of server.
+    """
+
+    def pre_connect(self, *arguments: Any, **named: Any) -> Any:
+        """Let the application's handler see a client only once this worker hears the others."""
+        return self._once_subscribed(super().pre_connect(*arguments, **named))
+
+    def connect(self, *arguments: Any, **named: Any) -> Any:
+        """Do the same for the versions of the library that have no `pre_connect`."""
+        return self._once_subscribed(super().connect(*arguments, **named))
+
+    def _once_subscribed(self, client: Any) -> Any:
+        if not self.write_only:
+            self._bus.subscribed()
+        return client
+
+    def _publish(self, data: object) -> None:
+        self._bus.publish(self._encode(data))
+
+    def _listen(self) -> Iterator[str]:
+        try:
+            subscription = self._bus.subscribed()
+        except (CausalcastError, OSError):
+            time.sleep(_RETRY_S)
+            raise
+        while True:
+            try:
+                yield subscription.receive().payload.decode()
+            except GapError as gap:
+                self._report(gap)
+            except GroupClosedError:
+                raise SystemExit from None  # ends the listener's thread in silence, as the program exits

@@ -1,0 +1,31 @@
+"""The private names that the tests of the back ends need."""
+
+import os
+
+
+def channels_of(layer):
+    """The channels for which a layer keeps anything."""
+    return set(layer._inboxes[os.getpid()]._inboxes)
+
+
+def close_manager(manager):
+    """Leave the group, as the manager does at the program's exit."""
+    manager._bus.close()
+
+
+async def let_in(server, client):
+    """Do what the server does when a new client asks for the main namespace."""
+    await server._handle_eio_connect(client, {})
+    await server._handle_connect(client, "/", None)
+
+
+def record_packets(server, packets):
+    """Have a Socket.IO server put what it would send to its clients into the queue `packets`."""
+
+    def record(client, packet):
+        packets.put_nowait((client, packet.data))
+
+    async def record_async(client, packet):
+        record(client, packet)
+
+    server._send_eio_packet = record_async if server.is_asyncio_based() else record
