@@ -59,7 +59,7 @@ from typing import TYPE_CHECKING, ClassVar, Final, TypeAlias
 
 from causalcast.protocols.dissemination.prc import PRC, Ack
 from causalcast.protocols.dissemination.pruning import PRUNING_TIMER, Pruning
-from causalcast.protocols.ordering.path import PathMessage
+from causalcast.protocols.ordering.path import LabelledMessage, PathMessage
 from causalcast.protocols.port import WireMessage
 
 if TYPE_CHECKING:
@@ -222,7 +222,7 @@ class CPTCast(PRC):
                 self._port.send((peer,), message)
             queue.clear()
         while queue:
-            if type(head := _head(queue)) is PathMessage:
+            if isinstance(head := _head(queue), PathMessage):
                 self._announce_head(peer, queue)
                 return
             self._port.send((peer,), queue.pop(head))
@@ -291,7 +291,7 @@ class CPTCast(PRC):
                 self._has(sender, name)
             if sender in self._in:
                 self._came(sender, name)
-        elif type(message) is PathMessage and message.counter > 0:
+        elif (type(message) is PathMessage or type(message) is LabelledMessage) and message.counter > 0:
             self._arrived(sender, message)
         elif type(message) is Announce:
             if sender in self._in:

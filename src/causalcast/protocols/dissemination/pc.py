@@ -40,7 +40,7 @@ from typing import TYPE_CHECKING, ClassVar
 from causalcast.model import UnsupportedByStackError
 from causalcast.protocols.dissemination.retention import DEFAULT_RETENTION, Retention
 from causalcast.protocols.dissemination.safelinks import BUFFER, MAX_ATTEMPTS, Along, SafeLinks
-from causalcast.protocols.ordering.path import PathMessage
+from causalcast.protocols.ordering.path import LabelledMessage, PathMessage
 from causalcast.protocols.port import WireMessage
 
 if TYPE_CHECKING:
@@ -108,7 +108,7 @@ class PC(SafeLinks):
 
     def receive(self, sender: ProcessId, message: WireMessage) -> None:
         """A pong, or what all protocols over safe links share."""
-        if type(message) is PathMessage and message.counter > 0:
+        if (type(message) is PathMessage or type(message) is LabelledMessage) and message.counter > 0:
             # Most arrivals are duplicates.
             if message.counter > self._ledger.recent.get(message.origin, 0):
                 self._arrived(sender, message)

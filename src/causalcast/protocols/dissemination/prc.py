@@ -46,7 +46,7 @@ import msgspec
 
 from causalcast.protocols.dissemination.retention import DEFAULT_RETENTION
 from causalcast.protocols.dissemination.safelinks import MAX_WAYS, Along, SafeLinks
-from causalcast.protocols.ordering.path import PathMessage
+from causalcast.protocols.ordering.path import LabelledMessage, PathMessage
 from causalcast.protocols.port import WireMessage
 
 if TYPE_CHECKING:
@@ -212,7 +212,7 @@ class PRC(SafeLinks):
     def receive(self, sender: ProcessId, message: WireMessage) -> None:
         """An acknowledgement, the beginning of a link, or what all protocols over safe links share."""
         # Not `match`: its class patterns would cost more than the handling of a duplicate.
-        if type(message) is PathMessage and message.counter > 0:
+        if (type(message) is PathMessage or type(message) is LabelledMessage) and message.counter > 0:
             self._arrived(sender, message)
         elif type(message) is Ack:
             if sender in self._in:

@@ -46,7 +46,7 @@ from causalcast.protocols.dissemination.ledger import Ledger
 from causalcast.protocols.dissemination.retention import DEFAULT_RETENTION, Retention
 from causalcast.protocols.dissemination.search import SEARCH_TIMER, Found, Help, Search, Seek
 from causalcast.protocols.layers import Dissemination
-from causalcast.protocols.ordering.path import PathMessage
+from causalcast.protocols.ordering.path import LabelledMessage, PathMessage
 from causalcast.protocols.port import WireMessage
 
 if TYPE_CHECKING:
@@ -133,7 +133,7 @@ class State(WireMessage, frozen=True, array_like=True, gc=False, tag=120):
 class Past(WireMessage, frozen=True, array_like=True, gc=False, tag=129):
     """A message from before a join, which the joiner keeps in case another member lacks it."""
 
-    message: PathMessage
+    message: PathMessage | LabelledMessage
 
 
 class Along(WireMessage, frozen=True, array_like=True, gc=False, tag=121):

@@ -27,16 +27,20 @@ if TYPE_CHECKING:
     from causalcast.protocols.port import Port, Timer
 
 
-class PathMessage(BroadcastMessage, frozen=True, array_like=True, gc=False, omit_defaults=True, tag=110):
+class PathMessage(BroadcastMessage, frozen=True, array_like=True, gc=False, tag=110):
     """A message with its dot."""
 
     counter: int
     payload: bytes
-    topic: str = ""
-    """A label, which changes neither route nor order. Release 0.7.0 would drop it, so it is never sent one."""
 
     def carries(self, roster: Roster) -> list[CarriedMessage]:
         return [CarriedMessage(self.origin, self.counter, len(self.payload))]
+
+
+class LabelledMessage(PathMessage, frozen=True, array_like=True, gc=False, tag=217):
+    """A message with a topic, which changes neither its route nor its order. Release 0.7.0 cannot read it."""
+
+    topic: str
 
 
 class Path(Ordering):
@@ -44,7 +48,7 @@ class Path(Ordering):
 
     __slots__ = ("_dissemination", "_membership", "_port", "_roster", "_sent", "rosters")
 
-    wire_types: ClassVar[tuple[type[BroadcastMessage], ...]] = (PathMessage,)
+    wire_types: ClassVar[tuple[type[BroadcastMessage], ...]] = (PathMessage, LabelledMessage)
 
     def __init__(self, port: Port, membership: Overlay, dissemination: Dissemination) -> None:
         self._port = port
@@ -74,7 +78,8 @@ class Path(Ordering):
         if topic:
             check_topic(topic)
         self._sent += 1
-        message = PathMessage(self._port.name, self._sent, payload, topic)
+        name = self._port.name
+        message = LabelledMessage(name, self._sent, payload, topic) if topic else PathMessage(name, self._sent, payload)
         self._dissemination.broadcast(message)
         return Tag(message.origin, message.counter, (), (), self.rosters.get(message.origin, self._roster))
 
@@ -84,7 +89,7 @@ class Path(Ordering):
             raise ProtocolViolationError(f"{message} is no message of this ordering")
         roster = self.rosters.get(message.origin, self._roster)
         tag = Tag(message.origin, message.counter, (), (), roster)
-        self._port.deliver(Message(message.payload, tag, message.topic))
+        self._port.deliver(Message(message.payload, tag, message.topic if type(message) is LabelledMessage else ""))
 
     def take(self, event: Event) -> None:
         """Nothing depends on what was taken."""

@@ -1,11 +1,13 @@
-"""Release 0.7.0 would pass a message on without its topic. So it is never sent one, and that is said loudly."""
+"""Release 0.7.0 cannot pass a message on with its topic. So it is never sent one, and that is said loudly."""
 
 import asyncio
 
+import msgspec
 import pytest
 from msgspec.structs import replace
 
 import causalcast
+from causalcast.protocols.ordering.path import PathMessage
 from causalcast.runtime.hosts.overlay import session
 from causalcast.testing import Cluster
 
@@ -48,3 +50,7 @@ def test_a_member_that_says_it_is_older_gets_no_topic_and_the_others_get_all(sta
     expected = [("", b"plain"), *(("news", b"%d" % number) for number in range(20))]
     assert all(each == expected for each in heard.values())
     assert "need causalcast 0.8.0 or later: upgrade old" in caplog.text
+
+
+def test_a_message_without_a_topic_has_the_bytes_that_it_always_had():
+    assert msgspec.msgpack.encode(PathMessage("a", 1, b"x")) == b"\x94n\xa1a\x01\xc4\x01x"
