@@ -315,7 +315,7 @@ def test_an_evicted_member_comes_back_with_the_state_and_learns_what_was_lost(tm
 
 
 def test_send_says_that_there_is_no_room_and_who_would_make_it(limits) -> None:
-    limits(UNSTABLE_MESSAGES=3, STALLED_S=60)
+    limits(UNSTABLE_MESSAGES=3, ABSENT_S=60)
 
     async def main() -> None:
         async with counters() as members:

@@ -129,17 +129,21 @@ def test_a_busy_member_does_not_wait_for_one_that_hangs() -> None:
             connection = host.mesh.connection("b")
             assert connection is not None
             made["a", "b"].open.clear()
+            link = host.mesh.links["b"]
+
+            def fill_and_empty_the_queue() -> None:
+                if not host.mesh.is_overdue(link):  # the rule of `may_read`
+                    connection.pause_reading()
+                    connection.resume_reading()
+
             for _ in range(2):
                 sending = asyncio.create_task(send(a, 200))
                 async with asyncio.timeout(20):
                     while not sending.done():
-                        # As when the queue of events fills and empties.
-                        connection.pause_reading()
-                        connection.resume_reading()
+                        fill_and_empty_the_queue()
                         await asyncio.sleep(0.01)
                 await sending
-                connection.pause_reading()
-                connection.resume_reading()
+                fill_and_empty_the_queue()
                 host.flow_control.tick()
                 assert not host.flow_control.allowances()
             await asyncio.gather(a.close(timeout=0.1), b.close(timeout=0.1))

@@ -114,7 +114,7 @@ def test_the_tag_that_a_burst_returns_is_the_one_that_others_get_whatever_comes_
 
 
 def test_a_burst_stops_at_the_bound_of_unstable_messages(limits):
-    limits(UNSTABLE_MESSAGES=700, STALLED_S=100.0)
+    limits(UNSTABLE_MESSAGES=700, ABSENT_S=100.0)
 
     async def main():
         sending = asyncio.create_task(burst(a, 1000))

@@ -287,10 +287,12 @@ class DotLedger:
 
     def backlog_sizes(self) -> dict[ProcessId, int]:
         """By other member, the bytes of the pages that the member lacks."""
-        if not self.backlog.pages:
-            return {}
-        have = {name: self.vectors.by_column(past) for name, past in self.vectors.heard.items()}
-        return {name: sum(page.size for page in self.backlog.lacking(counts)) for name, counts in have.items()}
+        return {name: self.backlog_size(name) for name in self.vectors.heard} if self.backlog.pages else {}
+
+    def backlog_size(self, name: ProcessId) -> int:
+        """The bytes of the pages that `name` lacks; 0 if stability does not wait for `name`."""
+        past = self.vectors.heard.get(name)
+        return 0 if past is None else sum(page.size for page in self.backlog.lacking(self.vectors.by_column(past)))
 
     def acknowledged_by(self, dot: RawDot, among: Collection[ProcessId] | None = None) -> list[ProcessId]:
         """The members, this one included, that are known to have taken the message `dot` (k-stability).

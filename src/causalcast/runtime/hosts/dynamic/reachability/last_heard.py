@@ -16,7 +16,7 @@ from __future__ import annotations
 import asyncio
 from typing import TYPE_CHECKING
 
-from causalcast.runtime.limits import ABSENT_S, ANSWER_LEAST_S, STALLED_S
+from causalcast.runtime.limits import ABSENT_S, ANSWER_LEAST_S
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Mapping
@@ -79,14 +79,6 @@ class LastHeard:
     def has_missed_heartbeats(self, name: ProcessId) -> bool:
         """Return whether the link to `name` has been quiet for more than `ABSENT_S`, whether or not it is up."""
         return self.quiet_s(name) > ABSENT_S
-
-    def has_stalled(self, name: ProcessId) -> bool:
-        """Return whether the link to `name` is down, or is being read and has brought no byte for `STALLED_S`.
-
-        Earlier pauses in reading are no excuse here, since a busy member pauses all the time.
-        """
-        connection = self._mesh.connection(name)
-        return connection is None or (connection.reading and self._now() - connection.spoke >= STALLED_S)
 
     def has_returned_since(self, name: ProcessId, loop_time: float) -> bool:
         """Return whether `name` is heard, and bytes have come from it after `loop_time`."""
