@@ -6,6 +6,7 @@ x-site: &site
   restart: unless-stopped
   stop_grace_period: 30s
   environment:
+    CAUSALCAST_GROUP: store-compose  # each deployment has its own, which its journals keep
     CAUSALCAST_JOIN: paris:7400,tokyo:7400,boston:7400
     CAUSALCAST_PIN_ADDRESS: "true"
     CAUSALCAST_MAXMEMORY: 1gb

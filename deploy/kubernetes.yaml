@@ -63,6 +63,7 @@ spec:
             # With the namespace in its address, a volume that is restored in another one keeps away from this store.
             - --advertise=$(POD).store-sites.$(NAMESPACE).svc:7400
             - --pin-address
+            - --group=store-$(NAMESPACE)  # a pod of another namespace may get the old IP address of a site
             - --join=store-0.store-sites:7400,store-1.store-sites:7400,store-2.store-sites:7400
             - --maxmemory=1gb
             - --set=save=21600 1

@@ -56,6 +56,7 @@ spec:
             - --join=mqtt-root-0.mqtt:7400,mqtt-site-0.mqtt:7400,mqtt-site-1.mqtt:7400
             - --advertise=$(POD).mqtt.$(NAMESPACE).svc:7400
             - --pin-address
+            - --group=mqtt-$(NAMESPACE)  # a pod of another namespace may get the old IP address of a node
             - --mqtt=0.0.0.0:1883
             - --mqtt-qos0-max-age=10  # commands with QoS 0 must not catch up after an outage
             - --mqtt-password-file=/run/secrets/password
@@ -127,6 +128,7 @@ spec:
             - --join=mqtt-root-0.mqtt:7400
             - --advertise=$(POD).mqtt.$(NAMESPACE).svc:7400
             - --pin-address
+            - --group=mqtt-$(NAMESPACE)  # a pod of another namespace may get the old IP address of a node
             - --mqtt=0.0.0.0:1883
             - --mqtt-qos0-max-age=10  # commands with QoS 0 must not catch up after an outage
             - --mqtt-password-file=/run/secrets/password

@@ -15,6 +15,8 @@ groups that must not exchange any. A *side* is a set of running processes that h
    that groups which never used the same name merge.
 4. In a dispute, each says how many members it hears now, itself included. The one that is behind takes a *census*: it
    connects to all members for `CENSUS_ROUNDS`. If it is behind even then, it gives way. The tables break a tie.
+5. Nobody gives way in a dispute between different `deployments`: their lists and their tables have nothing in common.
+   Lists alone refuse nobody, since each founder may reach each other one through a proxy of its own.
 
 **No publications are confused.** Whatever a process knows of a bare name stems from the founder in its table. That
 holds at its start. By rule 1 it holds after each frame, since sender and receiver then have the same entry. Successors
@@ -69,6 +71,8 @@ class Ruling(Enum):
     LOST = auto()
     """This process gives way."""
     WON = auto()
+    FOREIGN = auto()
+    """The two belong to different deployments, and both go on."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -125,19 +129,21 @@ class Admission:
         if due and self.founders.known:
             self.adopt(self.founders.with_closed(due))
 
-    def judge(self, own: Greeting, theirs: Greeting, *, has_ended: bool) -> Ruling:
+    def judge(self, own: Greeting, theirs: Greeting, *, has_ended: bool, has_other_list: bool = False) -> Ruling:
         """Rule on `theirs`, given the greeting that this process would send to that peer now.
 
-        `has_ended` says whether the incarnation in `own.knows` has left or was evicted.
+        `has_ended` says whether the incarnation in `own.knows` has left or was evicted. `has_other_list` says
+        whether the two lists of peers have no address in common.
         """
         is_out = theirs.knows_epoch > own.epoch
         is_peer_out = own.knows_epoch > theirs.epoch or (own.knows_epoch == theirs.epoch and has_ended)
         has_twins = own.knows_twin_of(theirs) or theirs.knows_twin_of(own)
-        if has_twins or own.founders.disputed_slot(theirs.founders) is not None or (is_out and is_peer_out):
+        is_disputed = has_twins or own.founders.disputed_slot(theirs.founders) is not None or (is_out and is_peer_out)
+        if (is_disputed or is_out or is_peer_out) and own.founders.is_foreign_to(theirs.founders):
+            return Ruling.FOREIGN if has_other_list else self._compare(own, theirs)
+        if is_disputed:
             return self._compare(own, theirs)
         if is_out or is_peer_out:
-            if own.founders.is_foreign_to(theirs.founders):
-                return self._compare(own, theirs)
             return Ruling.ENDED if is_out else Ruling.PEER_ENDED
         if (own.census_round and not theirs.founders.known) or (theirs.census_round and not own.founders.known):
             return Ruling.WAIT

@@ -33,6 +33,15 @@ def with_contacts_from_peers(settings: Settings, stack: Stack) -> Settings:
     return replace(settings, peers={}, contacts=tuple(settings.peers[name] for name in names), knows_peers=True)
 
 
+def listed_addresses(settings: Settings) -> list[str]:
+    """Return the entries of `join` or `peers` by which a member knows its deployment, see `protocols.deployments`.
+
+    A single peer tells nothing, since the two members of a group list only each other.
+    """
+    peers = settings.peers.values() if len(settings.peers) > 1 else ()
+    return [str(address) for address in (*settings.contacts, *peers)]
+
+
 def _parents(names: Collection[ProcessId]) -> dict[ProcessId, ProcessId]:
     """Return each node's parent. The smallest name without a dot is the root, and the other such are its children."""
     tops = sorted(name for name in names if not parent(name))

@@ -29,7 +29,8 @@ if TYPE_CHECKING:
 
 _ANOTHER_GROUP: Final = (
     "{} belongs to another group of the same name, and the two are never merged; give all members the same peers or "
-    "join list, then resync one group from the other, or restart its members without their journals"
+    "join list, then resync one group from the other, or restart its members without their journals. "
+    "If it is of another deployment, give each deployment its own group name instead"
 )
 
 

@@ -149,6 +149,8 @@ class TreeHost(DurableHost):
         if joins:
             self.perform(inputs.SuffixDrawn(new_suffix()))
             self._bootstrap.refuse_links()
+        elif parent(parent(self._tree.view.path)):
+            self._dynamic.me.deployment.withhold()
         if not self._tree.view.stage:
             self.perform(inputs.Upgraded())
         if not self._dissemination.log.spares:
@@ -630,6 +632,17 @@ class TreeHost(DurableHost):
         hello = cast("MemberLink", link).hello
         if hello is not None and hello.upward == (link.peer in self._dissemination.log.old_peers):
             self.perform(inputs.MetRelease(link.peer, is_old=not hello.upward))
+        if hello is not None:
+            self._inherit_lists(hello)
+
+    def _inherit_lists(self, hello: Hello) -> None:
+        """Take the entries of an ancestor, or those of a child at the root. So all nodes share the root's address."""
+        tree = self._tree
+        deployment = self._dynamic.me.deployment
+        if not (self.is_member and parent(tree.view.path)) or hello.sender in tree.ancestors:
+            if hello.version < 8:
+                deployment.withhold()
+            deployment.add(hello.deployment)
 
     def departed(self, link: DurableLink) -> None:
         self.perform(inputs.Departed(link.peer))

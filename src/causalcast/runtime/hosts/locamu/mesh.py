@@ -15,13 +15,14 @@ from typing import TYPE_CHECKING, Final, Protocol, cast
 
 from msgspec.structs import replace
 
+from causalcast.protocols.deployments import foreign_reason
 from causalcast.protocols.wire import UNDECODABLE
 from causalcast.runtime.hosts.locamu.questions import WHEREABOUTS
 from causalcast.runtime.hosts.locamu.tunnel import CHUNK, Splice, Tunnel, TunnelConnection
 from causalcast.runtime.limits import HANDSHAKE_S, HEARTBEAT_S, LATE_ACK_S, RESTING_S, SILENCE_S, SUSPECT_S
 from causalcast.runtime.links.dynamic_mesh import DynamicMesh, DynamicMeshHost
 from causalcast.runtime.links.member_link import MemberLink
-from causalcast.runtime.transport.frames import EARLY, LEAVING, PARTED, LinkError
+from causalcast.runtime.transport.frames import EARLY, LEAVING, PARTED, REFUSED, LinkError
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -119,6 +120,7 @@ class TreeMesh(DynamicMesh):
         host = self._dynamic_host
         joins = not (hello.addressee or hello.once or self.closed_because) and hello.group == self.me.group
         if hello.group == self.me.group:
+            self._check_deployment(hello)
             host.called_by(hello)
         # Before the address book has the name, which a refused joiner would otherwise have used up.
         displaced = host.check_joiner(hello) if joins else []
@@ -130,6 +132,18 @@ class TreeMesh(DynamicMesh):
         for name in displaced:
             host.evict(name)
         return link
+
+    def _check_deployment(self, hello: Hello) -> None:
+        """Raise `LinkError` for a foreign node that takes this one for a node of its tree, see `deployments`.
+
+        A joiner is never refused: its list has its parent, whose own list has the grandparent.
+        """
+        known = self.book.incarnation(hello.sender)
+        if known == hello.incarnation or hello.knows == self._me.incarnation:
+            return
+        is_mistaken = hello.once or (hello.addressee and (known or hello.knows))
+        if is_mistaken and self._dynamic_host.is_member and self._me.deployment.is_foreign_to(hello.deployment):
+            raise LinkError(foreign_reason(hello.sender, self._name), REFUSED)
 
     def _check_caller(self, hello: Hello) -> None:
         super()._check_caller(hello)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from causalcast.model.roster import SUFFIX_BITS
+from causalcast.protocols.deployments import foreign_reason
 from causalcast.protocols.pubsub.admission import Ruling
 from causalcast.protocols.pubsub.claim import ClaimAnswer, Testimony
 from causalcast.runtime.transport.frames import (
@@ -15,6 +16,7 @@ from causalcast.runtime.transport.frames import (
     HELD,
     OUTDATED,
     OUTNUMBERED,
+    REFUSED,
     UNSURE,
     VACANT,
     LinkError,
@@ -62,6 +64,8 @@ def refusal_for(ruling: Ruling, own: Greeting, theirs: Greeting, fate: str) -> L
     peer = theirs.sender
     if ruling is Ruling.WAIT:
         return LinkError("a new member must wait until one of two groups has given way", CROSSED)
+    if ruling is Ruling.FOREIGN:
+        return LinkError(foreign_reason(peer, name), REFUSED)
     if ruling is Ruling.ENDED:
         return OutdatedError(f"{peer} knows another incarnation of {name}", peer)
     if ruling is Ruling.PEER_ENDED:

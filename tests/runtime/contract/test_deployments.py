@@ -1,0 +1,134 @@
+"""An address that goes from one deployment to another never joins the two, although they use the same names."""
+
+import asyncio
+
+import pytest
+
+import causalcast
+from causalcast import Delivered
+from causalcast.testing import Cluster
+from tests.runtime.contract.scene import NAMES, hosts_with, systems_with, until
+
+
+def host_of(side, name):
+    return f"{side}-{name.replace('.', '-')}"
+
+
+def way_in(stack, side, name):
+    addresses = {each: f"{host_of(side, each)}:7400" for each in NAMES}
+    if stack not in systems_with("join"):
+        return {"peers": {peer: address for peer, address in addresses.items() if peer != name}}
+    if stack.startswith("locamu"):
+        return {"join": [] if name == "r" else [addresses["r"]]}
+    return {"join": list(addresses.values())}
+
+
+class Member:
+    """Runs a member, and keeps the payloads that it gets. `task` ends if the member is evicted."""
+
+    def __init__(self, stack, name, host, **options):
+        self.group = causalcast.open(name, stack=stack, listen=f"{host}:7400", **options)
+        self.topic = "t" if stack in systems_with("subscribers") else ""
+        self.got = []
+        self.is_up = False
+        self.task = asyncio.create_task(self._serve())
+
+    async def _serve(self):
+        await self.group.__aenter__()
+        if self.topic:
+            await self.group.topic(self.topic).subscribe()
+        self.is_up = True
+        async for event in self.group:
+            if isinstance(event, Delivered):
+                self.got.append(event.message.payload)
+
+    async def stop(self, timeout=None):
+        self.task.cancel()
+        await self.group.close(timeout)
+
+
+async def all_up(members):
+    await until(lambda: all(each.is_up for each in members))
+    await asyncio.sleep(5)
+
+
+@pytest.mark.parametrize(("stack", "host_limits"), hosts_with())
+@pytest.mark.parametrize(("moved", "heir"), [("r", "r"), ("r.a", "r.a"), ("r.b", "r.b"), ("r", "r.b")])
+def test_a_member_at_an_address_of_another_deployment(stack, host_limits, moved, heir, tmp_path, limits, caplog):
+    limits(**host_limits)
+
+    def start(side, name):
+        journal = {"journal": tmp_path / host_of(side, name)} if stack in systems_with("journal") else {}
+        return Member(stack, name, host_of(side, name), **way_in(stack, side, name), **journal)
+
+    async def main():
+        sides = {side: {name: start(side, name) for name in NAMES} for side in ("prod", "test")}
+        everybody = lambda: [member for members in sides.values() for member in members.values()]  # noqa: E731
+        try:
+            await all_up(everybody())
+            await sides["prod"][moved].stop()
+            listeners = cluster.network.listeners
+            listeners[host_of("prod", moved), 7400] = listeners[host_of("test", heir), 7400]
+            await asyncio.sleep(40)
+            del listeners[host_of("prod", moved), 7400]
+            sides["prod"][moved] = start("prod", moved)
+            await all_up(everybody())
+            await asyncio.sleep(30)
+            for side, members in sides.items():
+                await members["r.a"].group.broadcast(side.encode(), members["r.a"].topic)
+            await asyncio.sleep(5)
+            assert not any(each.task.done() for each in everybody())
+            for side, members in sides.items():
+                assert members["r"].got == members["r.b"].got == [side.encode()]
+        finally:
+            await asyncio.gather(*(each.stop(0) for each in everybody()))
+
+    with Cluster(1) as cluster:
+        cluster.run(main(), 1000)
+    if (moved == heir == "r.b" and stack == "vcube-ps") or (moved == heir == "r" and stack != "vcube-ps"):
+        assert "deployment" in caplog.text
+
+
+@pytest.mark.parametrize("stack", ["pc", "cptcast"])
+def test_members_of_one_overlay_may_each_join_through_other_members(stack):
+    async def main():
+        lists = {"a": "ab", "b": "ab", "c": "b", "d": "c", "e": "cd", "f": "ef"}
+        members = {}
+        try:
+            for name, contacts in lists.items():
+                members[name] = Member(stack, name, name, join=[f"{each}:7400" for each in contacts])
+                if name != "a":
+                    await all_up(members.values())
+            await members["f"].group.broadcast(b"hello")
+            await until(lambda: all(members[name].got == [b"hello"] for name in "abcde"))
+        finally:
+            await asyncio.gather(*(each.stop(0) for each in members.values()))
+
+    with Cluster(1) as cluster:
+        cluster.run(main(), 1000)
+
+
+@pytest.mark.parametrize("stack", ["pc", "cptcast"])
+@pytest.mark.parametrize("seed", range(3))
+def test_a_joiner_prefers_its_own_deployment_to_the_heir_of_a_seed(stack, seed):
+    async def main():
+        def start(side, name):
+            return Member(stack, f"{side}{name}", f"{side}{name}", join=[f"{side}{each}:7400" for each in "012"])
+
+        members = {side + name: start(side, name) for side in ("prod", "test") for name in "012"}
+        try:
+            await all_up(members.values())
+            listeners = cluster.network.listeners
+            for name in "01":
+                await members.pop(f"prod{name}").stop()
+                listeners[f"prod{name}", 7400] = listeners[f"test{name}", 7400]
+            joiner = members["joiner"] = start("prod", str(3 + seed))
+            await all_up(members.values())
+            await joiner.group.broadcast(b"hello")
+            await asyncio.sleep(20)
+            assert [name for name, member in members.items() if member.got] == ["prod2"]
+        finally:
+            await asyncio.gather(*(each.stop(0) for each in members.values()))
+
+    with Cluster(seed) as cluster:
+        cluster.run(main(), 1000)
