@@ -38,6 +38,7 @@ nav:
       - Run a group: operate/index.md
       - When something fails: operate/troubleshooting.md
       - Settings and monitoring: operate/operations.md
+      - Networks: operate/networks.md
       - Security: operate/security.md
       - MQTT across sites: operate/mqtt.md
       - The journal: operate/journal.md

@@ -37,6 +37,11 @@ CLIENT: Final = ""
 """The host of the test's own connections, which no partition separates from a site."""
 _LOOPBACK: Final = "127.0.0.1"
 _FORMER: Final = "former address of "
+_KEEP_ALIVE_OPTIONS: Final = (
+    getattr(socket, "TCP_KEEPIDLE", None) or getattr(socket, "TCP_KEEPALIVE", 0),
+    socket.TCP_KEEPINTVL,
+    socket.TCP_KEEPCNT,
+)
 
 
 class Listener:
@@ -67,9 +72,19 @@ class _SocketOptions:
 
     def __init__(self, peer: tuple[str, int]) -> None:
         self._peer = peer
+        self._options: dict[tuple[int, int], int] = {}
 
-    def setsockopt(self, *_: object) -> None:
-        """No option has an effect."""
+    def setsockopt(self, level: int, option: int, value: int) -> None:
+        """Only the options of keep-alive have an effect, see `VirtualNetwork.forget`."""
+        self._options[level, option] = value
+
+    @property
+    def patience_s(self) -> int | None:
+        """After how many seconds without an answer keep-alive ends the connection; `None` if it is off."""
+        if not self._options.get((socket.SOL_SOCKET, socket.SO_KEEPALIVE)):
+            return None
+        idle_s, probe_s, probes = (self._options.get((socket.IPPROTO_TCP, each), 0) for each in _KEEP_ALIVE_OPTIONS)
+        return idle_s + probes * probe_s
 
     def fileno(self) -> int:
         return -1
@@ -107,6 +122,8 @@ class Wire(asyncio.Transport):
         self._closing = False
         self._vanished = False
         """The machine lost power, so the other end was not told."""
+        self._is_forgotten = False
+        """Nothing reaches this end any more, not even the end of the connection."""
         self._record = None if network.records is None else bytearray()
         if self._record is not None and network.records is not None:
             network.records.append((host, self._record))
@@ -164,7 +181,7 @@ class Wire(asyncio.Transport):
     @property
     def is_severed(self) -> bool:
         """Whether nothing passes to this end now."""
-        return self._network.is_severed(self.other.host, self.host)
+        return self._is_forgotten or self._network.is_severed(self.other.host, self.host)
 
     def travel(self, segment: bytes, after_s: float) -> None:
         """Have `segment` leave the other end after so many seconds, and arrive after the link's latency."""
@@ -190,6 +207,16 @@ class Wire(asyncio.Transport):
         """End without a word. The other end learns of it by a reset, when it next writes."""
         self._vanished = True
         self._end(None)
+
+    def forget(self) -> None:
+        """Let nothing reach this end any more. It learns of that only if it has turned keep-alive on."""
+        self._is_forgotten = True
+        if (seconds := self.get_extra_info("socket").patience_s) is not None:
+            self._network.loop.call_later(seconds, self._time_out, context=self._context)
+
+    def _time_out(self) -> None:
+        if not self._closing:
+            self._end(TimeoutError(errno.ETIMEDOUT, os.strerror(errno.ETIMEDOUT)))
 
     def plan(self) -> None:
         """Set the timer for the next arrival, if something can arrive."""
@@ -359,6 +386,12 @@ class VirtualNetwork:
         for wire in list(self.wires):
             if (wire.host, wire.other.host) in ((one, other), (other, one)):
                 wire.reset()
+
+    def forget(self, host: str) -> None:
+        """Let the connections of `host` die in silence, as when its router restarts. New connections work."""
+        for wire in self.wires:
+            if host in (wire.host, wire.other.host):
+                wire.forget()
 
     def disconnect(self, endpoint: Any) -> None:
         """Take a replica or group off the network for good, as the end of its process does."""

@@ -61,7 +61,8 @@ _SERVE: Final = Form(
     usage="NAME [OPTIONS]",
     groups={
         "Serving - clients": "--port --bind --unixsocket --unixsocketperm --unixsocket-only --sentinel-port",
-        "Serving - other sites": "--listen --join --advertise --group --compression --backlog --backlog-policy",
+        "Serving - other sites": "--listen --join --advertise --group --compression --keep-alive "
+        "--backlog --backlog-policy",
         "Serving - disk and memory": "--journal --durability --pin-address --maxmemory --maxmemory-policy",
         "Serving - homes (leaders of keys) and places": "--exact --free --home --home-for --place --strict-place",
         "Serving - security of clients": (
@@ -112,7 +113,8 @@ _EXPORT: Final = Form(
 _NODE: Final = Form(
     usage="NAME [OPTIONS]",
     groups={
-        "The group": "--listen --join --peers --advertise --group --stack --f --topics --compression --ack-delay",
+        "The group": "--listen --join --peers --advertise --group --stack --f --topics --compression "
+        "--keep-alive --ack-delay",
         "Absent members": "--grace-period --evict-after --backlog-limit",
         "Disk": "--journal --durability --pin-address",
         "As a replica of the data types": "--replica --hold --followers --load --export",

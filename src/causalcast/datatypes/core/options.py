@@ -39,6 +39,7 @@ class GroupOptions(TypedDict, total=False):
     tls: Tls | None
     secret_file: str | os.PathLike[str] | None
     compression: Compression
+    keep_alive: float
     durability: Durability
     evict_after: float | None
     grace_period: float | None

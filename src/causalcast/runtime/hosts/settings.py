@@ -10,7 +10,15 @@ from typing import TYPE_CHECKING, Final, get_args
 from causalcast.model import CausalcastError
 from causalcast.protocols.ordering.idle import phantom_delay_ns
 from causalcast.protocols.registry import require
-from causalcast.runtime.limits import ACK_DELAY_MOST_S, BACKLOG_BYTES, EVICT_AFTER_LEAST_S, FRAME_LIMIT, GRACE_S
+from causalcast.runtime.limits import (
+    ACK_DELAY_MOST_S,
+    BACKLOG_BYTES,
+    EVICT_AFTER_LEAST_S,
+    FRAME_LIMIT,
+    GRACE_S,
+    KEEP_ALIVE_MOST_S,
+    KEEP_ALIVE_S,
+)
 from causalcast.runtime.transport.compression import Compression
 
 if TYPE_CHECKING:
@@ -31,7 +39,9 @@ _BASICS: Final = frozenset(
     ("name", "listen", "peers", "contacts", "stack", "group", "trace", "frame_limit", "tls", "journal", "durability")
 ) | {"link_trace", "knows_peers", "is_root"}
 """The settings that say who and where a member is. All other settings are called options here."""
-_FOR_ALL_STACKS: Final = frozenset(("redeliver", "send_only", "pin_address", "secret_file", "compression"))
+_FOR_ALL_STACKS: Final = frozenset(
+    ("redeliver", "send_only", "pin_address", "secret_file", "compression", "keep_alive")
+)
 _NEEDS: Final[dict[str, Capability]] = {
     "advertise": "advertise",
     "evict_after": "auto-evict",
@@ -41,7 +51,7 @@ _NEEDS: Final[dict[str, Capability]] = {
     "merge": "merge",
 }
 """The capability that an option needs. The options that are neither here nor for all stacks need "state"."""
-_ABOUT_CONNECTIONS: Final = frozenset(("pin_address", "secret_file", "compression"))
+_ABOUT_CONNECTIONS: Final = frozenset(("pin_address", "secret_file", "compression", "keep_alive"))
 _WITH_MERGE: Final = frozenset(("apply", "observe", "load", "flush"))
 """The options that need the capability "merge" in place of "state", if `merge` is given."""
 _BESIDE_APPLY: Final = frozenset(("merge", "observe", "load", "flush", "set_aside", "unseal"))
@@ -91,6 +101,7 @@ class Settings:
     pin_address: bool = False
     secret_file: str | os.PathLike[str] | None = None
     compression: Compression = "auto"
+    keep_alive: float = KEEP_ALIVE_S
     preparing: Callable[[], bool] | None = None
     founding: bool = False
     set_aside: Callable[[str, State, Sequence[Lost]], object] | None = None
@@ -142,6 +153,10 @@ class Settings:
             raise ValueError(f"link rows are numbered apart: give link_trace another folder than {self.trace}")
         if self.compression not in get_args(Compression):
             raise ValueError(f"compression is one of {', '.join(get_args(Compression))}, not {self.compression!r}")
+        if not KEEP_ALIVE_S <= self.keep_alive <= KEEP_ALIVE_MOST_S:
+            raise ValueError(
+                f"keep_alive is a number of seconds from {KEEP_ALIVE_S} to {KEEP_ALIVE_MOST_S}, not {self.keep_alive}"
+            )
         if self.backlog_limit < 1:
             raise ValueError(f"backlog_limit is a number of bytes above 0, not {self.backlog_limit}")
         if self.ack_delay is not None and not 0 <= self.ack_delay <= ACK_DELAY_MOST_S:

@@ -62,6 +62,10 @@ class Channel:
         """`compression` is as in `Hello`. `nonce` is random. `write` sends the frames of the proof at once."""
         self.proved: frozenset[bytes] | None = None
         """The secrets that the peer has, and `NONE`; `None` until the peer is admitted."""
+        self.keep_alive_s = 0
+        """See `Hello.keep_alive`. Set it before the first `send`."""
+        self.peer_keep_alive_s = 0
+        """The same of the peer, once it is admitted."""
         self._secrets = secrets - {NONE}
         self._secrecy = EAGER if NONE not in secrets else ABLE if self._secrets else UNABLE
         self._compression = compression
@@ -93,7 +97,8 @@ class Channel:
             self._greeted = True
             found = read_hello(bytes(data[: HEADER.size + length]))
             assert found is not None
-            self._hello = hello_frame(replace(found[0], secret=self._secrecy, compression=self._compression))
+            hello = replace(found[0], secret=self._secrecy, compression=self._compression, keep_alive=self.keep_alive_s)
+            self._hello = hello_frame(hello)
             return self._hello + self.send(data[found[1] :])
         return data if self._deflater is None else self._deflater.pack(data)
 
@@ -175,7 +180,9 @@ class Channel:
         return shared
 
     def _open(self, frame: bytes) -> bytes:
-        wishes = _hello_in(frame).compression, self._compression
+        hello = _hello_in(frame)
+        self.peer_keep_alive_s = hello.keep_alive
+        wishes = hello.compression, self._compression
         if UNABLE not in wishes and EAGER in wishes:
             self._deflater = Deflater()
             self._inflater = Inflater()

@@ -1,0 +1,111 @@
+"""A connection ends when the machine at its other end has not answered for a while, whether it is busy or idle.
+
+Heartbeats tell whether a *process* is alive, and idle links rest from them to save CPU. Whether the *path* is alive is
+left to the kernels, by TCP's keep-alive (RFC 1122, section 4.2.3.6): after a quiet period, the kernel sends `PROBES`
+probes, `PROBE_S` apart. The other kernel answers even for a process that is stopped or does not read.
+
+A kernel sends no probe while it retransmits, and retransmits for a quarter of an hour. A leaf whose router restarts
+just before the leaf acknowledges a message would thus stay deaf. So `KeepAlive` also looks at each connection that has
+written, and applies the same time limit. `TCP_USER_TIMEOUT` cannot do that: it also ends the connection to a reader
+that is merely slow. Only Linux tells enough for this second rule.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import ipaddress
+import socket
+import struct
+import sys
+from contextlib import suppress
+from typing import Any, Final, Protocol
+
+from causalcast.runtime.limits import KEEP_ALIVE_MOST_S, KEEP_ALIVE_S
+from causalcast.runtime.transport.frames import LinkError
+
+PROBES: Final = 3
+PROBE_S: Final = 2
+
+_TCP_INFO: Final = struct.Struct("2xBB20xI28xI84xI")
+"""In Linux's `struct tcp_info`: the unanswered retransmissions and probes, the segments in flight, the milliseconds
+since the last acknowledgement, and the bytes that wait to be sent.
+"""
+
+
+class Watched(Protocol):
+    """What `KeepAlive` needs of a connection."""
+
+    def report_next_write(self) -> None:
+        """Call `KeepAlive.has_written` at the next write."""
+
+    def drop(self, error: LinkError) -> None:
+        """Close at once."""
+
+
+class KeepAlive:
+    """The keep-alive of all connections of an endpoint. It has one timer, and none while nothing is written."""
+
+    def __init__(self) -> None:
+        self.period_s = KEEP_ALIVE_S
+        """The quiet period that this process asks for in its hellos. Set it before there is a connection."""
+        self._sockets: dict[Watched, tuple[Any, int]] = {}
+        """For each connection whose writes are watched, its socket and the seconds in which an answer is due."""
+        self._unconfirmed: dict[Watched, None] = {}
+        """The connections whose latest bytes may not have reached the other machine."""
+        self._timer: asyncio.TimerHandle | None = None
+
+    def begin(self, connection: Watched, connected: Any, peer_period_s: int) -> None:
+        """Turn keep-alive on for the socket `connected`, as far as the system can. The longer period counts."""
+        period_s = min(max(self.period_s, peer_period_s), KEEP_ALIVE_MOST_S)
+        # The second is macOS's name for the first.
+        options = {"TCP_KEEPIDLE": period_s, "TCP_KEEPALIVE": period_s, "TCP_KEEPINTVL": PROBE_S, "TCP_KEEPCNT": PROBES}
+        with suppress(OSError, ValueError):
+            connected.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+            for option, value in options.items():
+                if hasattr(socket, option):
+                    connected.setsockopt(socket.IPPROTO_TCP, getattr(socket, option), value)
+            if sys.platform == "linux" and not ipaddress.ip_address(connected.getpeername()[0]).is_loopback:
+                self._sockets[connection] = connected, period_s + PROBES * PROBE_S
+                self.has_written(connection)
+
+    def has_written(self, connection: Watched) -> None:
+        """Watch `connection` until the other machine has acknowledged all its bytes."""
+        if connection in self._sockets:
+            self._unconfirmed[connection] = None
+            self._plan()
+
+    def end(self, connection: Watched) -> None:
+        """Forget a connection that has ended."""
+        self._sockets.pop(connection, None)
+        self._unconfirmed.pop(connection, None)
+        if not self._unconfirmed and self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
+
+    def _plan(self) -> None:
+        if self._timer is None and self._unconfirmed:
+            self._timer = asyncio.get_running_loop().call_later(KEEP_ALIVE_S, self._look)
+
+    def _look(self) -> None:
+        self._timer = None
+        dead = {}
+        for connection in list(self._unconfirmed):
+            connected, limit_s = self._sockets[connection]
+            retransmissions, probes, in_flight, quiet_ms, unsent = _progress(connected)
+            # A reader that has stopped is probed rarely, so one open probe proves nothing.
+            if (retransmissions or probes > 1) and quiet_ms >= 1000 * limit_s:
+                dead[connection] = limit_s
+            elif not (in_flight or unsent):
+                del self._unconfirmed[connection]
+                connection.report_next_write()
+        self._plan()
+        for connection, limit_s in dead.items():
+            connection.drop(LinkError(f"its machine has not answered for {limit_s} s"))
+
+
+def _progress(connected: Any) -> tuple[int, ...]:
+    """Return the fields of `_TCP_INFO`, or zeros if the kernel does not tell."""
+    try:
+        return _TCP_INFO.unpack(connected.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO.size))
+    except (OSError, ValueError, AttributeError, struct.error):
+        return 0, 0, 0, 0, 0
