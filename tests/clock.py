@@ -4,8 +4,9 @@ The clock does not follow real time, so a busy machine trips no time limit, and 
 
 * by `READ_S` when it is read and by `TURN_S` in each turn of the loop, so that busy loops see time pass;
 * to the next timer, once no socket is ready, no bytes are under way and no thread has a job;
-* with real time for the first `BESIDE_S` of a job in an executor or in the journal's `DiskWorker`. Then it stands still
-  until the job ends. A job that takes `STUCK_S` is taken to wait for the test, and real time counts again.
+* with real time for the first `BESIDE_S` of a look-up, or of a job in an executor or in the journal's `DiskWorker`.
+  Then it stands still until the job ends. A job that takes `STUCK_S` is taken to wait for the test, and real time
+  counts again.
 
 While `run` runs, `time.monotonic` shows this clock; the time of day stays real. Child processes, uvloop and threads
 with a loop of their own are not seen: their tests need `asyncio.run`.
@@ -26,6 +27,7 @@ from time import perf_counter as real_time
 import pytest
 
 from causalcast.runtime.journal.disk import DiskWorker
+from causalcast.runtime.transport import resolver
 
 READ_S = 10e-6
 TURN_S = 100e-6
@@ -48,10 +50,17 @@ def run(main):
         start(worker, job, on_end)
         start(worker, ended, lambda _: None)  # after `on_end`, which wakes the loop
 
+    ask = resolver.ask_resolver
+
+    def asked(host, on_answer):
+        ended = clock.job()
+        ask(host, lambda answer: (on_answer(answer), ended()))
+
     with pytest.MonkeyPatch.context() as patch, asyncio.Runner(loop_factory=lambda: _Loop(clock)) as runner:
         patch.setattr(time, "monotonic", clock.read)
         patch.setattr(time, "monotonic_ns", lambda: int(clock.read() * 1e9))
         patch.setattr(DiskWorker, "start", counted)
+        patch.setattr(resolver, "ask_resolver", asked)
         for name in ("send", "sendall", "sendmsg"):
             patch.setattr(socket.socket, name, clock.noting(getattr(socket.socket, name)))
         return runner.run(main)

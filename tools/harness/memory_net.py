@@ -11,6 +11,9 @@ from __future__ import annotations
 import asyncio
 import socket
 from typing import TYPE_CHECKING, Any, Final
+from unittest import mock
+
+from causalcast.runtime.transport import resolver
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -120,9 +123,11 @@ class MemoryLoop(asyncio.SelectorEventLoop):
         self.listening[port] = protocol_factory
         return MemoryServer(self, port)
 
-    async def getaddrinfo(self, *_: Any, **__: Any) -> Any:
-        """No name that the fuzzer makes up may reach a resolver."""
-        raise socket.gaierror(socket.EAI_NONAME, "no such name")
+    def run_forever(self) -> None:
+        """Run without a resolver, which no name that the fuzzer makes up may reach."""
+        unknown = socket.gaierror(socket.EAI_NONAME, "no such name")
+        with mock.patch.object(resolver, "ask_resolver", lambda _, on_answer: on_answer(unknown)):
+            super().run_forever()
 
     async def sock_connect(self, sock: socket.socket, address: Any) -> None:
         """Note the port; the socket itself is never connected."""

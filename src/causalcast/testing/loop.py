@@ -218,8 +218,7 @@ class VirtualLoop(asyncio.BaseEventLoop):
         return self.network.listen(host, port, protocol_factory)
 
     async def getaddrinfo(self, host: Any, port: Any, **_: Any) -> Any:
-        hosts = self.network.names.get(host, [host])
-        return [(socket.AF_INET, socket.SOCK_STREAM, 0, "", (self.network.look_up(each), port)) for each in hosts]
+        return [(socket.AF_INET, socket.SOCK_STREAM, 0, "", (each, port)) for each in self.network.addresses_of(host)]
 
     async def sock_connect(self, sock: Any, address: Any) -> None:
         if not isinstance(sock, VirtualSocket):

@@ -10,6 +10,7 @@ import socket
 from collections import Counter, deque
 from typing import TYPE_CHECKING, Any, Final
 
+from causalcast.runtime.transport.resolver import NameTable
 from causalcast.testing.process import CURRENT
 from causalcast.waiting import poll_until
 
@@ -17,6 +18,7 @@ if TYPE_CHECKING:
     import random
     from collections.abc import Callable
 
+    from causalcast.runtime.transport.resolver import Answer
     from causalcast.testing.bottleneck import Bottleneck
     from causalcast.testing.process import VirtualProcess
 
@@ -28,6 +30,8 @@ CLIENT_DELAY_S: Final = 0.0002
 """The mean delay between a site and its clients."""
 REDIAL_S: Final = 0.2
 """How often a connection is tried over a severed link."""
+RESOLVER_S: Final = 40.0
+"""How long a look-up takes without a name server: 10 s for the name, and for each of three search domains."""
 SOCKET_BYTES: Final = 256 * 1024
 """Unread bytes that the kernels at both ends buffer. What is beyond counts as the writer's own buffer."""
 HIGH_WATER_BYTES: Final = 64 * 1024
@@ -294,6 +298,21 @@ class Wire(asyncio.Transport):
             self._protocol.resume_writing()
 
 
+class VirtualNameTable(NameTable):
+    """The table of names of one simulated process."""
+
+    def __init__(self, network: VirtualNetwork) -> None:
+        super().__init__()
+        self._network = network
+
+    def ask(self, host: str, on_answer: Callable[[Answer], object]) -> None:
+        self._network.look_up(host, on_answer)
+
+    def can_listen_on(self, host: str) -> bool:
+        """A simulated machine's name is its address."""
+        return True
+
+
 class VirtualNetwork:
     """The network connects hosts, which are the host parts of the addresses that members listen on.
 
@@ -321,7 +340,11 @@ class VirtualNetwork:
         """The hosts to which no other member can open a connection, as behind NAT. An attempt hangs."""
         self.names: dict[str, list[str]] = {}
         """Host names that stand for other hosts, as a headless service stands for its pods."""
+        self.look_ups: Counter[str] = Counter()
+        """How often each name was put to the resolver."""
         self.socket_bytes = SOCKET_BYTES
+        self._resolver_fails_until = 0.0
+        self._resolver_hangs = False
         self._outdated_until: dict[str, float] = {}
         self._chance = chance
         self._sides: dict[str, int] = {}
@@ -372,9 +395,27 @@ class VirtualNetwork:
         """Let a look-up of `host` give an address at which nobody listens, for so long, as a cache of DNS does."""
         self._outdated_until[host] = self.loop.time() + seconds
 
-    def look_up(self, host: str) -> str:
-        """Return the address of `host`, which is its name unless that is outdated."""
-        return _FORMER + host if self.loop.time() < self._outdated_until.get(host, 0) else host
+    def addresses_of(self, name: str) -> tuple[str, ...]:
+        """Return what a working name server says of `name`. A host's address is its name, unless that is outdated."""
+        now = self.loop.time()
+        hosts = self.names.get(name, [name])
+        return tuple(_FORMER + host if now < self._outdated_until.get(host, 0) else host for host in hosts)
+
+    def break_resolver(self, seconds: float, *, hangs: bool) -> None:
+        """Let each look-up fail that begins in the next `seconds`: at once, or if it `hangs` after `RESOLVER_S`."""
+        self._resolver_fails_until = self.loop.time() + seconds
+        self._resolver_hangs = hangs
+
+    def look_up(self, name: str, on_answer: Callable[[Answer], object]) -> None:
+        """Do what `ask_resolver` does. A resolver that works answers at once."""
+        self.look_ups[name] += 1
+        failure = socket.gaierror(socket.EAI_AGAIN, "Temporary failure in name resolution")
+        if self.loop.time() >= self._resolver_fails_until:
+            on_answer(self.addresses_of(name) or socket.gaierror(socket.EAI_NONAME, "Name or service not known"))
+        elif self._resolver_hangs:
+            self.loop.call_later(RESOLVER_S, on_answer, failure)
+        else:
+            on_answer(failure)
 
     def mend_all(self) -> None:
         """Take every `cut` back."""

@@ -9,6 +9,7 @@ if TYPE_CHECKING:
     import asyncio
     from collections.abc import Callable
 
+    from causalcast.runtime.transport.resolver import NameTable
     from causalcast.testing.disk import Disk
 
 _T = TypeVar("_T")
@@ -50,6 +51,7 @@ class VirtualProcess:
     def __init__(self, machine: VirtualMachine) -> None:
         self.machine = machine
         self.alive = True
+        self.name_table: NameTable | None = None
         self.withheld: list[asyncio.Handle] | None = None
         """The callbacks that became due while the process is stopped; `None` while callbacks run."""
         self._context = contextvars.Context()

@@ -28,8 +28,10 @@ from causalcast.datatypes.threads import replica_thread
 from causalcast.runtime.journal.disk import DiskWorker
 from causalcast.runtime.journal.tail import machine_start
 from causalcast.runtime.links.clocks import wall_clock
+from causalcast.runtime.transport.resolver import NameTable, table_of_process
 from causalcast.store import primitives
 from causalcast.testing.loop import VirtualSocket
+from causalcast.testing.network import VirtualNameTable
 from causalcast.testing.process import CLOCK, CURRENT
 from causalcast.testing.threads import InstantWorker, SteppedWorker
 
@@ -101,6 +103,7 @@ class Seams:
         self._stand_ins[id(time.perf_counter)] = clock
         self._stand_ins[id(DiskWorker)] = self._new_worker
         self._stand_ins[id(wall_clock)] = self._new_wall_clock
+        self._stand_ins[id(table_of_process)] = self._name_table
         self._stand_ins[id(machine_start)] = _machine_start
         primitives.use_clock(clock)
         self._undo.callback(primitives.use_clock, None)
@@ -196,6 +199,16 @@ class Seams:
             disk.before_sync()
         if (disk := _disk()) is not None:  # unless that call has ended the process
             disk.sync(descriptor, self._time_ns() / 1e9)
+
+    def _name_table(self) -> NameTable:
+        """Return the table for a new endpoint. Each run of a replica or group counts as a process of its own."""
+        if not self._applies():
+            return table_of_process()
+        table = VirtualNameTable(self._loop.network)
+        if (process := CURRENT.get()) is None:
+            return table
+        process.name_table = process.name_table or table
+        return process.name_table
 
     def _new_worker(self, name: str) -> object:
         if (process := CURRENT.get()) is not None:

@@ -2,7 +2,8 @@
 
 import asyncio
 
-from tests.runtime.contract.scene import got, promise, until
+import causalcast
+from tests.runtime.contract.scene import NAMES, got, promise, until
 
 
 def patience_of_connections(scene, host):
@@ -31,3 +32,73 @@ async def test_the_longer_keep_alive_of_one_member_counts_at_both_ends_of_its_co
     await scene.start_all(last={"keep_alive": 300})
     assert patience_of_connections(scene, "r.b") == {306}
     assert patience_of_connections(scene, "r.a") - {306} == {10}
+
+
+@promise()
+async def test_broken_connections_come_back_while_the_resolver_fails_or_hangs(scene):
+    groups = await scene.start_all()
+    _, _, events = scene.read(*groups)
+    for number, hangs in enumerate((False, True)):
+        scene.network.break_resolver(200, hangs=hangs)
+        scene.network.look_ups.clear()
+        for other in ("r", "r.a"):
+            scene.network.reset("r.b", other)
+        await asyncio.sleep(5)
+        await scene.send(groups[0], [number])
+        await until(lambda number=number: number in got(events), 1)
+    assert max(scene.network.look_ups.values()) <= 2  # one for each of the other two members
+
+
+@promise("journal")
+async def test_members_that_all_restart_while_the_resolver_hangs_find_each_other_by_their_journals(scene):
+    await scene.start_all(journal=True)
+    for name in NAMES:
+        await scene.kill(name)
+    scene.network.break_resolver(200, hangs=True)
+    async with asyncio.timeout(15):
+        groups = await asyncio.gather(*(scene.start(name, journal=True) for name in NAMES))
+        _, _, events = scene.read(*groups)
+        await scene.send(groups[0], [1])
+        await until(lambda: got(events) == [1])
+
+
+@promise("merge")
+async def test_a_member_with_a_saved_state_returns_while_the_resolver_hangs(scene):
+    options = {"apply": lambda _: None, "merge": lambda _, mine, __: mine}
+    journal = scene.disks["r.b"] / "journal"
+    await scene.start("r", **options)
+    for _ in range(2):
+        group = causalcast.open(
+            "r.b", listen="r.b:7400", join="r:7400", stack=scene.stack, compression="never", journal=journal, **options
+        )
+        journal.parent.mkdir(exist_ok=True)
+        async with group:
+            await until(group.connected, 5)
+        scene.network.break_resolver(200, hangs=True)
+
+
+@promise("join")
+async def test_a_seed_waits_until_its_own_name_resolves(scene):
+    scene.network.names["r"] = []
+    starting = scene.spawn(scene.start("r", join=["r:7400"]))
+    await asyncio.sleep(60)
+    assert not starting.done()
+    del scene.network.names["r"]
+    await asyncio.wait_for(starting, 10)
+
+
+@promise("join")
+async def test_a_remembered_answer_founds_no_group(scene):
+    seeds = ["r:7400", "r.a:7400"]
+    scene.network.names["r.a"] = ["r"]
+    scene.network.dial_only.add("r")
+    starting = scene.spawn(scene.start("r", join=seeds))
+    await asyncio.sleep(1)
+    scene.network.break_resolver(60, hangs=False)
+    scene.network.names["r"] = []
+    await asyncio.sleep(7)
+    scene.network.dial_only.clear()
+    await asyncio.sleep(50)
+    assert not starting.done()
+    del scene.network.names["r"]
+    await asyncio.wait_for(starting, 15)

@@ -15,7 +15,6 @@ from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
 from causalcast.datatypes.documents.stream import OFFER, Follow
 from causalcast.runtime.links.clients import FOLLOWERS, message_frame
 from causalcast.runtime.transport.address import Address
-from causalcast.runtime.transport.dialling import resolve
 from causalcast.runtime.transport.frames import REFUSED, LinkError
 
 if TYPE_CHECKING:
@@ -128,7 +127,8 @@ class MemberSearch:
         candidates = []
         for given in self._addresses:
             try:
-                candidates += [Candidate(given, Address(where[0], given.port)) for _, where in await resolve(given)]
+                hosts = await self._dialler.names.resolve(given)
+                candidates += [Candidate(given, Address(host, given.port)) for host in hosts]
             except OSError as error:
                 self._reasons[given] = LinkError(f"its name cannot be looked up: {error.strerror or error}")
         random.shuffle(candidates)

@@ -114,6 +114,11 @@ class Settings:
     """Nor is this. It counts the writes among an origin's messages beyond one counter and up to another."""
 
     @property
+    def own_address(self) -> Address:
+        """Where the others reach this member, as far as it is configured."""
+        return self.advertise or self.listen
+
+    @property
     def gives(self) -> StateKind:
         """The kind of state that joiners get from this member."""
         if self.apply is not None:

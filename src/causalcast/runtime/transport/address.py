@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ipaddress
 from typing import NamedTuple
 
 from causalcast.model import CausalcastError
@@ -32,6 +33,14 @@ class Address(NamedTuple):
         if not (colon and is_port and _is_host(host)):
             raise InvalidAddressError(f"{text!r} is no address; write host:port, such as localhost:7400 or [::1]:7400")
         return cls(host, int(port))
+
+
+def is_loopback(host: str) -> bool:
+    """Return whether `host` is known, without a look-up, to be on this machine only."""
+    try:
+        return ipaddress.ip_address(host).is_loopback
+    except ValueError:
+        return host == "localhost"
 
 
 def _is_host(text: str) -> bool:

@@ -5,35 +5,52 @@ that one answer for the whole list would make a restarted member found a second 
 of one family is replaced by these addresses, and a group is founded only once all of them have answered.
 
 A name with one IPv4 and one IPv6 address is one machine, and stays a name.
+
+While DNS fails, the last good answer is enough to join a group. It is not enough to found one, since the group may run
+at addresses that it lacks.
 """
 
 from __future__ import annotations
 
 import asyncio
 import math
+import socket
 import time
 from collections import defaultdict
 from typing import TYPE_CHECKING
 
 from causalcast.runtime.limits import LOOK_UP_S
 from causalcast.runtime.transport.address import Address
-from causalcast.runtime.transport.dialling import NEXT_ADDRESS_S, resolve
+from causalcast.runtime.transport.address_book import EVERYWHERE
+from causalcast.runtime.transport.dialling import NEXT_ADDRESS_S
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Coroutine, Hashable, Iterable, Mapping
+
+    from causalcast.runtime.transport.names import MemberNames
 
 
 class JoinList:
     """The entries of a `join` list, with the result of the latest look-up of each."""
 
     def __init__(
-        self, entries: Iterable[Address], spawn: Callable[[Coroutine[None, None, None]], asyncio.Task[None]]
+        self,
+        entries: Iterable[Address],
+        names: MemberNames,
+        spawn: Callable[[Coroutine[None, None, None]], asyncio.Task[None]],
+        own_address: Address,
     ) -> None:
         """`spawn` runs a look-up in a task that ends when the member closes."""
         self._entries = list(dict.fromkeys(entries))
+        self.has_missed_own_name = False
+        """Whether the list has this member's own name, and that has had no address. Such a seed waits."""
+        self._names = names
+        self._own_address = own_address
+        self._answered_at: dict[Address, float] = {}
+        """For each entry whose latest look-up has succeeded, when that was."""
         self._spawn = spawn
         self._found: dict[Address, list[list[Address]]] = {}
-        """For each entry that was looked up with success, its addresses by family."""
+        """For each entry, the addresses of its last good answer, by family."""
         self._looking: dict[Address, asyncio.Task[None]] = {}
         self._looked_at = -math.inf
 
@@ -54,6 +71,7 @@ class JoinList:
         self._begin_look_ups(answering)
         if self._looking:
             await asyncio.wait(self._looking.values(), timeout=NEXT_ADDRESS_S)
+        self.has_missed_own_name |= any(self._is_own(each) and not self._is_fresh(each) for each in self._entries)
 
     def refresh(self) -> None:
         """Begin to look up all names again, if the last time is `LOOK_UP_S` ago."""
@@ -76,7 +94,7 @@ class JoinList:
 
         def has_answered(entry: Address) -> bool:
             families = self._families(entry)
-            if entry not in self._found or any(each not in asked for family in families for each in family):
+            if not self._is_fresh(entry) or any(each not in asked for family in families for each in family):
                 return False
             processes = {answers[each] for family in families for each in family if each in answers}
             is_one_machine = len(processes) == 1 and len(self._entries) > 1
@@ -88,11 +106,28 @@ class JoinList:
         families = self._found.get(entry, [])
         return families if any(len(family) > 1 for family in families) else [[entry]]
 
+    def _is_fresh(self, entry: Address) -> bool:
+        return time.monotonic() - self._answered_at.get(entry, -math.inf) <= LOOK_UP_S
+
+    def _is_own(self, entry: Address) -> bool:
+        """Return whether `entry` is this member's address as written, or has the name of the machine that it means."""
+        own = self._own_address
+        if own.host not in EVERYWHERE:
+            return entry == own
+        return entry.port == own.port and entry.host.partition(".")[0] == socket.gethostname().partition(".")[0]
+
     async def _resolve(self, entry: Address, answering: Collection[Address]) -> None:
+        if entry not in self._found:
+            self._enter(entry, self._names.table.last_answer(entry.host), answering)
         try:
-            hosts = [where[0] for _, where in await resolve(entry)]
+            hosts = await self._names.resolve_afresh(entry)
         except OSError:
-            return  # the call that follows reports the error
+            self._answered_at.pop(entry, None)  # the call that follows reports the error
+        else:
+            self._answered_at[entry] = time.monotonic()
+            self._enter(entry, hosts, answering)
+
+    def _enter(self, entry: Address, hosts: Iterable[str], answering: Collection[Address]) -> None:
         kept = [each.host for family in self._found.get(entry, ()) for each in family if each in answering]
         by_family = defaultdict(list)
         for host in sorted({*hosts, *kept}):

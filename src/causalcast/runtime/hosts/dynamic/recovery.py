@@ -66,7 +66,7 @@ class HostRecovery:
         host.mesh.assume(host.name, host.lifecycle.group_id)
         host.mesh.restore(moving.book, moving.gone, moving.fragments, state.links, state.frames)
         for name, address in moving.last_seen_at.items():
-            host.mesh.links[name].last_seen_at = address
+            host.mesh.names.saw(host.mesh.address_of(name), address)
 
     def repeat(
         self, entry: inputs.AnyInput, writer: Release, repeat_plainly: Callable[[inputs.AnyInput], Step]

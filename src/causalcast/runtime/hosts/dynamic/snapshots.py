@@ -114,13 +114,10 @@ class HostSnapshots:
         host = self._host
         mesh = host.mesh
         fragments = {peer: link.fragments for peer, link in mesh.links.items() if link.fragments}
-        last_seen_at = {peer: link.last_seen_at for peer, link in mesh.links.items()}
         # A peer may have no link in this snapshot, so the next meeting with each peer is recorded again.
         self._journaled_peers.clear()
         lifecycle = replace(host.lifecycle, busy=host.protocol.delays_joiners)
-        return DynamicHostState(
-            mesh.book.all(), fragments, mesh.gone, ending_links, lifecycle, host.pages.snapshot(), last_seen_at
-        )
+        return DynamicHostState(mesh.book.all(), fragments, mesh.gone, ending_links, lifecycle, host.pages.snapshot())
 
     def record_meeting(self, meeting: inputs.Met) -> None:
         """Write `meeting` to the journal, unless that has the same since the last snapshot."""

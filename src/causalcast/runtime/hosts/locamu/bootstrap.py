@@ -12,6 +12,7 @@ nodes of one list become siblings. The joiner's hello has a checksum of its list
 from __future__ import annotations
 
 import asyncio
+import logging
 import zlib
 from functools import partial
 from typing import TYPE_CHECKING, Final
@@ -47,7 +48,7 @@ class TreeBootstrap:
         self._host = host
         self._mesh = mesh
         self._older = older
-        self._contacts = JoinList(host.settings.contacts, mesh.spawn)
+        self._contacts = JoinList(host.settings.contacts, mesh.names, mesh.spawn, host.settings.own_address)
         self._errors: dict[Address, LinkError] = {}
         """Why each address has not let this node in, the last time that it was asked."""
 
@@ -89,21 +90,27 @@ class TreeBootstrap:
     async def _ask_list(self) -> ProcessId | None:
         """Return the first node of the `join` list that accepts this one. Raises `JoinError`."""
         try:
-            async with asyncio.timeout(None if self._host.settings.knows_peers else JOIN_S):
-                return await self._search()
+            async with asyncio.timeout(None if self._host.settings.knows_peers else JOIN_S) as limit:
+                return await self._search(limit)
         except TimeoutError:
             why = self.waiting if self._errors else f"nobody answered within {JOIN_S:g} s"
         except LinkError as error:
             why = error.reason
         raise JoinError(f"{self._host.name} cannot join the group through {self._contacts}: {why}")
 
-    async def _search(self) -> ProcessId | None:
-        """Ask all addresses, round after round. Raises `LinkError` when all refuse."""
+    async def _search(self, limit: asyncio.Timeout) -> ProcessId | None:
+        """Ask all addresses, round after round. Raises `LinkError` when all refuse.
+
+        The time `limit` is lifted for a node that is on its own list, and whose name does not resolve yet.
+        """
         backoff = Backoff(REDIAL_FIRST_S, REDIAL_MOST_S)
         brisk = Backoff(REDIAL_FIRST_S, JOINING_PARENT_S)
         seekers: dict[Address, Seeker] = {}
         while True:
             await self._contacts.look_up(seekers)
+            if self._contacts.has_missed_own_name and limit.when() is not None:
+                limit.reschedule(None)
+                self._host.log(logging.WARNING, f"waits for its tree: its own name in {self._contacts} has no address")
             addresses = self._contacts.addresses
             self._errors = {address: error for address, error in self._errors.items() if address in addresses}
             has_choice = len(addresses) > 1 and not parent(self._host.name)

@@ -63,7 +63,7 @@ class TreeSearch:
         self._tree = tree
         self._host = host
         self._mesh = mesh
-        self._contacts = JoinList(host.settings.contacts, mesh.spawn)
+        self._contacts = JoinList(host.settings.contacts, mesh.names, mesh.spawn, host.settings.own_address)
         self._searching: asyncio.Task[None] | None = None
         self._has_warned = False
         self._older = older

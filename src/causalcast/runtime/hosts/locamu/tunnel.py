@@ -72,6 +72,8 @@ class Splice:
 class TunnelConnection(Connection[MemberLink]):
     """A connection to `peer` through a tunnel, whose first node is `relay`."""
 
+    is_direct = False
+
     def __init__(
         self, owner: ConnectionOwner[MemberLink], link: MemberLink | None, peer: ProcessId, relay: ProcessId
     ) -> None:

@@ -33,6 +33,7 @@ from causalcast.whole_files import sync_folder
 
 if TYPE_CHECKING:
     from collections.abc import Callable
+    from concurrent.futures import Future
     from pathlib import Path
 
     from causalcast.model import ProcessId
@@ -41,6 +42,7 @@ if TYPE_CHECKING:
     from causalcast.runtime.hosts.overlay.rows import ReplicatedRows
     from causalcast.runtime.hosts.state import Changes
     from causalcast.runtime.journal.database import JournalOwner
+    from causalcast.runtime.transport.names import StoredName
 
 _LAYOUT: Final = 2
 _BUCKET_KEY: Final = "\ud800"
@@ -68,21 +70,24 @@ async def open_saved_state(
     path: Path, owner: JournalOwner, host: BaseHost, rows: ReplicatedRows, layer: SafeLinks
 ) -> SavedState:
     """Load the journal at `path` into `rows`, or create it. Raises `JournalError`."""
-    file, digests, counts = await in_thread(partial(_read, path, owner, rows), lambda result: result[0].close())
+    file, digests, counts, names = await in_thread(partial(_read, path, owner, rows), lambda result: result[0].close())
     if rows.archive or counts:
         layer.restore(counts)
-    return SavedState(file, host, rows, layer, digests)
+    saved = SavedState(file, host, rows, layer, digests)
+    host.mesh.names.keep_in(names, saved.record_names)
+    return saved
 
 
 def _read(
     path: Path, owner: JournalOwner, rows: ReplicatedRows
-) -> tuple[JournalFile, dict[int, int], dict[ProcessId, int]]:
-    """Return the open file, the digests of its buckets, and the counts that are not in the archive."""
+) -> tuple[JournalFile, dict[int, int], dict[ProcessId, int], list[StoredName]]:
+    """Return the open file, the digests of its buckets, the counts that are not in the archive, and host names."""
     with contextlib.ExitStack() as undo:
         file = undo.enter_context(contextlib.closing(JournalFile(path, owner)))
         try:
             file.check(owner)
             counts = _read_counts(file)
+            names = file.stored_names()
             for keys, values in file.row_groups():
                 group = dict(zip(decoded_keys(keys), values, strict=True))
                 for key in [key for key in group if key.startswith(_BUCKET_KEY)]:
@@ -100,7 +105,7 @@ def _read(
         except (sqlite3.Error, msgspec.DecodeError, ValueError, TypeError) as error:
             raise file.damaged(explain(error)) from None
         undo.pop_all()
-    return file, digests, counts
+    return file, digests, counts, names
 
 
 def _read_counts(file: JournalFile) -> dict[ProcessId, int]:
@@ -144,6 +149,10 @@ class SavedState:
         """The callbacks of those who wait for a save that has not begun."""
         self._timer = self._loop.call_later(SAVE_S, self._tick)
         rows.table.on_change = lambda: None  # changes are tracked, and wait for the next save
+
+    def record_names(self, names: list[StoredName]) -> Future[None] | None:
+        """Try once to write host names to the file. Nothing waits for that."""
+        return None if self._is_closed else self._worker.submit(partial(self._file.record_names, names))
 
     def request(self, on_end: Callable[[bool], object]) -> None:
         """Save the present state, and later tell `on_end` whether it is on the disk."""

@@ -1,0 +1,131 @@
+"""A process has one table of host names, with the last good answer for each, and at most one look-up under way.
+
+A look-up blocks for as long as the name server is silent, which can be a minute. So each has a thread of its own, and
+none runs in the event loop's executor, which belongs to the application. The threads are daemons, and do not delay the
+end of the process.
+"""
+
+from __future__ import annotations
+
+import os
+import socket
+import threading
+import time
+from concurrent.futures import Future
+from functools import partial
+from itertools import chain, zip_longest
+from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
+
+from causalcast.runtime.limits import BOOK_ENTRIES
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+Answer: TypeAlias = tuple[str, ...] | OSError
+"""The IP addresses of a name, or why there are none."""
+
+
+class LookUp(NamedTuple):
+    """One question to the system's resolver."""
+
+    answer: Future[Answer]
+    began: float
+    """By `time.monotonic`."""
+
+
+def ask_resolver(host: str, on_answer: Callable[[Answer], object]) -> None:
+    """Look `host` up in a new thread, which then calls `on_answer`. The addresses alternate between the families."""
+
+    def ask() -> None:
+        try:
+            found = socket.getaddrinfo(host, 0, type=socket.SOCK_STREAM)
+        except OSError as error:
+            on_answer(error)
+        except (ValueError, TypeError) as error:  # a peer has stated text that can be no name
+            on_answer(socket.gaierror(socket.EAI_NONAME, str(error)))
+        else:
+            by_family: dict[int, list[str]] = {}
+            for family, _, _, _, where in found:
+                scope = "".join(f"%{each}" for each in where[3:] if each)
+                by_family.setdefault(family, []).append(f"{where[0]}{scope}")
+            on_answer(tuple(dict.fromkeys(filter(None, chain(*zip_longest(*by_family.values()))))))
+
+    try:
+        threading.Thread(target=ask, name=f"causalcast looks up {host}", daemon=True).start()
+    except RuntimeError as error:  # the process may have no further thread
+        on_answer(socket.gaierror(socket.EAI_AGAIN, str(error)))
+
+
+class NameTable:
+    """The answers for up to `BOOK_ENTRIES` names; the oldest are forgotten. Any thread may use it."""
+
+    def __init__(self) -> None:
+        self._answers: dict[str, tuple[str, ...]] = {}
+        self._under_way: dict[str, LookUp] = {}
+        self._lock = threading.Lock()
+
+    def last_answer(self, host: str) -> tuple[str, ...]:
+        """Return the addresses of the last look-up of `host` that has succeeded, or none."""
+        return self._answers.get(host, ())
+
+    def recall(self, host: str, addresses: tuple[str, ...]) -> None:
+        """Enter the answer that an earlier run has got, unless this one has its own."""
+        with self._lock:
+            if addresses and host not in self._answers:
+                self._enter(host, addresses)
+
+    def look_up(self, host: str) -> LookUp:
+        """Return the look-up of `host` that is under way, or begin one."""
+        with self._lock:
+            if host in self._under_way:
+                return self._under_way[host]
+            look_up = LookUp(Future(), time.monotonic())
+            look_up.answer.set_running_or_notify_cancel()  # so that no waiter can cancel it for the others
+            self._under_way[host] = look_up
+        self.ask(host, partial(self._answered, host, look_up))
+        return look_up
+
+    def ask(self, host: str, on_answer: Callable[[Answer], object]) -> None:
+        """Put the question to the resolver. A simulation has its own."""
+        ask_resolver(host, on_answer)
+
+    def can_listen_on(self, host: str) -> bool:
+        """Return whether a socket can be bound to `host` without a look-up."""
+        return not host or is_ip_address(host)
+
+    def continue_in_child(self) -> None:
+        """Forget the look-ups under way, since a fork does not copy their threads."""
+        self._under_way = {}
+        self._lock = threading.Lock()
+
+    def _answered(self, host: str, look_up: LookUp, answer: Answer) -> None:
+        with self._lock:
+            self._under_way.pop(host, None)
+            if isinstance(answer, tuple) and answer:
+                self._enter(host, answer)
+        look_up.answer.set_result(answer)
+
+    def _enter(self, host: str, addresses: tuple[str, ...]) -> None:
+        self._answers[host] = addresses
+        if len(self._answers) > BOOK_ENTRIES:
+            del self._answers[next(iter(self._answers))]
+
+
+def is_ip_address(host: str) -> bool:
+    """Return whether `host` needs no look-up."""
+    for family in (socket.AF_INET, socket.AF_INET6):
+        try:
+            socket.inet_pton(family, host)
+        except (OSError, ValueError):
+            continue
+        return True
+    return False
+
+
+_TABLE: Final = NameTable()
+os.register_at_fork(after_in_child=_TABLE.continue_in_child)
+
+
+def table_of_process() -> NameTable:
+    """Return the table that all members of this process share."""
+    return _TABLE
