@@ -11,11 +11,11 @@ from typing import TYPE_CHECKING, Final
 import causalcast
 from causalcast.testing.bottleneck import Bottleneck
 from causalcast.testing.disk import MEAN_SYNC_S
-from causalcast.testing.network import Wire
+from causalcast.testing.network import RESOLVER_S, Wire
 from causalcast.testing.process import VirtualMachine
 from chaos.groups import catching_up
 from chaos.groups.members import PORT, Member, Run, links_between
-from chaos.groups.plan import DEPARTURES, DISK_FAULTS, FAST_LINE
+from chaos.groups.plan import CUTS, DEPARTURES, DISK_FAULTS, FAST_LINE
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
@@ -73,12 +73,26 @@ class Faults:
         world.oracle.note(f"{what} for {fault.seconds:g} s")
         world.oracle.counts[fault.kind] += 1
         world.oracle.gaps.began(fault)
+        if fault.kind in CUTS:
+            self._hang_resolver(fault)
         await self._causes[fault.kind](fault)
         if fault.healing_s:
             await self._heal_slowly(fault)
         world.evictions.look()
         world.oracle.gaps.ended(fault)
         world.oracle.note(f"end of {what}")
+
+    def _hang_resolver(self, fault: Fault) -> None:
+        """Let the name server be silent during half of the cuts and the redials after them, or until a process starts.
+
+        That must change nothing, so the oracle is not told. Plans in which an address changes are left alone.
+        """
+        world = self._world
+        is_anybody_joining = any(each.run is not None and each.run.life is None for each in world.members.values())
+        has_moves = any(each.kind == "move" for each in world.plan.faults)
+        if not (is_anybody_joining or has_moves) and self._chance(fault).random() < 0.5:
+            world.oracle.note("the resolver hangs")
+            self._network.break_resolver(fault.seconds + fault.healing_s + RESOLVER_S, hangs=True)
 
     def _member(self, fault: Fault) -> Member:
         return self._world.members[fault.names[0]]
