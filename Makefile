@@ -8,7 +8,7 @@ ifndef PARALLEL
 .NOTPARALLEL:
 endif
 TOGETHER := --no-print-directory --jobs=4 PARALLEL=1
-.PHONY: help compile test-pure demo demo-gossip demo-pubsub demo-store conformance chaos fleets simulate simulate-planted simulate-mutants simulate-unreached groups-unreached fuzz test test-full test-selection test-all test-thorough test-quick test-beside test-outside test-oldest test-newest test-spark pins lint bench bench-audit docs dist java browser clean
+.PHONY: help compile test-pure demo demo-gossip demo-pubsub demo-store conformance chaos fleets networks simulate simulate-planted simulate-mutants simulate-unreached groups-unreached fuzz test test-full test-selection test-all test-thorough test-quick test-beside test-outside test-oldest test-newest test-spark pins lint bench bench-audit docs dist java browser clean
 
 VENV := .venv
 BIN := $(VENV)/bin
@@ -48,6 +48,9 @@ simulate: $(VENV)/.has-dev $(VENV)/.has-redis compile ## The five systems, buses
 
 fleets: $(VENV)/.has-dev ## A fleet's ordinary days on the five systems, with 24 members; SIZE=large has 100 to 500
 	@$(BIN)/python -m chaos.fleets $(if $(SIZE),--size $(SIZE))
+
+networks: $(VENV)/.has-dev ## The five systems on real kernel networks: DNS, NAT, sidecars, power (Linux, root, iproute2, nftables, conntrack)
+	@$(BIN)/python -m chaos.networks
 
 simulate-planted: $(VENV)/.has-dev $(VENV)/.has-redis compile ## Plant faults in a copy of the product, and see that the simulator finds each
 	@$(BIN)/python -m chaos.sites.planted
