@@ -41,6 +41,7 @@ class BusOptions(TypedDict, total=False):
     secret_file: str | os.PathLike[str] | None
     tls: Tls | None
     frame_limit: int
+    keep_alive: float
 
 
 class BusStatus(Status, frozen=True):
@@ -59,9 +60,9 @@ class BusStatus(Status, frozen=True):
 class Bus:
     """Publish and subscribe, the same on all five systems. `async with` enters the group, and leaves it.
 
-    `name`, `listen`, `peers`, `join` and the `options` (`stack`, `group`, `advertise`, `secret_file`, `tls` and
-    `frame_limit`) mean what they do for `causalcast.open`, and raise the same errors. But names and topics are plain
-    text on every stack, and "TCB" is always the default stack. A bus has no journal and no state.
+    `name`, `listen`, `peers`, `join` and the `options` (`stack`, `group`, `advertise`, `secret_file`, `tls`,
+    `frame_limit` and `keep_alive`) mean what they do for `causalcast.open`, and raise the same errors. But names and
+    topics are plain text on every stack, and "TCB" is always the default stack. A bus has no journal and no state.
 
     A member that is evicted joins again by itself. Meanwhile `publish` waits, and afterwards all its readers get a gap.
     So do the readers elsewhere of the topics in which its last publications may be lost.
