@@ -1,9 +1,15 @@
 """What real networks do to a group. `make networks` has the same cases on real kernels."""
 
 import asyncio
+from unittest import mock
+
+from msgspec.structs import replace
 
 import causalcast
-from tests.runtime.contract.scene import NAMES, got, promise, until
+from causalcast.runtime.hosts.dynamic.snapshots import HostSnapshots
+from causalcast.runtime.journal.journal import Journal
+from causalcast.testing import Cluster
+from tests.runtime.contract.scene import NAMES, Scene, got, promise, until
 
 
 def patience_of_connections(scene, host):
@@ -102,3 +108,28 @@ async def test_a_remembered_answer_founds_no_group(scene):
     assert not starting.done()
     del scene.network.names["r"]
     await asyncio.wait_for(starting, 15)
+
+
+def test_a_journal_of_0_7_0_gives_the_addresses_at_which_it_last_saw_its_peers(tmp_path):
+    record = HostSnapshots.record_meeting
+
+    def record_as_0_7_0(snapshots, meeting):
+        record(snapshots, replace(meeting, last_seen_at=meeting.host))
+
+    async def main():
+        scene = Scene("tcb-dynamic", tmp_path, cluster.network, None, None)
+        with (
+            mock.patch.object(Journal, "keep_names"),
+            mock.patch.object(HostSnapshots, "record_meeting", record_as_0_7_0),
+        ):
+            await scene.start_all(journal=True)
+            for name in NAMES:
+                await scene.kill(name)
+        cluster.network.break_resolver(200, hangs=True)
+        for _ in range(2):  # the second start finds them in the table of names
+            groups = await asyncio.gather(*(scene.start(name, journal=True) for name in NAMES))
+            await until(lambda groups=groups: all(len(group.connected()) == 2 for group in groups), 10)
+            await asyncio.gather(*(group.close(0) for group in groups))
+
+    with Cluster(1) as cluster:
+        cluster.run(main(), 1000)

@@ -73,7 +73,7 @@ def main() -> int:
     if lacking := [*(["root"] if os.geteuid() else []), *(each for each in PROGRAMS if not shutil.which(each))]:
         parser.error(f"this needs {', '.join(lacking)}; on Debian, run `apt install iproute2 nftables conntrack`")
     try:
-        if "upgrade" in names:
+        if any("upgrade" in name for name in names):
             environment_of(LAST_RELEASE)
         failed = asyncio.run(play_all(runs, arguments.at_once, arguments.folder.resolve()))
     except RunError as error:

@@ -68,6 +68,22 @@ async def dns_restart(group: Deployment) -> str:
     return f"back after {seconds[0]:.0f} s with SERVFAIL, and {seconds[1]:.0f} s with silence"
 
 
+async def dns_upgrade(group: Deployment) -> str:
+    """All members of the last release end, and return as this release while the name server is silent."""
+    first, *others = await group.place_on_new_machines(3)
+    for node in group.nodes:
+        node.environment = environment_of(LAST_RELEASE)
+    await group.start()
+    # A kill leaves the addresses among a journal's inputs, and a stop in its snapshot.
+    await first.process.kill()
+    for node in others:
+        await node.stop()
+    group.network.let_name_server("hangs")
+    for node in group.nodes:
+        node.environment = None
+    return f"whole after {await group.settle(35):.0f} s"
+
+
 async def dns_threads(group: Deployment) -> str:
     """A service's peers are down and the name server is silent. Its own `to_thread` must not wait."""
     network = group.network
@@ -335,6 +351,7 @@ TRIALS: Final = {
     "dns-outage": Trial(dns_outage),
     # A node of an overlay has no journal.
     "dns-restart": Trial(dns_restart, ("tcb-dynamic", "vcube-ps", "locamu")),
+    "dns-upgrade": Trial(dns_upgrade, ("tcb-dynamic",)),
     "dns-threads": Trial(dns_threads),
     "router": Trial(router),
     "slow-reader": Trial(slow_reader, ("tcb-dynamic",)),
