@@ -30,6 +30,8 @@ DEAD_PATH_S: Final = 20
 """The 15 s in which a dead path is noticed, and the time to dial again."""
 LEAD_MIB: Final = 200
 """How far a sender may be ahead of a slow reader: its resend buffer, the reader's queue, and the kernels' buffers."""
+PROBE_BYTES_A_DAY: Final = 4 * 52 * 86_400 // 4
+"""Every 4 s, both ends send a probe and an answer of 52 bytes each."""
 IDLE_BYTES_A_DAY: Final = 8_000_000
 MAPPED_PORT: Final = 17_400
 
@@ -124,7 +126,7 @@ async def idle_bytes(group: Deployment) -> str:
         per_day.append(asyncio.create_task(_bytes_of_an_idle_day(site.machine)))
     default, metered = await asyncio.gather(*per_day)
     summary = f"{default / 1e6:.1f} MB a day, and {metered / 1e6:.1f} MB with --keep-alive 300"
-    if group.stack in ("locamu", *OVERLAYS) and not 3 * metered < default < IDLE_BYTES_A_DAY:
+    if group.stack in ("locamu", *OVERLAYS) and not metered + PROBE_BYTES_A_DAY / 2 < default < IDLE_BYTES_A_DAY:
         raise RunError(summary)
     return summary
 
