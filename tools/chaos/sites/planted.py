@@ -74,6 +74,30 @@ PLANTED: Final = (
         features=("places",),
         drills="places.stop_a_holder",
     ),
+    Planted(
+        "wait-forgets-a-write-that-a-holder-lacks",
+        "store/engine/places/session.py",
+        " and is_complete(write):",
+        ":",
+        features=("places",),
+        drills="places.stop_a_holder",
+    ),
+    Planted(
+        "wait-forgets-a-write-when-asked-again",
+        "store/engine/places/session.py",
+        "write.reported_at < session.count",
+        "write.reported_at <= session.count",
+        features=("places",),
+        drills="places.stop_a_holder",
+    ),
+    Planted(
+        "wait-never-forgets-a-write",
+        "store/engine/places/session.py",
+        "del session.writes[key]",
+        "pass",
+        features=("places",),
+        drills="places.stop_a_holder",
+    ),
     # The journal
     Planted(
         "journal-tail-is-not-synced",

@@ -13,7 +13,7 @@ from chaos.sites import keys
 from chaos.sites.churn import Churn
 from chaos.sites.connection import Connection, Error, NoReplyError
 from chaos.sites.ledger import LAST_ROUND, ROUND_S, Delivery, Write
-from chaos.sites.plan import FAULT_SECONDS, ORDINARY, PLACED, SINGLE, STRICT, VOTED
+from chaos.sites.plan import CHANGING, FAULT_SECONDS, ORDINARY, PLACED, SINGLE, STRICT, VOTED
 from harness.linearizability import Call
 
 if TYPE_CHECKING:
@@ -60,6 +60,8 @@ class Client:
         self._latest: deque[Write] = deque(maxlen=CAUSES)
         self._written: list[Write] = []
         """The acknowledged writes of the present connection. WAIT answers for all of them."""
+        self._reported: set[Write] = set()
+        """The writes for which a WAIT has answered."""
 
     async def run(self, until: float) -> None:
         """Work until the time `until`."""
@@ -170,7 +172,17 @@ class Client:
             (others,) = await self._send(("wait", 1, 200))
             if isinstance(others, int):
                 for each in self._written:
-                    each.copies = max(each.copies, 1 + others)
+                    each.copies = max(each.copies, min(1 + others, self._most_copies(each)))
+                self._reported.update(self._written)
+
+    def _most_copies(self, write: Write) -> int:
+        """docs/store/places.md: WAIT forgets a write to a place that it has reported, if all holders have that."""
+        plan = self._ledger.plan
+        prefix = write.key.partition(":")[0]
+        if prefix not in (PLACED, STRICT, CHANGING) or write not in self._reported:
+            return len(plan.sites)
+        # A place that has changed may have had a single holder.
+        return 1 if self._ledger.has_changed_tables else len(plan.places.get(prefix, plan.sites))
 
     async def _move_large_key(self, prefix: str) -> None:
         await self._write(prefix, self._chance.choice(("renamed", "copied")))

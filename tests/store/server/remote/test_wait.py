@@ -78,6 +78,41 @@ def test_a_write_at_a_home_counts_behind_a_command_that_has_changed_nothing(opti
         cluster["london"].resume()
 
 
+@pytest.mark.parametrize("site", ["paris", "tokyo"])
+@pytest.mark.parametrize(("key", "copies"), [("eu:n", 1), ("fr:n", 0)])
+@pytest.mark.parametrize("pause", [0, 60])
+def test_a_pooled_connection_recovers_once_a_write_to_a_place_is_reported(site, key, copies, pause):
+    with store(*PLACES) as cluster:
+        client = after_writes(cluster, site, key, "n")
+        for _ in range(2):  # to ask again is no way to a higher count
+            cluster.advance(pause)
+            assert counts(client) == copies
+        for _ in range(2):
+            client.incr("n")
+            assert counts(client) == 2
+        client.eval("return redis.call('get', KEYS[1])", 1, key)
+        assert counts(client) == copies
+        client.incr("n")
+        assert counts(client) == 2
+
+
+@pytest.mark.parametrize("site", ["paris", "tokyo"])
+def test_a_reported_write_counts_until_all_holders_have_it_or_the_connection_is_reset(site):
+    with store(*PLACES) as cluster:
+        cluster["london"].kill()
+        client, reset = (after_writes(cluster, site, "eu:n") for _ in range(2))
+        reset.execute_command("RESET")
+        reset.incr("n")
+        assert reset.wait(1, 300) == 1
+        for _ in range(3):
+            client.incr("n")
+            assert counts(client, 1) == 0
+        cluster["london"].start()
+        cluster.settle()
+        client.incr("n")
+        assert counts(client) == 2
+
+
 def test_an_old_connection_outlives_the_holder_of_its_writes_and_follows_a_place():
     with store(*PLACES) as cluster:
         clients = [after_writes(cluster, site, "eu:n", "fr:n") for site in ("london", "tokyo")]

@@ -246,6 +246,13 @@ async def stop_a_holder(stage: Stage) -> None:
     stage.expect("wrong WAIT", f"a placed and an ordinary write at {site}", replies[-1], 1)
     replies = await stage.send(site, ("set", f"{ORDINARY}:held", 2), wait)
     stage.expect("wrong WAIT", f"an ordinary write at {site}", replies[-1], len(stage.sites) - 1)
+    for asked in (site, second):
+        ordinary = "incr", f"{ORDINARY}:held"
+        replies = await stage.send(asked, ("incr", f"{STOPPED}:held"), wait, wait, ordinary, wait)
+        stage.expect("wrong WAIT", f"a second WAIT for a placed write at {asked}", replies[1:3], [1, 1])
+        stage.expect("wrong WAIT", f"a write after a reported one at {asked}", replies[-1], len(stage.sites) - 1)
+        replies = await stage.send(asked, ("incr", f"{STOPPED}:held"), ("reset",), ordinary, wait)
+        stage.expect("wrong WAIT", f"a write after RESET at {asked}", replies[-1], len(stage.sites) - 1)
     hung = stage.chance.choice((first, second))
     with stage.operator.kept_down(hung):
         stage.world.stop(hung)
@@ -262,8 +269,9 @@ async def stop_a_holder(stage: Stage) -> None:
             await stage.require_refusal("ERR", second, "causal", "place", f"{STOPPED}:*", second)
             for asked in (site, second):
                 writes = ("incr", f"{STOPPED}:held"), ("incr", f"{ORDINARY}:held")
-                replies = await stage.send(asked, *writes, ("wait", 1, int(1000 * PAUSE_S)))
-                stage.expect("wrong WAIT", f"an earlier write at {asked} that only {second} has", replies[-1], 0)
+                wait = "wait", 1, int(1000 * PAUSE_S)
+                replies = await stage.send(asked, *writes, wait, writes[1], wait)
+                stage.expect("wrong WAIT", f"an earlier write at {asked} that only {second} has", replies[2::2], [0, 0])
 
 
 async def evict_the_only_holder(stage: Stage) -> None:

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Final
 from causalcast.store.commands.common import Options, choice, timeout_milliseconds
 from causalcast.store.engine.access.acl import DEFAULT
 from causalcast.store.engine.info import REDIS_VERSION
+from causalcast.store.engine.places.session import forget_writes
 from causalcast.store.errors import SYNTAX, ReplyError, shown, wrong_arity
 from causalcast.store.numbers import integer
 from causalcast.store.resp import NULL_ARRAY, Arguments, Reply, Verbatim
@@ -54,6 +55,7 @@ def _quit(client: Client, _args: Arguments) -> Reply:
 def _reset(client: Client, _args: Arguments) -> Reply:
     engine = client.engine
     engine.release(client)
+    forget_writes(client)
     client.db = engine.databases[0]
     client.user = engine.users.default
     client.authenticated = engine.users.is_open_to(client.address)

@@ -7,6 +7,10 @@ but not the first, so WAIT says 0.
 
 A pooled connection can outlive the holders of its early writes. So the holder at which a write ran is asked only until
 the write is stable. From then on all holders have the write, and a change of the place hands it to the new ones.
+
+Nor may one such write lower a pooled connection's counts for good. So it is forgotten once all its holders have it, a
+WAIT has reported it, and the connection has written again. After `SET eu:order`, each `WAIT 2` gives 1, however often
+the client asks. But if `INCR orders` follows one of them, the next `WAIT 2` is about that write alone, and gives 2.
 """
 
 from __future__ import annotations
@@ -17,7 +21,14 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from causalcast import member_name
 from causalcast.store.engine.client import Wait
-from causalcast.store.engine.places.session import Copies, PlacedWrite, asked_holders, placed_writes
+from causalcast.store.engine.places.session import (
+    Copies,
+    PlacedWrite,
+    asked_holders,
+    forget_reported,
+    note_report,
+    placed_writes,
+)
 from causalcast.store.errors import ReplyError, shown
 
 if TYPE_CHECKING:
@@ -68,14 +79,22 @@ class Confirming:
 
         async def reply() -> Reply:
             nonlocal limit
+            forget_reported(client, self._is_at_all_holders)
             try:
                 async with asyncio.timeout_at(deadline) as limit:
                     copies = await self._count_all(client, goal)
             except TimeoutError:
                 copies = await self._count_all(client, goal._replace(seconds=_SHORTEST_S))
+            note_report(client)
             return [copies.local, copies.others] if goal.on_disk else copies.others
 
         return Wait(reply, [0, 0] if goal.on_disk else 0, cut_short=cut_short)
+
+    def _is_at_all_holders(self, write: PlacedWrite) -> bool:
+        """Return whether all holders are known to have a write. A count shows that sooner than stability does."""
+        assert write.counter is not None
+        is_counted = any(copies.others >= len(write.place.holders) - 1 for copies in write.confirmed.values())
+        return is_counted or self._sites.is_stable(write.site, write.counter)
 
     async def _count_all(self, client: Client, goal: WaitGoal) -> Copies:
         """Wait for the goal, and return the number of copies that each of a client's writes has at least."""

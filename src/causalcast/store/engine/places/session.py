@@ -6,6 +6,8 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, NamedTuple
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from causalcast.store.data.operations import Name, Place
     from causalcast.store.engine.client import Client
 
@@ -29,6 +31,8 @@ class PlacedWrite:
     """The number of that site's batch with the write, or of a later one. It is unknown until the write has run."""
     confirmed: dict[bool, Copies] = field(default_factory=dict)
     """The last result of WAIT (under `False`) and of WAITAOF (under `True`)."""
+    reported_at: int | None = None
+    """The session's `count` when WAIT or WAITAOF first replied with a count that covered this write."""
 
 
 @dataclass(slots=True)
@@ -39,6 +43,8 @@ class PlaceSession:
     """The writes that WAIT must cover, by pattern and holder."""
     latest: PlacedWrite | None = None
     """The last of these writes. Only it may lack its `counter`."""
+    count: int = 0
+    """The number of the connection's writes since this session began, with a place or without."""
     digests: dict[Name, bytes] = field(default_factory=dict)
     """The digests of the keys that the client watches at other sites."""
     guest_of: tuple[str, ...] | None = None
@@ -62,6 +68,7 @@ def note_write(client: Client, write: PlacedWrite | None) -> None:
     session = session_of(client)
     _number_latest(client, session)
     session.latest = write
+    session.count += 1
     if write is not None:
         session.writes[write.place.pattern, write.site] = write
 
@@ -72,6 +79,31 @@ def placed_writes(client: Client) -> list[PlacedWrite]:
         return []
     _number_latest(client, client.placed)
     return list(client.placed.writes.values())
+
+
+def note_report(client: Client) -> None:
+    """Record that WAIT or WAITAOF has told a client the count of its writes so far."""
+    if (session := client.placed) is None:
+        return
+    for write in session.writes.values():
+        if write.reported_at is None:
+            write.reported_at = session.count
+
+
+def forget_reported(client: Client, is_complete: Callable[[PlacedWrite], bool]) -> None:
+    """Forget each write that `is_complete`, and that was reported before the client's last write."""
+    if (session := client.placed) is None:
+        return
+    for key, write in list(session.writes.items()):
+        if write.reported_at is not None and write.reported_at < session.count and is_complete(write):
+            del session.writes[key]
+
+
+def forget_writes(client: Client) -> None:
+    """Forget all of a client's writes to places, as RESET does."""
+    if (session := client.placed) is not None:
+        session.writes.clear()
+        session.latest = None
 
 
 def _number_latest(client: Client, session: PlaceSession) -> None:
