@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, cast
 
 from alert_rules import MEMBER_ALERTS
 from causalcast.runtime.metrics import GroupCollector
-from causalcast.store.config import Config
+from causalcast.store.config import SCRIPT_TIME_LIMITS, Config
 from causalcast.store.engine.homes.library_homes import PATTERNS
 from causalcast.store.operating.problems import TABLE, Alert
 from causalcast.store.server.monitoring.info_fields import BACKUP_FIELDS, CAUSAL_FIELDS, LINK_FIELDS
@@ -82,7 +82,7 @@ def settings() -> str:
     """Each setting of CONFIG SET with its default and its docstring. Exits if a setting has no docstring."""
     (definition,) = ast.parse(inspect.getsource(Config)).body
     assert isinstance(definition, ast.ClassDef)
-    defaults = Config().texts()
+    defaults = Config(script_time_limit=SCRIPT_TIME_LIMITS["compiled"]).texts()  # whichever core runs this
     rows = []
     for pair in pairwise(definition.body):
         match pair:

@@ -8,6 +8,7 @@ import re
 from dataclasses import dataclass, field, fields
 from typing import TYPE_CHECKING, Final, TypeVar
 
+from causalcast.store import compiled
 from causalcast.store.data.keys.keyspace import DATABASES
 from causalcast.store.errors import ReplyError
 from causalcast.store.numbers import INT_MAX
@@ -125,6 +126,11 @@ def _events(text: str) -> str:
     return "".join(letter for letter in known if letter in text)
 
 
+SCRIPT_TIME_LIMITS: Final = {"compiled": 1000, "python": 5000}
+"""The default of `script-time-limit` on each core. A site answers nobody while a script runs, so the longer one must
+stay well below the silence after which other sites give up their links to it."""
+
+
 def _setting(default: T, parse: Callable[[str], T]) -> T:
     """Declare an attribute of `Config` as a setting. `parse` reads the text of CONFIG SET, or raises `ValueError`."""
     return field(default=default, metadata={"parse": parse})
@@ -181,8 +187,9 @@ class Config:
     """Milliseconds from which LATENCY records a delay; 0 is never."""
     catch_up_timeout: int = _setting(-1, _number(-1))
     """Milliseconds after which a starting site serves although it is behind; -1 is never."""
-    script_time_limit: int = _setting(1000, _number(1))
-    """Milliseconds of CPU time after which a script is stopped and rolled back."""
+    script_time_limit: int = _setting(SCRIPT_TIME_LIMITS[compiled.core()], _number(1))
+    """Milliseconds of CPU time after which a script is stopped and rolled back. On the plain core the default is
+    5000."""
     busy_reply_threshold: int = _setting(5000, _number(0, INT_MAX))
     """Redis's time limit for scripts in milliseconds, also called `lua-time-limit`. Setting it raises a lower
     `script-time-limit` to the same value."""

@@ -15,6 +15,7 @@ import pytest
 from lupa.lua51 import LuaError, LuaRuntime
 
 import causalcast
+from causalcast.store import compiled
 from causalcast.store.config import POLICIES
 from causalcast.store.data.operations import NEVER, Put, unpack
 from causalcast.store.engine.access.acl import Users
@@ -61,6 +62,13 @@ def test_a_script_past_a_limit_is_ended_and_leaves_nothing(node, body):
     before = node.content()
     assert isinstance(node("eval", f"redis.call('del', 'k') {body}".encode(), b"0"), AbortError)
     assert (node.content(), node("eval 'return 1' 0")) == (before, 1)
+
+
+def test_the_plain_core_gives_scripts_more_time_and_its_error_names_the_compiled_one(node):
+    is_plain = not compiled.in_use()
+    assert node.engine.config.script_time_limit == (5000 if is_plain else 1000)
+    node("config set script-time-limit 30")
+    assert ("compiled core" in str(node("eval 'while true do end' 0"))) == is_plain
 
 
 def test_the_rehearsal_of_a_pattern_ends_where_lua_does():

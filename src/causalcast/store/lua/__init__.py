@@ -9,7 +9,7 @@ could be applied meanwhile.
 
 The script libraries `cjson`, `cmsgpack`, `struct` and `bit` are written in Lua, where the hook and the allocator
 bound them as they bound the script. Building Lua tables from the result of msgspec through lupa would use up its
-advantage. In Lua alone, a document of 4 MB passes the time limit. So the compiled core adds *shortcuts* to `cjson`
+advantage. In Lua alone, a document of 4 MB takes about a second. So the compiled core adds *shortcuts* to `cjson`
 and `cmsgpack`: functions of C that work on Lua's own stack, take their memory from Lua, and look at the clock. They
 handle only ordinary arguments, and pass all others to the function in Lua, which remains the definition. A fuzzer
 compares the two. `struct` and `bit` have none, since Lua makes hundreds of thousands of their calls within the limit.
