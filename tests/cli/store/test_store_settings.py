@@ -12,6 +12,7 @@ import pytest
 from causalcast import CausalcastError
 from causalcast.cli.common.passwords import without_passwords
 from causalcast.printable import logger_named
+from causalcast.store import compiled
 from tests.cli.in_process import invoke
 
 
@@ -93,7 +94,7 @@ def test_a_redis_that_served_only_a_unix_socket_becomes_a_site_without_a_port(st
     assert (site["clients"][1], site["unixsocket"], site["unixsocketperm"]) == (None, "/run/redis/redis.sock", "770")
 
 
-@pytest.mark.parametrize(("granted", "limit"), [("30000", "30000"), ("10", "1000")])
+@pytest.mark.parametrize(("granted", "limit"), [("30000", "30000"), ("10", "1000" if compiled.in_use() else "5000")])
 def test_a_script_gets_at_least_the_time_that_redis_granted_it(started, granted, limit):
     site = started("--config=conf", conf=f"lua-time-limit {granted}")
     assert (site["busy-reply-threshold"], site["script-time-limit"]) == (granted, limit)
@@ -105,7 +106,10 @@ def test_a_setting_without_effect_is_named_once(started, caplog):
     assert caplog.messages == ["these settings are remembered, but have no effect here: hash-max-listpack-entries"]
 
 
-@pytest.mark.parametrize(("text", "journaled"), [("port 1", True), ("save 60 1", True), ('save ""', False)])
+@pytest.mark.parametrize(
+    ("text", "journaled"),
+    [("port 1", True), ("save 60 1", True), ('save ""', False), ('save ""\nappendonly yes # keep it', True)],
+)
 def test_a_redis_that_kept_its_data_becomes_a_site_that_does(started, text, journaled):
     assert (started("--config=conf", conf=text)["journal"] is not None) == journaled
 
@@ -117,6 +121,9 @@ def test_a_redis_that_kept_its_data_becomes_a_site_that_does(started, text, jour
         ('requirepass "hunter2', "line 1"), ("port 1\nhunter2", "line 2"), ("maxclients lots", "maxclients"),
         ("bind *\nprotected-mode no", "no password"), ("tls-port 1\ntls-cert-file c", "tls-ca-cert-file"),
         ("tls-port 1\ntls-cert-file c\ntls-auth-clients no", "cannot use c"), ("user app >my hunter2", "user 'app'"),
+        ("requirepass hunter2 # change me", "line 1: requirepass takes one"), ("requirepass my hunter2", "in quotes"),
+        ("dir /data # the large disk", "dir takes one"),
+        ("tls-port 1\ntls-cert-file c\ntls-auth-clients yes # always", "tls-ca-cert-file"),
     ],
 )  # fmt: skip
 def test_a_redis_conf_that_cannot_be_used_is_one_line(started, text, said):

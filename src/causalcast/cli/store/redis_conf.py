@@ -44,6 +44,9 @@ _TLS_FILES: Final = {
     "tls-key-file": "client-tls-key",
     "tls-ca-cert-file": "client-tls-authority",
 }
+_PATHS: Final = frozenset(("dir", "aclfile", "unixsocket"))
+_SWITCHES: Final = frozenset(("appendonly", "tls-auth-clients"))
+"""A comment behind one of these must not turn `yes` into something else."""
 _SYNONYMS: Final = {"min-slaves-to-write": "min-replicas-to-write"}
 _DURABILITIES: Final = {"always": "every-message", "everysec": "interval", "no": "none"}
 _REDIS_OWN: Final = frozenset(("save", "dbfilename"))
@@ -167,4 +170,12 @@ def _lines(path: Path) -> Iterator[tuple[Path, str, Arguments]]:
                 raise CommandError(f"{path}, line {number}: a quote is not closed", 2) from None
             if not (arguments and re.fullmatch(rb"[\w.-]{1,64}", name)):
                 raise CommandError(f"{path}, line {number}: write a directive and its arguments", 2)
-            yield path, name.decode().lower(), arguments
+            directive = name.decode().lower()
+            has_comment = any(each.startswith(b"#") for each in arguments[1:])
+            if arguments[1:] and (directive == "requirepass" or (directive in _PATHS and has_comment)):
+                raise CommandError(
+                    f"{path}, line {number}: {directive} takes one argument: put a comment on a line of its own, "
+                    "and a value with spaces in quotes",
+                    2,
+                )
+            yield path, directive, arguments[:1] if directive in _SWITCHES else arguments
