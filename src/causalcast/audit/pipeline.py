@@ -347,7 +347,24 @@ class _Audit:
     def guess(self, out: str | Path | None, known: str | None = None) -> MappingGuess:
         """Guess a mapping, maybe from the `known` id of one message. Raises as `guess_for` does."""
         rows = collected(self.table.limit(MOST_RECORDS)) if is_frame(self.table) else self.table
-        return guess_for(self.names, out, known) if rows is None else guess_for_rows(rows, known)
+        guess = guess_for(self.names, out, known) if rows is None else guess_for_rows(rows, known)
+        with contextlib.suppress(InputUnusable):  # an audit by the guess reports this
+            return self._with_groups(guess, rows, out)
+        return guess
+
+    def _with_groups(self, guess: MappingGuess, rows: Any, out: str | Path | None) -> MappingGuess:
+        """Return a guess that lists the consumer groups, if it has any. Of a DataFrame, `rows` are only the first."""
+        mapping = guess.mapping(notes.listed(self.names))
+        if mapping.promise is None or "group" not in mapping.fields:
+            return guess
+        from causalcast.audit.queues import seen_groups  # noqa: PLC0415 - slow to import, and no broadcast needs it
+
+        if rows is None:
+            files = find_logs(mapping, self.names, out).files
+            return seen_groups.with_groups_of_files(guess, fitted_to_spans(mapping, files), files)
+        if is_frame(self.table) and len(rows) >= MOST_RECORDS:
+            return seen_groups.without_groups(guess)
+        return seen_groups.with_groups_of_rows(guess, mapping, rows)
 
     def offer(self, out: str | Path | None) -> str:
         """Return the text of a guessed mapping, or nothing."""

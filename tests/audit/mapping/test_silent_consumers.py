@@ -1,12 +1,15 @@
 """Fewer deliveries never turn a loss into a pass, and a pass says what it has not judged."""
 
 import json
+import tomllib
 
 import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from causalcast.audit import InputUnusable
+from causalcast.audit.mapping.guess.sample import MOST_RECORDS
+from causalcast.audit.queues import seen_groups
 from tests.audit.internals import run_command
 from tests.audit.local import run_audit
 from tests.effort import examples
@@ -78,7 +81,7 @@ def test_a_log_of_which_the_mapping_makes_no_group_is_only_named(tmp_path):
 
 
 @pytest.mark.parametrize("text", ["", "2026-03-02 09:00:00 ERROR Connection refused\n"])
-@pytest.mark.parametrize("name", ["orders-s3.log", "orders-2.log", "mail-b.log", "mail2.log", "archive"])
+@pytest.mark.parametrize("name", ["orders-s3.log", "orders-2.log", "mail-b.log", "mail2.log"])
 def test_a_group_of_the_mapping_counts_whatever_its_name(tmp_path, name, text):
     mapping = {"patterns": QUEUE, "fields": {"group": "$file"}, "options": {"grace": 0}}
     for log, word in ("orders.log", "Sent"), ("mail.log", "Got"):
@@ -89,6 +92,79 @@ def test_a_group_of_the_mapping_counts_whatever_its_name(tmp_path, name, text):
     result = run_audit(tmp_path, mapping=mapping)
     assert result.verdict == "inconclusive"
     assert name.removesuffix(".log") in result.doubts[0]
+
+
+@pytest.mark.parametrize("ending", [".log", ""])
+@pytest.mark.parametrize("group", ["$file", "$service", "$folder"])
+def test_a_stray_file_changes_no_verdict_and_a_dead_log_counts_also_without_an_ending(tmp_path, ending, group):
+    mapping = {"patterns": QUEUE, "fields": {"group": group}, "options": {"grace": 0}}
+
+    def write(path, text):
+        (tmp_path / path).parent.mkdir(exist_ok=True)
+        (tmp_path / path).write_text(text)
+
+    for name, word in ("orders", "Sent"), ("mail", "Got"):
+        write(f"{name}/{name}{ending}", "".join(f"2026-03-02 09:00:1{n} INFO {word} m{n}\n" for n in ALL))
+    for name in "DONE", "Makefile", *(["done"] if ending else []):
+        write(name, "")
+    for name in "NOTES", *(["notes"] if ending else []):
+        write(name, "Monday's alert\n09:00:05 the pager went off\n")
+    result = run_audit(tmp_path, mapping=mapping)
+    assert (result.verdict, result.queue.silent_logs) == ("pass", ())
+    for text in "", "Connection refused\n":
+        write(f"archive/archive{ending}", text)
+        assert "archive" in run_audit(tmp_path, mapping=mapping).doubts[0]
+
+
+def write_orders(folder, readers, *, names_topics, dead=()):
+    """Write the logs of a publisher and of `readers`, which gives the topics of each group."""
+    folder.mkdir()
+    topics = ["orders", "refunds"] if names_topics else ["orders"]
+    orders = [(n, topics[n % len(topics)]) for n in range(120)]
+
+    def line(n, milliseconds, text, topic, *, is_publisher=False):
+        named = f" topic={topic}" * (names_topics == "both" or (names_topics == "publisher" and is_publisher))
+        return f"2026-03-02 09:{n // 60:02}:{n % 60:02},{milliseconds} INFO {text} message order-{1000 + n}{named}\n"
+
+    (folder / "api.log").write_text("".join(line(n, 100, "Sent", topic, is_publisher=True) for n, topic in orders))
+    for group, own in readers.items():
+        lines = [line(n, 200, f"group={group} Processed", topic) for n, topic in orders if topic in own]
+        (folder / f"{group}.log").write_text("ERROR Connection refused\n" if group in dead else "".join(lines))
+    return folder
+
+
+@pytest.mark.parametrize("names_topics", [None, "both", "publisher"])
+def test_a_saved_proposal_notices_a_dead_group(tmp_path, names_topics):
+    readers = {"billing": {"orders", "refunds"}, "mail": {"orders"}}
+    healthy = write_orders(tmp_path / "healthy", readers, names_topics=names_topics)
+    later = write_orders(tmp_path / "later", readers, names_topics=names_topics, dead={"mail"})
+    with pytest.raises(InputUnusable) as refusal:
+        run_audit(healthy)
+    guessed = run_audit(healthy, mapping="guess")
+    assert (guessed.verdict, guessed.guess.mapping) == ("pass", refusal.value.offer)
+    saved = tomllib.loads(guessed.guess.mapping)
+
+    both = ["billing", "mail"]
+    assert saved["promise"]["groups"] == ({"orders": both, "refunds": "billing"} if names_topics else both)
+    assert run_audit(healthy, mapping=saved).verdict == "pass"
+    assert run_audit(later, mapping=saved).verdict == "inconclusive"
+    assert run_audit(later, mapping=saved, grace=0).verdict == "fail"
+
+
+def test_a_proposal_lists_a_group_beyond_its_sample_or_says_that_it_cannot(tmp_path, monkeypatch):
+    logs = write_orders(tmp_path / "logs", {"billing": {"orders"}, "mail": {"orders"}}, names_topics=None)
+    with (logs / "mail.log").open("a") as log:
+        log.write("2026-03-02 09:02:00,000 DEBUG Waiting\n" * MOST_RECORDS)
+        log.write("2026-03-02 09:02:01,000 INFO group=late Processed message order-1119\n")
+
+    def promise():
+        with pytest.raises(InputUnusable) as refusal:
+            run_audit(logs)
+        return tomllib.loads(refusal.value.offer)["promise"].get("groups"), "name them all" in refusal.value.offer
+
+    assert promise() == (["billing", "late", "mail"], False)
+    monkeypatch.setattr(seen_groups, "MOST_BYTES", 1000)
+    assert promise() == (None, True)
 
 
 @pytest.mark.parametrize(

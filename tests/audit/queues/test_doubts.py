@@ -39,6 +39,11 @@ def orders(number: int = 300, *, lost=(), slow: dict | None = None, clock: float
         (orders(), mapping({"key": "customer"}, order="key"), r"only 0 of 300 .* correct key \(customer\)"),
         (orders(9, lost=range(1, 8)), mapping(grace=60), "7 of the 9 messages of billing are unfinished"),
         (
+            story(*(f"{n / 100} billing-0 acknowledged m{n} partition=0 offset={n}" for n in (0, 1, 9))),
+            {**mapping(OFFSETS, grace=None), "events": {"acknowledged": "acknowledged"}},
+            "7 of the 10 messages of billing are unfinished",
+        ),
+        (
             orders(lost=range(200, 300)),
             mapping(grace=None),
             "100 messages of billing since 2023-11-14 22:16:40 are unfinished",

@@ -72,6 +72,7 @@ class Enricher:
             for fields, line in zip(found, lines, strict=True):
                 if EVENT not in fields:
                     fields.update(self._worker.fields_of(without_colours(line)))
+            self._worker.mark_last_line(lines, found)
         # A pattern may name parts of the envelope too.
         wrapped = [
             (record[ENVELOPE], each) for record, each in zip(some.records, found, strict=True) if ENVELOPE in record

@@ -34,7 +34,7 @@ from causalcast.audit.mapping.records import (
 )
 from causalcast.audit.mapping.times import nanoseconds
 from causalcast.audit.mapping.unwrapping import Unwrapper
-from causalcast.audit.mapping.workers import FRESH_START, JobTally
+from causalcast.audit.mapping.workers import FRESH_START, LAST_LINE, WORKERS, JobTally
 from causalcast.audit.reading import rotation
 from causalcast.audit.reading.quarantine import MAX_QUARANTINED, MAX_TEXT, Facts
 from causalcast.audit.reading.values import Unfit, name_of, number_of, shown
@@ -179,8 +179,10 @@ class Extractor:
         _set_aside(sorted(bad, key=lambda each: each[0]), facts)
         self._count_events(table, self._collected_times(some, table))
         self._note_dropped_lines(some, chosen, table)
-        if mapping.preset == "celery":
-            self._note_fresh_starts([record for record in some.records if FRESH_START in record])
+        if mapping.preset in WORKERS:
+            jobs = self.tally.jobs
+            self._note_times(jobs.fresh_starts, [record for record in some.records if FRESH_START in record])
+            self._note_times(jobs.last_lines, [record for record in some.records if LAST_LINE in record])
         return table
 
     def _note_dropped_lines(self, some: RecordChunk, chosen: Sequence[int], events: pa.Table) -> None:
@@ -199,13 +201,13 @@ class Extractor:
                 if len(dropped) > MOST_NOTICES:
                     dropped[MOST_NOTICES - 1 :] = [dropped[-2]._replace(since=None, until=None)]
 
-    def _note_fresh_starts(self, records: Sequence[Record]) -> None:
-        starts = self.tally.jobs.fresh_starts
+    def _note_times(self, latest: dict[str, int], records: Sequence[Record]) -> None:
+        """Raise the `latest` time of each process to that of its records."""
         processes = _names(self._values("process", records), {})
         times = nanoseconds(self._values("time", records), self.mapping.options.time_unit).to_pylist()
         for process, time in zip(processes, times, strict=True):
             if process and time:
-                starts[process] = max(starts.get(process, 0), time)
+                latest[process] = max(latest.get(process, 0), time)
 
     def _collected_times(self, some: RecordChunk, events: pa.Table) -> pa.Array | None:
         """Return the envelopes' times of events, if these tell the order of the lines better than their own."""

@@ -4,15 +4,25 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-_TASK: Final = r"(?P<topic>[^\s\[]+)\[(?P<id>[^\s\]]+)\]"
-_JOB: Final = r"(?P<id>[\w-]+)"
-_MESSAGE: Final = r"'(?P<id>[^']+)'"
+# A program may choose any id. One in brackets may have spaces, and pairs of brackets of its own.
+_TASK: Final = r"(?P<topic>[^\s\[]+(?: (?!Task )[^\s\[]+)*)\[(?P<id>(?:[^\[\]]|\[[^\[\]]*\])+|[^\s\]]+)\]"
+_JOB: Final = r"(?P<id>.+?)"
+_LAST_JOB: Final = r"\((?P<id>(?:[^()]|\([^()]*\))+)\)\s*$"
+_MESSAGE: Final = r"""['"](?P<id>(?<=')[^']+|(?<=")[^"]+)['"]"""
+
+DESCRIBED_STARTS: Final = (
+    r"(?P<topic>\S+): .* \((?P<id>[\w-]+)\)\s*$",
+    rf"(?P<topic>\S+): [\w.<>]+\(.*\) {_LAST_JOB}",
+    rf"(?P<topic>\S+): .* {_LAST_JOB}",
+)
+BARE_STARTS: Final = r"(?P<topic>\S+): (?P<id>[0-9a-f-]{32,36})\s*$", r"(?P<topic>\S+): (?P<id>\S+)\s*$"
+"""How RQ logs the start of a job, with its description and without. The last of each fits many another line too."""
 
 # The patterns of a worker match the start of a line's message, as `workers` finds it. The first that matches counts.
 PRESETS: Final[dict[str, dict[str, dict[str, Any]]]] = {
     "celery": {
         "patterns": {
-            "received": [rf"Task {_TASK} received", rf"Received task: {_TASK}"],
+            "received": [rf"Task {_TASK} received", rf"Received task: {_TASK}(?: +(?P<eta>ETA|eta):)?"],
             "acknowledged": rf"Task {_TASK} succeeded (?:in|before)",
             "retried": rf"Task {_TASK} (?:retry:(?: Retry in (?P<delay>\d+(?:\.\d+)?)s)?|reject requeue=True)",
             "dead_lettered": [
@@ -27,7 +37,7 @@ PRESETS: Final[dict[str, dict[str, dict[str, Any]]]] = {
     "rq": {
         "patterns": {
             "acknowledged": rf"(?P<topic>\S+): Job OK \({_JOB}\)\s*$",
-            "received": [rf"(?P<topic>\S+): .* \({_JOB}\)\s*$", r"(?P<topic>\S+): (?P<id>[0-9a-f-]{32,36})\s*$"],
+            "received": [*DESCRIBED_STARTS, *BARE_STARTS],
             "retried": rf"[Jj]ob {_JOB}(?:: (?:enqueued|scheduled) for retry| scheduled to repeat)",
             "dead_lettered": [
                 rf"\[?[Jj]ob {_JOB}(?:\]?: exception raised| failed \(| stopped by user| has exceeded maximum retry)",
@@ -41,7 +51,7 @@ PRESETS: Final[dict[str, dict[str, dict[str, Any]]]] = {
             "received": r"(?P<step>start)\s*$",
             "acknowledged": r"(?P<step>done)\s*$",
             "retried": r"(?P<step>fail)\s*$",
-            "dead_lettered": r"Adding dead (?P<topic>\S+) job (?P<id>\w+)",
+            "dead_lettered": r"Adding dead (?P<topic>\S+) job (?P<id>.*\S)",
         },
     },
     "dramatiq": {

@@ -10,6 +10,8 @@ What the presets can and cannot tell:
 * Celery does not log an ETA or a countdown, so set a `grace` that covers the longest wait. Without one, an unfinished
   task is undecided while its worker runs on, and lost once that worker stops, restarts or loses a process. If the log
   lacks the worker's `ready.` line, the task is also lost where another of its name has run from start to end.
+* A worker that has stopped finishing jobs makes the logs inconclusive, from four open jobs on. Tasks of Celery do not
+  count there if no task of their name has run, since they may all be waiting for an ETA.
 * A retry of Celery or Dramatiq can be lost once the longest logged delay has passed.
 * A note names the jobs that end without a start. If most jobs do, the logs are inconclusive.
 * Nested spans, and the lines of one retry of RQ or Dramatiq, are related across a rotation if they are within 200 lines
@@ -25,6 +27,8 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from causalcast.audit.mapping.patterns import EVENT, SEARCHED, TIME, TIMESTAMP, with_plain_spaces
+from causalcast.audit.mapping.presets import BARE_STARTS, DESCRIBED_STARTS
+from causalcast.audit.mapping.records import without_colours
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -40,7 +44,7 @@ _PREFIXES: Final = {
 WORKERS: Final = frozenset(_PREFIXES)
 _WITH_ANY_FORMAT: Final = ("celery", "dramatiq")
 """The workers whose messages are plain enough to be looked for behind a prefix of the user's own."""
-_OF_SIDEKIQ: Final = re.compile(r"\b(jid|class|elapsed)=(\w+(?:::\w+)*)")
+_OF_SIDEKIQ: Final = re.compile(r"\b(jid|class|elapsed)=((?<=jid=).+?(?= \S+=|(?: [A-Z]+)?: $)|\w+(?:::\w+)*)")
 _SIDEKIQ_FIELDS: Final = {"jid": "id", "class": "topic", "elapsed": "elapsed"}
 _TAIL: Final = 512
 """Characters at the end of a long line that are kept, since the id follows the arguments."""
@@ -50,6 +54,8 @@ _ABOUT_A_JOB: Final = re.compile(
 FRESH_START: Final = "$fresh_start"
 """The field of a line by which Celery's worker has started, or has lost a process of its pool."""
 _FRESH_START: Final = re.compile(r"\S@\S+ ready\.\s*$|Task handler raised error: WorkerLostError")
+LAST_LINE: Final = "$last_line"
+"""The field of the worker's last line among some, which shows that its log has gone on until then."""
 IN_OTHER_FILE: Final = "$in_other_file"
 """The field of a line that only helps to settle its neighbours, since another span counts that line."""
 MOST_OPEN_JOBS: Final = 100_000
@@ -70,6 +76,10 @@ class JobTally:
     """The names of Celery's tasks, and whether any task of that name has both its start and its end."""
     fresh_starts: dict[str, int] = field(default_factory=dict)
     """The time of each worker's last line with `FRESH_START`, in nanoseconds."""
+    last_lines: dict[str, int] = field(default_factory=dict)
+    """The same for `LAST_LINE`."""
+    has_eta: dict[str, bool] = field(default_factory=dict)
+    """The names of Celery's tasks, and whether the last receipt shows an ETA, as it does before Celery 5."""
 
 
 class TaskHolder(NamedTuple):
@@ -101,6 +111,8 @@ class WorkerLines:
         self._halves_of_user = {each.text: each.event for each in own if each.event in ("received", "acknowledged")}
         self._being_retried: set[str] = set()
         self._logs_elapsed = False
+        self._start_forms: set[tuple[str, bool]] = set()
+        """Each queue of RQ on which a job has run from start to end, and whether its start was of `BARE_STARTS`."""
 
     def fields_of(self, line: str) -> dict[str, str]:
         """Return the fields of a line without colour codes, with `EVENT` if the line is one."""
@@ -125,8 +137,17 @@ class WorkerLines:
             fields |= {_SIDEKIQ_FIELDS[key]: value for key, value in _OF_SIDEKIQ.findall(before)}
         return {**fields, **_time_in(before), EVENT: text} if "id" in fields else {}
 
+    def mark_last_line(self, lines: Sequence[str], found: Sequence[dict[str, str]]) -> None:
+        """Add `LAST_LINE` and its time to the fields that were `found` in the last line with the worker's prefix."""
+        for line, fields in zip(reversed(lines), reversed(found), strict=True):
+            if prefix := self._prefix.match(with_plain_spaces(without_colours(line[:SEARCHED]))):
+                fields.update(_time_in(prefix[0]) | fields | {LAST_LINE: prefix[0]})
+                return
+
     def settle(self, records: Sequence[dict[str, Any]]) -> None:
-        """Take `EVENT` from the records that only seem to end a job. They must come from the oldest on."""
+        """Take `EVENT` from the records that only seem to start or end a job. They must come from the oldest on."""
+        if self._preset == "rq":
+            self._drop_false_starts(records)
         self._logs_elapsed |= self._preset == "sidekiq" and any("elapsed" in record for record in records)
         failures: dict[str, dict[str, Any]] = {}
         for record in records:
@@ -149,12 +170,29 @@ class WorkerLines:
             elif event == "dead_lettered":
                 failures[job] = record
             else:
-                is_whole = self._pair(record, event)
-                if self._preset == "celery" and not self.tally.names.get(record["topic"]):
-                    self.tally.names[record["topic"]] = is_whole
+                self._note_half(record, event)
                 failures.pop(job, None)
                 if self._preset == "rq":
                     self._being_retried.discard(job)
+
+    def _note_half(self, record: dict[str, Any], event: str) -> None:
+        """Add the start or the success of a job to the tally."""
+        is_whole = self._pair(record, event)
+        if self._preset == "celery":
+            name = record["topic"]
+            self.tally.names[name] = self.tally.names.get(name) or is_whole
+            if event == "received":
+                self.tally.has_eta[name] = "eta" in record
+
+    def _drop_false_starts(self, records: Sequence[dict[str, Any]]) -> None:
+        """Keep a line such as `mail: sent a file (1.5 MB)` only if jobs on a queue `mail` start in that form."""
+        events = [(self._event_of.get(record.get(EVENT, "")), record) for record in records]
+        ended = {(record["topic"], record["id"]) for event, record in events if event == "acknowledged"}
+        starts = [(each, (each["topic"], each[EVENT] in BARE_STARTS)) for event, each in events if event == "received"]
+        self._start_forms.update(form for record, form in starts if (record["topic"], record["id"]) in ended)
+        for record, form in starts:
+            if record[EVENT] in (DESCRIBED_STARTS[-1], BARE_STARTS[-1]) and form not in self._start_forms:
+                del record[EVENT]
 
     def _ends_a_retried_attempt(self, event: str) -> bool:
         """Dramatiq acknowledges an attempt after it has published the retry. RQ does so with a job that repeats."""

@@ -16,6 +16,7 @@ from causalcast.audit.queues import checks, stages, untimed
 from causalcast.audit.queues.dates import dated
 from causalcast.audit.queues.edges import LogDoubt, find_edges, stated_limits
 from causalcast.audit.queues.stages import LogExtent, RowBlock, StagePlan, put_blocks
+from causalcast.audit.queues.stalls import find_stalls
 from causalcast.audit.queues.topic import COMMIT_SECONDS, LoggedOffsets
 
 if TYPE_CHECKING:
@@ -96,7 +97,7 @@ def judge(
         buckets.run("Gathering each offset", partial(stages.by_offset, plan, None, buckets.count))
         buckets.run("Naming the offsets", partial(stages.name_offsets, plan))
 
-    memberships = "SELECT process, min(grp) AS grp FROM writers GROUP BY process HAVING min(grp) = max(grp)"
+    memberships = checks.memberships("writers")
     plan = replace(plan, tables=(*plan.tables, RowBlock("memberships", database.table(memberships))))
     subscriptions = _subscriptions(database, buckets, plan)
     database.put("subscriptions", subscriptions)
@@ -108,6 +109,9 @@ def judge(
 
     edges = find_edges(database, terms, extent, grace, longest_attempt)
     database.put("limits", edges.limits)
+    if grace != 0 and topic is None:
+        doubted = {each.group for each in edges.doubts}
+        edges.doubts += (each for each in find_stalls(database, terms) if each.group not in doubted)
     plan = replace(plan, tables=(files, RowBlock("limits", edges.limits)))
     if terms.has_untimed:
         plan = replace(plan, tables=(*plan.tables, RowBlock("passed", untimed.passed_lines(database))))

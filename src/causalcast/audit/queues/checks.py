@@ -6,6 +6,7 @@ some slices of lanes. The tables, in the order in which they are made:
 - `logged`: `event`, `process`, `id`, `topic`, `grp`, `message_key`, `partition_id`, `log_offset`, `micros`, `file` and
   `line`, as the lines give them. `file` is a name or a number. An unknown time or line is 0.
 - `events`: the same with topics and groups filled in. `grp` is null for a publisher, and where no line tells it.
+  Each run of a job has an id of its own: see `runs`.
 - `of_any_topic`: `id` and `any_topic`, for each message that is published without a topic, and has no other line.
 - `subscriptions`: `topic` and `grp`, for each group that is owed the messages of a topic.
 - `routes`: `source`, `forwarder` and `target`, for each hop of a pipeline.
@@ -35,6 +36,8 @@ from typing import TYPE_CHECKING, Final, Literal
 import pyarrow as pa
 
 from causalcast.audit.mapping.promise import DEFAULT_TOLERANCE
+from causalcast.audit.mapping.workers import WORKERS
+from causalcast.audit.queues.runs import in_runs
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -99,6 +102,8 @@ POSITION: Final = "(partition_id, log_offset)"
 REPORTED: Final = ("violated", "undecided")
 """The statuses of the cases that a user gets as findings."""
 IS_REPORTED: Final = f"status IN {REPORTED}"
+FOUND_SUBSCRIPTIONS: Final = "SELECT DISTINCT topic, grp FROM events WHERE grp IS NOT NULL"
+"""The query of `subscriptions` where the promise names no groups."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -130,6 +135,12 @@ class CheckTerms:
     """Whether the order of lines must tell the edges: some process logs no times, and the run may not be whole."""
     dropped: tuple[tuple[int, int], ...] = ()
     """The first and the last time of each stretch of which a collector says that it has dropped lines."""
+    reused_ids: Literal["none", "named", "all"] = "none"
+    """The ids under which a job may run several times: see `runs`."""
+    delayed_topics: frozenset[str] = frozenset()
+    """The topics whose open messages seem to wait for their time, and so are no sign that a group has stopped."""
+    last_lines: tuple[tuple[str, int], ...] = ()
+    """Each worker with the time of its last line, which may be no event."""
 
     @classmethod
     def of(cls, mapping: LogMapping, *, has_publisher: bool, by_lines: bool) -> CheckTerms:
@@ -145,6 +156,7 @@ class CheckTerms:
             by_lines=by_lines,
             has_topics="topic" in mapping.fields,
             has_aborts="aborted" in mapping.events.values(),
+            reused_ids="all" if mapping.preset == "rq" else "named" if mapping.preset in WORKERS else "none",
         )
 
     @property
@@ -206,6 +218,11 @@ def named(lines: str) -> str:
     """
 
 
+def memberships(lines: str) -> str:
+    """Return the query of `memberships`: the processes that name only one group in a table."""
+    return f"SELECT process, min(grp) AS grp FROM {lines} GROUP BY process HAVING min(grp) = max(grp)"
+
+
 def complete_events(database: SqlDatabase, terms: CheckTerms) -> None:
     """Define `events` from `logged`. A line such as `done id=7` gets its topic and group from other lines.
 
@@ -230,7 +247,8 @@ def complete_events(database: SqlDatabase, terms: CheckTerms) -> None:
     )
     lacks_topics_or_groups = lacking["topics"] or (terms.has_groups and lacking["groups"])
     if not lacks_topics_or_groups:
-        database.view("events", "SELECT * REPLACE (coalesce(topic, '') AS topic) FROM logged")
+        completed = "SELECT * REPLACE (coalesce(topic, '') AS topic) FROM logged"
+        database.view("events", in_runs(database, terms, completed))
         return
     database.keep(
         "completed",
@@ -249,7 +267,7 @@ def complete_events(database: SqlDatabase, terms: CheckTerms) -> None:
         LEFT JOIN memberships m USING (process)
         """,
     )
-    database.view("events", "FROM completed")
+    database.view("events", in_runs(database, terms, "FROM completed"))
 
 
 def addressed(terms: CheckTerms, *, every_topic: bool, owner: str = "e.grp", forwards: str = "true") -> str:

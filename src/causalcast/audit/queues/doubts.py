@@ -12,6 +12,8 @@ Logs without a finding are inconclusive in these cases:
 * Only offsets order a topic of several partitions, under `order = "topic"`. Usual cause: no publisher's log.
 * Without a grace, far more messages are open at the end than the observed lags predict. Usual cause: a group that has
   stopped.
+* A group has begun several messages, and has since finished none for far longer than its lags explain. Usual cause: a
+  worker whose pool hangs.
 * Without a grace, a steady share of the messages is missing until one pod's log begins, or since it ends. Usual cause:
   a rotated log, or a pod that died.
 * Without a grace, a message is open for over a tenth of the logs, and only the slowest tenth of the messages took so
@@ -95,7 +97,9 @@ class Doubts:
         for row in self.database.rows(f"""
             SELECT "group", sum(published + unpublished) AS owed, sum(not_judged) AS open, sum(lost) AS lost,
                 min(CASE WHEN unpublished > 0 THEN topic END) AS topic, sum(published) AS published,
-                (SELECT sum(matched) FROM sums s WHERE s.grp = t."group") AS matched
+                (SELECT sum(matched) FROM sums s WHERE s.grp = t."group") AS matched,
+                (SELECT coalesce(sum(cases), 0) FROM case_counts c
+                    WHERE c."group" = t."group" AND kind = 'lost' AND NOT is_message) AS in_gaps
             FROM totals t WHERE "group" IS NOT NULL GROUP BY "group"
             HAVING matched = 0 AND {needs_matches} OR 2 * open > owed
             ORDER BY "group" LIMIT {MOST_DOUBTS}
@@ -108,8 +112,9 @@ class Doubts:
                     f"({mapping.spelled(field)}) name the same on both sides, in [fields] or {table}"
                 )
             elif 2 * row["open"] > row["owed"]:
+                owed = row["owed"] + row["in_gaps"]
                 yield (
-                    f"{count(row['open'])} of the {count(row['owed'])} messages of {group} are unfinished, "
+                    f"{count(row['open'])} of the {count(owed)} messages of {group} are unfinished, "
                     f"as behind a backlog: give longer logs, set grace in [options], or give {WHOLE_RUN}"
                 )
         yield from self._of_routes()
@@ -211,6 +216,12 @@ class Doubts:
             return (
                 f"{missing} are missing since {date_and_time(micros)}, where the events in {log} end: "
                 "fetch the rest of that log, or set grace in [options] if the pod has stopped"
+            )
+        if kind == "stall":
+            return (
+                f"{missing} are begun and unfinished, and it has finished none since {date_and_time(micros)}: "
+                "it seems to hang; if they wait on purpose, set grace in [options] to the longest wait, "
+                f"and to call them lost, give {WHOLE_RUN}"
             )
         return (
             f"{missing} since {date_and_time(micros)} are unfinished, far more than its lags explain: "

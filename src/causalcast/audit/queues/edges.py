@@ -64,13 +64,13 @@ class Period(NamedTuple):
 
 
 class LogDoubt(NamedTuple):
-    """Why the logs of a group cannot decide. `kind` is `late-start`, `early-end`, `backlog` or `clock`."""
+    """Why the logs of a group cannot decide. `kind` is `late-start`, `early-end`, `backlog`, `stall` or `clock`."""
 
     kind: str
     group: str
     process: str | None
     micros: int
-    """The time at which the log begins or ends, or at which the backlog begins; or the offset of the clock."""
+    """The time at which the log begins or ends, or at which the backlog or stall begins; or the clock's offset."""
     messages: int = 0
 
 
@@ -250,19 +250,26 @@ class _GroupLogs:
     def _backlog(self, closes: int, lag_counts: Sequence[tuple[int, int]]) -> list[LogDoubt]:
         """Compare the open messages at the end, from the oldest on, with how many the observed lags predict."""
         end = self.periods[-1].latest
-        handled = sum(number for _, number in lag_counts)
         behind = min(0, *(each.least_lag for each in self.spans))
         at_the_end = [each for each in self.periods if each.earliest > closes]
-        expected = 0.0
-        seen = 0
-        for period in at_the_end:
-            age = (end - period.latest - self._near) / SLOWDOWN
-            expected += period.owed * sum(number for lag, number in lag_counts if lag - behind >= age) / handled
-            seen += period.unfinished
-            if seen > expected + 5 * math.sqrt(expected) + 3:
-                backlog = _from_the_rise(at_the_end)
-                return [LogDoubt("backlog", self.name, None, backlog[0].earliest, _unfinished(backlog))]
-        return []
+        ages = [(each, (end - each.latest - self._near) / SLOWDOWN + behind) for each in at_the_end]
+        if not exceeds_the_lags(ages, lag_counts):
+            return []
+        backlog = _from_the_rise(at_the_end)
+        return [LogDoubt("backlog", self.name, None, backlog[0].earliest, _unfinished(backlog))]
+
+
+def exceeds_the_lags(ages: Sequence[tuple[Period, float]], lag_counts: Sequence[tuple[int, int]]) -> bool:
+    """Return whether the oldest periods, each with its age, have far more open messages than the lags predict."""
+    handled = sum(number for _, number in lag_counts)
+    expected = 0.0
+    seen = 0
+    for period, age in ages:
+        expected += period.owed * sum(number for lag, number in lag_counts if lag >= age) / handled
+        seen += period.unfinished
+        if seen > expected + 5 * math.sqrt(expected) + 3:
+            return True
+    return False
 
 
 def _from_the_rise(periods: Sequence[Period]) -> Sequence[Period]:

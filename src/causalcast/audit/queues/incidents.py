@@ -14,6 +14,7 @@ from causalcast.audit.queues.checks import MICROS
 from causalcast.audit.queues.clues import Scope
 from causalcast.audit.queues.dates import dated
 from causalcast.audit.queues.edges import RAGGED
+from causalcast.audit.queues.runs import logged_id
 from causalcast.audit.queues.stages import LAG_SLICES
 from causalcast.audit.report.words import date_and_time, plural
 from causalcast.audit.result import GroupFlow, PodLife, QueueScene, TimeSeries
@@ -137,7 +138,8 @@ class IncidentTeller:
             SELECT message FROM first_cases c JOIN incidents i USING (kind, "group", topic)
             WHERE place = {row["place"]} AND status = 'violated' AND micros BETWEEN earliest AND latest
         """)
-        return Scope(self._incident(row), self.processes_of(row["group"]), frozenset(each["message"] for each in ids))
+        logged_ids = frozenset(logged_id(each["message"]) for each in ids)
+        return Scope(self._incident(row), self.processes_of(row["group"]), logged_ids)
 
     def processes_of(self, group: str) -> set[str]:
         """Return the consumers of a group, and the publishers."""

@@ -13,6 +13,7 @@ from causalcast.audit.mapping.file import FILE, FOLDER, PARENT
 from causalcast.audit.mapping.patterns import TIMESTAMP
 from causalcast.audit.queues.findings import log_line
 from causalcast.audit.queues.quoting import with_texts
+from causalcast.audit.queues.runs import logged_id
 from causalcast.audit.report.queue import location
 
 if TYPE_CHECKING:
@@ -57,4 +58,4 @@ def _author(line: LogLine) -> str:
     text = TIMESTAMP.sub("", line.text or "")
     if text.startswith("{"):
         return "".join(text.split('"')[1::2])
-    return text.rpartition(line.message)[0] or text
+    return text.rpartition(logged_id(line.message))[0] or text

@@ -5,11 +5,15 @@ without events is therefore a doubt if the mapping makes a group of its lines or
 process with events. Nothing else is concluded from a name: with `group = "$file"`, a silent `orders-s3.log` is a group
 of its own, and with `group = "$service"` it is an idle pod of `orders`.
 
+A file without an ending, such as `archive`, counts as a log only if a log with events is named like it. So `DONE` and
+`NOTES` are no logs beside `billing.log`, nor beside `billing`.
+
 A guessed mapping raises no such doubt, since it cannot tell a dead consumer from a broker. Its verdict names the logs.
 """
 
 from __future__ import annotations
 
+import os
 from typing import TYPE_CHECKING
 
 from causalcast.audit.broadcasts.findings.notes import listed
@@ -26,7 +30,7 @@ if TYPE_CHECKING:
 
 def silent_logs(account: MappingAccount, unread: Sequence[Unread]) -> tuple[str, ...]:
     """Return the names of the processes, or else of the files, whose logs have given no event."""
-    files = [each.path for each in unread if each.may_be_log]
+    files = [each.path for each in _unread_logs(account, unread)]
     return tuple(sorted({process for process, _ in account.groups_of_silent(files)}))
 
 
@@ -40,11 +44,24 @@ def doubts_on_groups(
     if not (may_show_loss and has_groups) or terms.promise.groups is not None:
         return
     active = account.groups_of_active() | {row["grp"] for row in database.rows("SELECT DISTINCT grp FROM writers")}
-    empty = [each.path for each in unread if each.may_be_log and each.is_empty]
+    unread = _unread_logs(account, unread)
+    empty = [each.path for each in unread if each.is_empty]
     silent = {name for _, groups in account.groups_of_silent(empty) if groups.isdisjoint(active) for name in groups}
     advice = "name the groups that are owed the messages, with groups in [promise]"
     if silent:
         yield f"{listed(sorted(silent))} logged no event, and may have missed every message: {advice}"
-    skipped = [each.path for each in unread if each.may_be_log and not each.is_empty]
+    skipped = [each.path for each in unread if not each.is_empty]
     if files := [path for path in skipped if Extractor(mapping, path).group_of_file() not in {None, *active}]:
         yield f"the mapping makes a group of {listed(files)}, which was not read: give it as a source, or {advice}"
+
+
+def _unread_logs(account: MappingAccount, unread: Sequence[Unread]) -> list[Unread]:
+    """Return the empty logs, and the files that were not read although logs with events have names of their style."""
+    styles = {_style_of(account.paths[file]) for file, _, tally in account.spans if tally.facts.rows}
+    return [each for each in unread if each.may_be_log and (each.is_empty or _style_of(each.path) in styles)]
+
+
+def _style_of(path: str) -> tuple[bool, bool]:
+    """Return whether a file's name has an ending, and whether it begins with a capital."""
+    name = os.path.basename(path)
+    return "." in name, name[0].isupper()

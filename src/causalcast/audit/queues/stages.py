@@ -263,7 +263,7 @@ def find_subscriptions(plan: StagePlan, blocks: list[RowBlock]) -> Iterator[RowB
     with _opened(plan, blocks) as database:
         database.view("logged", plan.logged)
         checks.complete_events(database, plan.terms)
-        yield RowBlock("found", database.table("SELECT DISTINCT topic, grp FROM events WHERE grp IS NOT NULL"))
+        yield RowBlock("found", database.table(checks.FOUND_SUBSCRIPTIONS))
 
 
 def deliver(plan: StagePlan, blocks: list[RowBlock]) -> Iterator[RowBlock | Keep]:
@@ -289,6 +289,8 @@ def deliver(plan: StagePlan, blocks: list[RowBlock]) -> Iterator[RowBlock | Keep
         yield RowBlock("beginnings", database.table(_BEGINNINGS))
         yield RowBlock("lags", database.table(_lags(plan.extent)))
         yield RowBlock("periods", database.table(_PERIODS))
+        yield RowBlock("begun", database.table(_BEGUN))
+        yield RowBlock("endings", database.table(_ENDINGS))
         yield RowBlock("flow", database.table(_flow(plan.extent)))
         yield RowBlock("lag_counts", database.table(_LAG_COUNTS))
         yield RowBlock("servers", database.table(_SERVERS))
@@ -312,8 +314,13 @@ def _sums(terms: CheckTerms) -> str:
     """
 
 
+def _period_of(time: str) -> str:
+    """Return the expression for the slice of a time, by a group's row in `scales`."""
+    return f"least(greatest(({time} - since) // width + {PERIODS}, 0), {3 * PERIODS})"
+
+
 _PERIODS: Final = f"""
-    SELECT grp, least(greatest((born - since) // width + {PERIODS}, 0), {3 * PERIODS}) AS nth,
+    SELECT grp, {_period_of("born")} AS nth,
         min(born) AS earliest, max(born) AS latest, count(*) AS owed,
         count(CASE WHEN is_missing AND last_retry IS DISTINCT FROM last_seen THEN 1 END) AS unfinished
     FROM deliveries JOIN scales USING (grp) WHERE published.micros > 0 AND NOT is_aborted GROUP BY ALL
@@ -321,6 +328,21 @@ _PERIODS: Final = f"""
 """How many published messages each group was owed, and left unfinished, in each slice of time.
 
 The slices are those of the group's row in `scales`, so that no line about another group changes them.
+"""
+_BEGUN: Final = f"""
+    SELECT grp, {_period_of("micros")} AS nth, CASE WHEN is_open THEN topic END AS topic,
+        min(micros) AS earliest, max(micros) AS latest, count(*) AS messages
+    FROM (
+        SELECT grp, topic, is_missing AND last_retry IS NULL AS is_open,
+            CASE WHEN is_open THEN last_seen ELSE born END AS micros
+        FROM deliveries WHERE receipts > 0 AND born > 0
+    ) JOIN scales USING (grp) GROUP BY ALL
+"""
+"""How many messages each group has begun in each slice of time. Only those that are still open have their `topic`."""
+_ENDINGS: Final = """
+    SELECT grp, process, min(micros) AS began, max(micros) AS latest,
+        max(micros) FILTER (event IN ('acknowledged', 'failed', 'retried', 'dead_lettered')) AS finished
+    FROM events WHERE micros > 0 AND grp IS NOT NULL GROUP BY ALL
 """
 
 

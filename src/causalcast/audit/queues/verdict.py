@@ -106,6 +106,8 @@ def judge(
     if not mapping.options.time_unit:  # with a unit, small numbers count from some start and not from midnight
         shift = date_shift((receipt.tally for receipt in logs.receipts), listed(logs.names))
     terms = replace(terms, dropped=_dropped(logs.receipts, shift))
+    last_lines = tuple((name, dated_nanoseconds(time, shift) // 1000) for name, time in account.last_lines().items())
+    terms = replace(terms, delayed_topics=account.delayed_tasks(), last_lines=last_lines)
     extent, of_logs, topic = batch.judge(
         database, buckets, batch.RowPlaces(pieces, logs.has_lines, shift, newest_first), terms, grace, logs.topic
     )

@@ -37,7 +37,6 @@ HEAD: Final = 16 * 2**10
 """Bytes by which a format is told."""
 _PACKING: Final = 10
 """The factor by which a compressed file is taken to be smaller than its text."""
-_EARLY_TIME: Final = re.compile(rb"(?:.*\n){0,20}?.{0,100}?\d\d:\d\d:\d\d")
 _ARCHIVES: Final = (b"PK\x03\x04", b"\xd0\xcf\x11\xe0")
 _NO_PARTITION: Final = "__HIVE_DEFAULT_PARTITION__"
 
@@ -92,8 +91,6 @@ class Sniffed:
     """Whether the file is a well-formed table or document about something else."""
     resembles: bool
     """Whether the file has the words of a trace in any syntax, such as logfmt or JSON quoted by Docker."""
-    is_timed: bool
-    """Whether one of the first lines has a time of day, as in a log."""
 
 
 def sniff(path: str, look: Look, partition: Iterable[tuple[str, str]] | None = None) -> Sniffed:
@@ -142,8 +139,7 @@ def sniff(path: str, look: Look, partition: Iterable[tuple[str, str]] | None = N
                 empty = whole and not rows and header is not None and not "".join(lines[header.line :]).strip(" ,;\t|")
     given = ((field_named(title), value) for title, value in (partition_in(path) if partition is None else partition))
     file = File(path, look, form, compression, utf8, tuple((field, value) for field, value in given if field))
-    is_timed = _EARLY_TIME.match(head) is not None
-    return Sniffed(file, empty, events, foreign, events or _resembles(head), is_timed)
+    return Sniffed(file, empty, events, foreign, events or _resembles(head))
 
 
 def _resembles(head: bytes) -> bool:

@@ -64,7 +64,7 @@ class Unread:
     suspect: bool
     is_empty: bool = False
     may_be_log: bool = False
-    """It may be the whole log of a process: it is empty, or has times and a name without an extension."""
+    """It may be the whole log of a process: it is an empty log, or its name has no ending."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -320,7 +320,7 @@ def _otherwise_named(entry: ListedFile, name: str, *, read: bool) -> Sniffed | U
     if not events and resembles_a_trace:
         return _unread(path, "it seems to hold events in another format; convert it or move it away", suspect=True)
     why = "it holds events under no name of a trace; name it as a source too" if events else "it has no name of a trace"
-    may_be_log = sniffed is not None and (sniffed.is_timed or sniffed.empty) and "." not in name and name[0] != "_"
+    may_be_log = sniffed is not None and "." not in name and name[0] != "_"
     return replace(_unread(path, why, suspect=events), may_be_log=may_be_log)
 
 

@@ -100,18 +100,34 @@ class MappingAccount:
         """The most seconds for which a worker has put off a retry, or `None` if no line tells of delays."""
         return max((t.jobs.longest_delay for t in self._tallies if t.jobs.longest_delay is not None), default=None)
 
+    @cached_property
+    def _has_run(self) -> dict[str, bool]:
+        """The names of Celery's tasks, and whether any task of that name has run from start to end."""
+        has_run: dict[str, bool] = {}
+        for tally in self._tallies:
+            for name, is_whole in tally.jobs.names.items():
+                has_run[name] = has_run.get(name) or is_whole
+        return has_run
+
+    def delayed_tasks(self) -> frozenset[str]:
+        """Return the names of Celery's tasks that seem to have an ETA: none has run, or the last receipt shows one."""
+        has_eta = {name: is_shown for tally in self._tallies for name, is_shown in tally.jobs.has_eta.items()}
+        return frozenset(name for name, has_run in self._has_run.items() if not has_run or has_eta.get(name))
+
+    def last_lines(self) -> dict[str, int]:
+        """Return the time of each worker's last line in nanoseconds, whether that is an event or not."""
+        return dict(sorted(each for tally in self._tallies for each in tally.jobs.last_lines.items()))
+
     def task_holders(self) -> Iterator[TaskHolder]:
         """Yield where an unfinished task of Celery may be waiting for its ETA: in a worker since its last fresh start.
 
         A log without that start may have been filtered, and so does not show that the worker has lasted. It then
         excuses only the names of which no task has run from start to end.
         """
-        has_run: dict[str, bool] = {}
+        has_run = self._has_run
         starts: dict[str, int] = {}
         ends: dict[str, int] = {}
         for tally in self._tallies:
-            for name, is_whole in tally.jobs.names.items():
-                has_run[name] = has_run.get(name) or is_whole
             for process, time in tally.jobs.fresh_starts.items():
                 starts[process] = max(starts.get(process, 0), time)
             for process, period in tally.periods.items():

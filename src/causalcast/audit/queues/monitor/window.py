@@ -24,6 +24,7 @@ from causalcast.audit.queues.checks import IS_REPORTED, MICROS, NEVER, PLACE
 from causalcast.audit.queues.database import duck_database
 from causalcast.audit.queues.monitor.arrivals import LINES, notice, packed, unpacked
 from causalcast.audit.queues.monitor.progress import LogProgress
+from causalcast.audit.queues.runs import LOGGED_ID
 from causalcast.version import __version__
 
 if TYPE_CHECKING:
@@ -343,13 +344,15 @@ class _Step:
     def _forget(self) -> None:
         """Store the lines that wait or are remembered, without the oldest beyond `MOST_REMEMBERED`."""
         database = self._database
+        # The runs of a job are numbered anew in each step, together with its new lines.
+        logged_id = "id" if self._terms.checks.reused_ids == "none" else LOGGED_ID
         is_shared = "step IN ('published', 'aborted', 'ungrouped')"
         database.keep(
             "rest",
             f"""
             FROM untouched UNION ALL BY NAME
             SELECT * EXCLUDE (step, is_taken, is_remembered) REPLACE (
-                nullif(topic, '') AS topic, CASE WHEN NOT {is_shared} THEN grp END AS grp,
+                {logged_id} AS id, nullif(topic, '') AS topic, CASE WHEN NOT {is_shared} THEN grp END AS grp,
                 CASE WHEN {is_shared} THEN grp END AS owed_to, is_remembered IS NOT NULL AS is_judged,
                 was_judged OR is_remembered IS NOT NULL AS was_judged, true AS was_routed)
             FROM marked WHERE is_remembered IS NOT false
