@@ -340,16 +340,19 @@ class _Audit:
         inputs = find(self.names, without=out)
         is_large = inputs.size > reader.SPAN_BYTES  # reading it all, only to refuse every row, would take long
         seems_no_trace = self.mapping is None and not (inputs.recognised or inputs.imports)
-        if is_large and seems_no_trace and self.offer(out):
+        if is_large and seems_no_trace and self.offer(out, lists_groups=False):
             raise InputUnusable(f"{notes.listed(self.names)}: no file begins with the fields process, seq and event")
         return replace(self, inputs=inputs, mapping=self.mapping and fitted_to_spans(self.mapping, inputs.files))
 
-    def guess(self, out: str | Path | None, known: str | None = None) -> MappingGuess:
-        """Guess a mapping, maybe from the `known` id of one message. Raises as `guess_for` does."""
+    def guess(self, out: str | Path | None, known: str | None = None, *, lists_groups: bool = True) -> MappingGuess:
+        """Guess a mapping, maybe from the `known` id of one message. Raises as `guess_for` does.
+
+        A guess that `lists_groups` reads all lines of a queue's logs, and not only a sample.
+        """
         rows = collected(self.table.limit(MOST_RECORDS)) if is_frame(self.table) else self.table
         guess = guess_for(self.names, out, known) if rows is None else guess_for_rows(rows, known)
         with contextlib.suppress(InputUnusable):  # an audit by the guess reports this
-            return self._with_groups(guess, rows, out)
+            return self._with_groups(guess, rows, out) if lists_groups else guess
         return guess
 
     def _with_groups(self, guess: MappingGuess, rows: Any, out: str | Path | None) -> MappingGuess:
@@ -366,10 +369,10 @@ class _Audit:
             return seen_groups.without_groups(guess)
         return seen_groups.with_groups_of_rows(guess, mapping, rows)
 
-    def offer(self, out: str | Path | None) -> str:
+    def offer(self, out: str | Path | None, *, lists_groups: bool = True) -> str:
         """Return the text of a guessed mapping, or nothing."""
         try:
-            return self.guess(out).text
+            return self.guess(out, lists_groups=lists_groups).text
         except InputUnusable:
             return ""
 

@@ -75,6 +75,7 @@ LAST_MOMENT = [step for n in range(60, 100) for step in job(600 + n / 100, gener
 MUCH_LATER = [(1000, "idle", "", "")]
 
 
+@pytest.mark.sampled(8)
 @PRESETS
 @pytest.mark.parametrize(
     ("steps", "grace"),
@@ -92,6 +93,7 @@ def test_a_worker_that_has_stopped_finishing_does_not_pass(tmp_path, preset, ste
     assert result.doubts[0].startswith("40 messages of consumers are begun and unfinished")
 
 
+@pytest.mark.sampled(1)
 @PRESETS
 def test_nor_does_it_pass_with_a_publisher(tmp_path, preset):
     steps = HEALTHY + LAST_MOMENT + MUCH_LATER
@@ -100,6 +102,7 @@ def test_nor_does_it_pass_with_a_publisher(tmp_path, preset):
     assert audit(tmp_path, preset, steps, published).verdict == "inconclusive"
 
 
+@pytest.mark.sampled(5)
 @PRESETS
 @pytest.mark.parametrize(
     ("steps", "grace"),
@@ -126,6 +129,7 @@ def test_tasks_that_wait_for_their_eta_at_the_end_pass(tmp_path, start, name):
     assert audit(tmp_path, "celery", HEALTHY + waiting).verdict == "pass"
 
 
+@pytest.mark.sampled(8)
 @PRESETS
 @pytest.mark.parametrize("form", ["shop::bill-{}", "shop.org||{}", "Sales Invoice (é) [{}]", "it's/{}@a"])
 def test_a_lost_job_shows_whatever_its_id(tmp_path, preset, form):
