@@ -126,9 +126,9 @@ def _events(text: str) -> str:
     return "".join(letter for letter in known if letter in text)
 
 
-SCRIPT_TIME_LIMITS: Final = {"compiled": 1000, "python": 5000}
-"""The default of `script-time-limit` on each core. A site answers nobody while a script runs, so the longer one must
-stay well below the silence after which other sites give up their links to it."""
+SCRIPT_TIME_LIMITS: Final = {"compiled": 1000, "python": 10_000}
+"""The default of `script-time-limit` on each core. The plain core lacks the shortcuts of `cjson` and `cmsgpack`. Its
+limit cannot be higher, since a site answers nobody while a script runs, and its links break after about that time."""
 
 
 def _setting(default: T, parse: Callable[[str], T]) -> T:
@@ -189,7 +189,7 @@ class Config:
     """Milliseconds after which a starting site serves although it is behind; -1 is never."""
     script_time_limit: int = _setting(SCRIPT_TIME_LIMITS[compiled.core()], _number(1))
     """Milliseconds of CPU time after which a script is stopped and rolled back. On the plain core the default is
-    5000."""
+    10000."""
     busy_reply_threshold: int = _setting(5000, _number(0, INT_MAX))
     """Redis's time limit for scripts in milliseconds, also called `lua-time-limit`. Setting it raises a lower
     `script-time-limit` to the same value."""

@@ -94,7 +94,7 @@ def test_a_redis_that_served_only_a_unix_socket_becomes_a_site_without_a_port(st
     assert (site["clients"][1], site["unixsocket"], site["unixsocketperm"]) == (None, "/run/redis/redis.sock", "770")
 
 
-@pytest.mark.parametrize(("granted", "limit"), [("30000", "30000"), ("10", "1000" if compiled.in_use() else "5000")])
+@pytest.mark.parametrize(("granted", "limit"), [("30000", "30000"), ("10", "1000" if compiled.in_use() else "10000")])
 def test_a_script_gets_at_least_the_time_that_redis_granted_it(started, granted, limit):
     site = started("--config=conf", conf=f"lua-time-limit {granted}")
     assert (site["busy-reply-threshold"], site["script-time-limit"]) == (granted, limit)

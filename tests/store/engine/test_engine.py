@@ -66,7 +66,7 @@ def test_a_script_past_a_limit_is_ended_and_leaves_nothing(node, body):
 
 def test_the_plain_core_gives_scripts_more_time_and_its_error_names_the_compiled_one(node):
     is_plain = not compiled.in_use()
-    assert node.engine.config.script_time_limit == (5000 if is_plain else 1000)
+    assert node.engine.config.script_time_limit == (10_000 if is_plain else 1000)
     node("config set script-time-limit 30")
     assert ("compiled core" in str(node("eval 'while true do end' 0"))) == is_plain
 
