@@ -14,10 +14,9 @@ A run that never ends, and is followed by another, looks like a redelivery.
 from __future__ import annotations
 
 import re
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, Protocol
 
 if TYPE_CHECKING:
-    from causalcast.audit.queues.checks import CheckTerms
     from causalcast.audit.queues.database import SqlDatabase
 
 _SUFFIX: Final = r" \(run \d+\)$"
@@ -29,12 +28,25 @@ LOGGED_ID: Final = f"regexp_replace(id, '{_SUFFIX}', '')"
 """The expression for the id of a run as its lines have it."""
 
 
+class _Terms(Protocol):
+    """What the runs depend on, of `checks.CheckTerms`."""
+
+    @property
+    def reused_ids(self) -> str: ...
+    @property
+    def tolerance(self) -> int: ...
+    @property
+    def has_groups(self) -> bool: ...
+    @property
+    def by_lines(self) -> bool: ...
+
+
 def logged_id(message: str) -> str:
     """Return the id of a run as its lines have it."""
     return re.sub(_SUFFIX, "", message)
 
 
-def in_runs(database: SqlDatabase, terms: CheckTerms, events: str) -> str:
+def in_runs(database: SqlDatabase, terms: _Terms, events: str) -> str:
     """Return the query `events` with an id for each run. The table `runs` gets the lines of reused ids."""
     if terms.reused_ids == "none":
         return events
