@@ -274,7 +274,8 @@ class Faults:
         world = self._world
         member = self._member(fault)
         host = member.hosts[1]
-        options = world.options(member, is_replaced=True) | {"listen": f"{host}:{PORT}"}
+        options = world.options(member, is_replaced=True)
+        options["listen"] = f"{host}:{PORT}"
         run = Run(VirtualMachine(host, None))  # type: ignore[arg-type] # only a journal needs a disk
         if world.plan.has_state:
             options["apply"] = lambda _: None

@@ -74,12 +74,14 @@ class Result(NamedTuple):
 
 
 class _Log(logging.Handler):
-    def __init__(self, now: Callable[[], float]) -> None:
+    def __init__(self, now: Callable[[], float], oracle: Oracle) -> None:
         super().__init__()
         self.lines: list[tuple[float, str]] = []
         self._now = now
+        self._oracle = oracle
 
     def emit(self, record: logging.LogRecord) -> None:
+        self._oracle.counts["logged lines"] += 1
         self.lines.append((self._now(), f"    {record.getMessage()}"))
 
 
@@ -106,7 +108,7 @@ def run_world(
     with tempfile.TemporaryDirectory() as folder, Cluster(plan.seed, time_of_day=TIME_OF_DAY) as cluster:
         loop = cast("VirtualLoop", cluster.network.loop)
         oracle = Oracle(plan, loop.time)
-        log = _Log(loop.time)
+        log = _Log(loop.time, oracle)
         logger = logging.getLogger("causalcast")
         logger.setLevel(logging.INFO)
         logger.handlers = [log]
@@ -164,6 +166,8 @@ async def _watch(world: World) -> None:
             attentive_since[name] = max([member.entered_at, *ends])
         if untrue := checks.untrue_at_any_time(world, attentive_since):
             world.oracle.fail("status", untrue)
+        if unexplained := checks.unexplained_start(world):
+            world.oracle.fail("waiting", unexplained)
         world.oracle.counts["statuses judged"] += 1
         if waiting := checks.with_waiting_events(world):
             await asyncio.sleep(WAKING_S)
@@ -172,15 +176,17 @@ async def _watch(world: World) -> None:
 
 
 async def _operate(world: World) -> None:
-    """Evict the members that are gone for good and still listed, as the manual tells an operator to."""
+    """Evict the members that are gone for good and still listed, as the manual tells an operator to.
+
+    A member that was started again is none of the operator's business, whatever has become of its former identity.
+    """
     began = world.loop.time()
     while world.plan.system in ("tcb-dynamic", "vcube-ps", "locamu"):
         await asyncio.sleep(OPERATOR_S)
-        lives = {life.identity for life in world.lives}
         for member in world.members.values():
             if (active := member.active) is not None:
                 run, group, life = active
-                for name in [name for name in group.status().silent if name not in lives]:
+                for name in [name for name in group.status().silent if member_name(name) not in world.members]:
                     if _is_left_to_a_vote(world, group, name):
                         if world.loop.time() - began < VOTED_S:
                             continue
@@ -203,6 +209,8 @@ async def _judge_recovery(world: World, workload: Workload) -> None:
         is_one_group = await _is_one_group(world, workload)
         if is_one_group and await comes_true(world, "status", lambda: checks.untrue_at_rest(world), FORGETTING_S):
             await comes_true(world, "memory", checks.MemoryCheck(world), FORGETTING_S)
+            if world.plan.system == "pc" and world.plan.behind_nat:
+                await comes_true(world, "unrest", checks.RestCheck(world), FORGETTING_S)
             if world.plan.system == "tcb-dynamic":
                 await comes_true(world, "stable", lambda: tags.never_stable(oracle, world.lives), HEALING_S)
             if world.plan.waits:
