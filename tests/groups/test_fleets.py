@@ -1,4 +1,4 @@
-"""The days of `make fleets` at 24 members, and the faults of release 0.6.0 that they must find."""
+"""The days of `make fleets`, and the faults of release 0.6.0 that they must find."""
 
 import subprocess
 import sys

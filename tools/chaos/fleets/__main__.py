@@ -6,6 +6,7 @@ The status is 1 if a day fails. The log of each failure is kept in build/fleets.
 from __future__ import annotations
 
 import argparse
+import json
 import os
 import shlex
 import signal
@@ -14,9 +15,9 @@ from collections import Counter
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from chaos.fleets.days import DAYS
+from chaos.fleets.days import DAYS, SMALLEST_SIZE
 from chaos.fleets.growth import COSTS
-from chaos.fleets.run import KNOWN_FAULTS, LARGE_SIZES, SIZE, SMALLEST_SIZE, Trial, play_each, trials_of
+from chaos.fleets.run import KNOWN_FAULTS, LARGE_SIZES, Trial, play_each, trials_of
 from chaos.forking import fix_hash_seed
 
 if TYPE_CHECKING:
@@ -25,9 +26,9 @@ if TYPE_CHECKING:
 FOLDER: Final = Path("build/fleets")
 
 
-def _size(text: str) -> int | None:
+def _size(text: str) -> int | str:
     if text == "large":
-        return None
+        return text
     if not text.isdecimal() or int(text) < SMALLEST_SIZE:
         raise argparse.ArgumentTypeError(f"{text!r} is neither 'large' nor a number from {SMALLEST_SIZE} on")
     return int(text)
@@ -36,11 +37,12 @@ def _size(text: str) -> int | None:
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(prog="python -m chaos.fleets", description=__doc__)
     add = parser.add_argument
-    add("--size", type=_size, default=SIZE, help="the number of members, or 'large' for 100 to 500 by system")
+    add("--size", type=_size, help="the number of members, or 'large' for 100 to 500 by system")
     add("--stack", action="append", choices=LARGE_SIZES, help="only this stack; repeatable")
     add("--day", action="append", choices=DAYS, help="only this day; repeatable")
     add("--seed", action="append", type=int, help="draws the delays and the senders; 1 by default; repeatable")
     add("--workers", type=int, default=os.cpu_count(), help="days at a time")
+    add("--json", action="store_true", help="print only one object for each day: its failures and counts")
     return parser
 
 
@@ -87,8 +89,12 @@ def main() -> int:
     for trial, result in play_each(trials, options.workers):
         verdict = _verdict(trial, result)
         verdicts[verdict] += 1
-        _report(trial, result, verdict)
-    print(f"of {len(trials)} days, {verdicts['FAILED']} have failed, and {verdicts['known']} show a known fault")
+        if options.json:
+            print(json.dumps({**trial._asdict(), "failures": result.failures, "counts": result.counts}), flush=True)
+        else:
+            _report(trial, result, verdict)
+    if not options.json:
+        print(f"of {len(trials)} days, {verdicts['FAILED']} have failed, and {verdicts['known']} show a known fault")
     return int(bool(verdicts["FAILED"]))
 
 

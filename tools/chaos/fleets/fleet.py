@@ -36,6 +36,8 @@ WAITING_MESSAGES: Final = 12
 """However long the operator waits, the fleet sends about so many messages meanwhile, which bounds the run's cost."""
 DRAIN_S: Final = 2.0
 """A member stops sending so long before it loses its state, since no system promises a message that never got out."""
+DOWN_S: Final = (0.3, 2.0)
+"""The shortest and the longest time between the end of a process and the start of the next, in a restart."""
 PROBES: Final = 24
 """So many members send once more at the end, to show that all are one group."""
 BACKLOGS: Final = ("untaken", "pending", "unstable", "backlog_bytes", "resend_bytes")
@@ -56,10 +58,10 @@ class Fleet:
         self.muted: set[str] = set()
         """The members that send nothing until their next start."""
         self.has_load = True
+        self.with_journals = self.names if has_journals else []
         world.listed = self.names
         self._spare = set(self.names)
         """The names that have never started."""
-        self._has_journals = has_journals
         self._chance = random.Random(f"fleet {world.plan.seed}")
         self._workload = Workload(world)
         self._pause_s = LOAD_PAUSE_S
@@ -96,6 +98,25 @@ class Fleet:
         """Close members at the same time, as SIGTERM does."""
         await asyncio.gather(*(member.close() for member in self._hold_down(names, "stops")))
 
+    async def restart(self, names: Sequence[str], *, over_s: float, is_killed: bool) -> None:
+        """End each member at a random moment within `over_s`, start it again, and wait until all are in.
+
+        A node of a tree may fail to join while its parent is being replaced. Its supervisor then starts it again.
+        """
+
+        async def restarting(name: str, after_s: float, down_s: float) -> None:
+            await asyncio.sleep(after_s)
+            (member,) = self._hold_down([name], "kills" if is_killed else "stops")
+            if is_killed:
+                member.kill()
+            else:
+                await member.close()
+            await self._start(member, down_s, REST_S, may_fail=self.system == "locamu" and member.disk is None)
+
+        draw = self._chance.uniform
+        await asyncio.gather(*(restarting(name, draw(0, over_s), draw(*DOWN_S)) for name in names))
+        self._end_if_failed()
+
     async def remove(self, names: Sequence[str]) -> None:
         """Have members leave for good, at the same time."""
 
@@ -121,6 +142,14 @@ class Fleet:
         self.muted.update(names)
         await asyncio.sleep(DRAIN_S)
 
+    def evict(self, name: str, *, at: str) -> None:
+        """Evict `name` at a running member."""
+        active = self.member(at).active
+        assert active is not None
+        run, group, _ = active
+        self.world.oracle.note(f"the operator evicts {name} at {at}")
+        run.process.call(lambda: group.evict(name))
+
     def cut_off(self, names: Sequence[str]) -> None:
         """Separate `names` from all others. An empty list heals the network."""
         self.world.oracle.note(f"cut off: {', '.join(names) or 'nobody'}")
@@ -137,7 +166,7 @@ class Fleet:
         """Return the member `name`. A new one gets a machine and a supervisor, and waits for `start`."""
         members = self.world.members
         if name not in members:
-            members[name] = FleetMember(self.world, name, has_journal=self._has_journals)
+            members[name] = FleetMember(self.world, name, has_journal=name in self.with_journals)
             members[name].held_down = 1
             self._tasks.append(asyncio.create_task(members[name].supervise()))
         return members[name]
@@ -149,14 +178,15 @@ class Fleet:
             member.held_down = 1
         return members
 
-    async def _start(self, member: Member, after_s: float, within_s: float) -> None:
+    async def _start(self, member: Member, after_s: float, within_s: float, *, may_fail: bool = False) -> None:
         world = self.world
         await asyncio.sleep(after_s)
         began = world.loop.time()
+        member.why_not_in = ""
         member.held_down = 0
         member.changed.set()
         while (active := member.active) is None or active[2].asked - active[2].since.keys():
-            if member.why_not_in or world.loop.time() - began > within_s:
+            if (member.why_not_in and not may_fail) or world.loop.time() - began > within_s:
                 world.oracle.fail("start", f"after {world.loop.time() - began:.0f} s, {checks.not_in(member)}")
                 return
             await asyncio.sleep(LOOK_S)
@@ -191,16 +221,12 @@ class Fleet:
         self.muted.clear()
 
         async def demand(kind: str, check: Callable[[], str]) -> None:
-            await comes_true(world, kind, check, deadline - world.loop.time())
-            self._end_if_failed()
+            await self._demand(kind, check, deadline)
 
         await demand("start", lambda: checks.not_all_in(world))
         await demand("lost", self._lacking)
         world.may_miss.clear()
-        for name in self._chance.sample(list(world.members), min(len(world.members), PROBES)):
-            if not self.send(name):
-                world.oracle.fail("split", f"{name} cannot send")
-        await demand("split", self._lacking)
+        await self.probe(list(world.members), deadline - world.loop.time())
         await demand("status", lambda: checks.untrue_at_rest(world, self._spare))
         if self.system == "tcb-dynamic":
             await demand("status", lambda: checks.only_relayed(world))
@@ -208,6 +234,17 @@ class Fleet:
         if self.system == "tcb-dynamic":
             await demand("stable", lambda: tags.never_stable(world.oracle, world.lives))
         world.oracle.counts["recoveries judged"] += 1
+
+    async def probe(self, names: list[str], within_s: float = REST_S) -> None:
+        """Have `PROBES` of `names` send, and check that all members get that in time. Raises `DayFailedError`."""
+        for name in self._chance.sample(names, min(len(names), PROBES)):
+            if not self.send(name):
+                self.world.oracle.fail("split", f"{name} cannot send")
+        await self._demand("split", self._lacking, self.world.loop.time() + within_s)
+
+    async def _demand(self, kind: str, check: Callable[[], str], deadline: float) -> None:
+        await comes_true(self.world, kind, check, deadline - self.world.loop.time())
+        self._end_if_failed()
 
     def _lacking(self) -> str:
         oracle = self.world.oracle

@@ -18,9 +18,6 @@ from harness.limits import set_limits_by_path
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator, Sequence
 
-SIZE: Final = 24
-SMALLEST_SIZE: Final = 12
-"""A third of the fleet must still have the seeds and a joiner."""
 LARGE_SIZES: Final = {
     "tcb-dynamic": 100,
     "pc": 500,
@@ -53,9 +50,14 @@ class Trial(NamedTuple):
         return self.stack.partition("(")[0]
 
 
-def trials_of(stacks: Iterable[str], days: Sequence[str], size: int | None, seeds: Sequence[int]) -> list[Trial]:
-    """Return each day on each stack to which it applies. Without a `size`, a stack has its large one."""
-    asked = (Trial(stack, day, size or LARGE_SIZES[stack], seed) for stack in stacks for day in days for seed in seeds)
+def trials_of(stacks: Iterable[str], days: Sequence[str], size: int | str | None, seeds: Sequence[int]) -> list[Trial]:
+    """Return each day on each stack to which it applies. `size` is a number, "large", or `None` for the day's own."""
+    asked = (
+        Trial(stack, day, LARGE_SIZES[stack] if isinstance(size, str) else size or DAYS[day].size, seed)
+        for stack in stacks
+        for day in days
+        for seed in seeds
+    )
     return [trial for trial in asked if trial.system in DAYS[trial.day].systems]
 
 

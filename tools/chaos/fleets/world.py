@@ -5,6 +5,7 @@ from __future__ import annotations
 import random
 from typing import TYPE_CHECKING, Any, Final
 
+from causalcast import Delivered
 from chaos.groups.evictions import EvictionReasons
 from chaos.groups.gaps import GapReasons
 from chaos.groups.members import PORT, Member, World
@@ -13,7 +14,7 @@ from chaos.groups.plan import parent
 if TYPE_CHECKING:
     from pathlib import Path
 
-    from causalcast import Group
+    from causalcast import Event, Group
     from causalcast.testing.loop import VirtualLoop
     from chaos.groups.members import Run
     from chaos.groups.oracle import Life, Oracle
@@ -47,10 +48,16 @@ class FleetWorld(World):
         """By member, the small topics to which it subscribes beside the common `topics`."""
         self.listed: list[str] = []
         """The names in the settings of VCube-PS."""
+        self.seeds = [] if plan.system == "locamu" else names_of(plan.system, SEEDS)
+        """Everybody's `join` list. Without one, each node of a tree lists its parent."""
         self.may_be_evicted: set[str] = set()
         """The names that the day allows one eviction each."""
         self.may_miss: set[str] = set()
         """The names that the day allows gaps."""
+        self.consumer = ""
+        """The member that stores each message under its id, as the manual's exactly-once consumer does."""
+        self.table: dict[str, bytes] = {}
+        """The consumer's payloads by their ids. They outlive its processes, and the group."""
         self.evictions = _NoReasons(self)
         oracle.gaps = _NoGaps(self)
 
@@ -67,8 +74,8 @@ class FleetWorld(World):
         options = {"listen": f"{member.hosts[0]}:{PORT}", "stack": self.plan.stack, "compression": "never"}
         if system == "vcube-ps":
             return options | {"peers": {peer: f"{peer}:{PORT}" for peer in self.listed if peer != name}}
-        if system != "locamu":
-            contacts = names_of(system, SEEDS)
+        if self.seeds:
+            contacts = self.seeds
         elif name != ROOT:
             contacts = [parent(name)]
         else:
@@ -87,6 +94,15 @@ class FleetMember(Member):
             if topic not in life.asked:
                 self.subscribe(topic)
         return life
+
+    def took(self, run: Run, life: Life, event: Event) -> None:
+        super().took(run, life, event)
+        world = self._world
+        if self.name == world.consumer and isinstance(event, Delivered):
+            message = event.message
+            world.oracle.counts["stored messages"] += 1
+            if world.table.setdefault(message.id, message.payload) != message.payload:
+                world.oracle.fail("table", f"{life.identity} discards a new message, since its table has {message.id}")
 
     def _evicted(self, why: str) -> None:
         world = self._world

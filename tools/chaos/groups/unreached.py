@@ -46,7 +46,7 @@ def main() -> int:
         lines.clear()
     with lines.recording():
         from chaos.fleets import run as fleets  # noqa: PLC0415
-        from chaos.fleets.days import DAYS  # noqa: PLC0415
+        from chaos.fleets.days import DAYS, SMALLEST_SIZE  # noqa: PLC0415
         from chaos.groups.run import run_each, simulate  # noqa: PLC0415
 
     kept = sorted(map(str, KEPT_PLANS.glob("*.json")))
@@ -54,7 +54,7 @@ def main() -> int:
     plans = (plan for run in runs if run not in DAYS for plan in named(run))
     for result in run_each(plans, options.workers, lines.recorded(simulate)):
         _tell(f"seed {result.plan.seed}", result.kinds)
-    trials = fleets.trials_of(fleets.LARGE_SIZES, [run for run in runs if run in DAYS], fleets.SMALLEST_SIZE, [1])
+    trials = fleets.trials_of(fleets.LARGE_SIZES, [run for run in runs if run in DAYS], SMALLEST_SIZE, [1])
     for trial, result in fleets.play_each(trials, options.workers, lines.recorded(fleets.play)):
         _tell(f"{trial.stack}, {trial.day}", result.kinds)
     lines.report()
