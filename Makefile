@@ -8,7 +8,7 @@ ifndef PARALLEL
 .NOTPARALLEL:
 endif
 TOGETHER := --no-print-directory --jobs=4 PARALLEL=1
-.PHONY: help compile test-pure demo demo-gossip demo-pubsub demo-store conformance chaos fleets networks simulate simulate-planted simulate-mutants simulate-unreached groups-unreached fuzz test test-full test-selection test-all test-thorough test-quick test-beside test-outside test-oldest test-newest test-spark pins lint bench bench-audit docs dist java browser clean
+.PHONY: help compile test-pure demo demo-gossip demo-pubsub demo-store conformance chaos fleets networks simulate simulate-planted simulate-mutants simulate-unreached groups-planted groups-unreached fuzz test test-full test-selection test-all test-thorough test-quick test-beside test-outside test-oldest test-newest test-spark pins lint bench bench-audit docs dist java browser clean
 
 VENV := .venv
 BIN := $(VENV)/bin
@@ -60,6 +60,9 @@ simulate-mutants: $(VENV)/.has-dev $(VENV)/.has-redis compile ## Count how many 
 
 simulate-unreached: $(VENV)/.has-dev $(VENV)/.has-redis ## The lines of the store and its host that SEEDS=1-40 do not reach
 	@$(BIN)/python -m chaos.sites.unreached $(SEEDS)
+
+groups-planted: $(VENV)/.has-dev ## Plant a fault in each mechanism of the five systems, and see that its plan or day finds it
+	@$(BIN)/python -m chaos.groups.planted
 
 groups-unreached: $(VENV)/.has-dev ## The lines of the five protocols and their hosts that neither the plans nor the fleets reach; RUNS=0-9 for some
 	@$(BIN)/python -m chaos.groups.unreached $(RUNS)

@@ -30,9 +30,10 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 import msgspec
 from msgspec.structs import replace
 
+from chaos.planting import PRODUCT, environment_with, outcomes, plant
 from chaos.sites import probes
 from chaos.sites.plan import ALL_DRILLS, Plan, draw
-from chaos.sites.planted import PRODUCT, Planted, environment_with, outcomes, plant
+from chaos.sites.planted import Planted
 from harness.processes import ROOT, RunError
 
 if TYPE_CHECKING:

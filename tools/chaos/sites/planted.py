@@ -9,22 +9,18 @@ from __future__ import annotations
 import argparse
 import itertools
 import os
-import shutil
-import subprocess
 import sys
 import tempfile
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
 import msgspec
 from msgspec.structs import replace
 
-import causalcast
+from chaos.planting import PRODUCT, outcomes, plant
 from chaos.sites.plan import ALL_DRILLS, draw
-from harness.processes import ROOT, RunError
 
-PRODUCT: Final = Path(causalcast.__file__).parent
 MOST_SEEDS: Final = 40
 
 
@@ -480,15 +476,6 @@ PLANTED: Final = (
 )
 
 
-def plant(planted: Planted, folder: Path) -> None:
-    """Put a copy of the product with the fault into `folder`. Raises `LookupError` if the product has changed there."""
-    source = (PRODUCT / planted.file).read_text()
-    if source.count(planted.right) != 1:
-        raise LookupError(f"{planted.name}: {planted.file} does not have {planted.right!r} once; renew the fault")
-    shutil.copytree(PRODUCT, folder / PRODUCT.name)
-    (folder / PRODUCT.name / planted.file).write_text(source.replace(planted.right, planted.wrong))
-
-
 def search(planted: Planted, most_seeds: int = MOST_SEEDS) -> str:
     """Return how a fault was found, or nothing."""
     drawn = (draw(seed, planted.features, planted.faults, other_features=False) for seed in itertools.count(1))
@@ -515,21 +502,6 @@ def _first_failure(plans: list[Path], product: Path) -> tuple[int, set[str]]:
         if outcome["failures"]:
             return passed, set(outcome["failures"])
     return len(plans), set()
-
-
-def environment_with(product: Path) -> dict[str, str]:
-    """Return the environment of a program that imports the package in `product`."""
-    return os.environ | {"PYTHONPATH": os.pathsep.join(map(str, (product, ROOT / "tools"))), "PYTHONHASHSEED": "0"}
-
-
-def outcomes(product: Path, *arguments: object, module: str = "chaos.sites") -> list[dict[str, Any]]:
-    """Run the simulator with the package in `product`. Raises `RunError` if it fails, and no run is the cause."""
-    line = [sys.executable, "-m", module, "--json", "--workers=1", *map(str, arguments)]
-    process = subprocess.run(line, cwd=ROOT, env=environment_with(product), capture_output=True, check=False)
-    found = [msgspec.json.decode(each) for each in process.stdout.splitlines()]
-    if process.returncode and not any(each["failures"] for each in found):
-        raise RunError(f"the simulator has ended with status {process.returncode}: {process.stderr[-500:]!r}")
-    return found
 
 
 def main() -> int:

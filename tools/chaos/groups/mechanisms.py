@@ -1,0 +1,335 @@
+"""A fault for each mechanism by which members join, leave, are replaced and name their messages.
+
+A new mechanism gets an entry here, with a run that finds its fault. `chaos.groups.planted` tries them.
+"""
+
+from __future__ import annotations
+
+from typing import Final, NamedTuple
+
+from chaos.fleets.days import SMALLEST_SIZE
+
+
+class Planted(NamedTuple):
+    """One fault: in `file`, the text `wrong` takes the place of `right`."""
+
+    name: str
+    file: str
+    right: str
+    wrong: str
+    by: str
+    """The run that finds it: a seed, the name of a plan in tests/groups/plans, or "DAY on STACK" for a fleet's day."""
+    size: int = SMALLEST_SIZE
+    """The number of members on that day."""
+
+
+PLANTED: Final = (
+    # All systems
+    Planted(
+        "every-seed-founds",
+        "protocols/founding.py",
+        "founds=first.is_me and all_have_answered and not has_rival",
+        "founds=any(each.is_me for each in able)",
+        "start-with-one-list on locamu",
+    ),
+    Planted(
+        "joiner-waits-for-a-hung-address",
+        "runtime/transport/joining.py",
+        "timeout=NEXT_ADDRESS_S",
+        "timeout=None",
+        "two_addresses_of_a_join_list_hang",
+    ),
+    Planted(
+        "journal-forgets-the-suffix-of-an-unread-message",
+        "runtime/journal/snapshot.py",
+        "(None, roster.suffixes.get(tag.origin))",
+        "(None, None)",
+        "unread_messages_wait_in_a_snapshot",
+    ),
+    # TCB
+    Planted(
+        "tcb-draws-no-suffix",
+        "runtime/hosts/dynamic/bootstrap.py",
+        "self._host.perform(SuffixDrawn(new_suffix()))",
+        "pass",
+        "restart-all-without-journals on tcb-dynamic",
+    ),
+    Planted(
+        "tcb-joiner-learns-no-suffix",
+        "protocols/tcb_dynamic/snapshots/transfer.py",
+        "ledger.learn_suffix(name)",
+        "pass",
+        "15",
+    ),
+    Planted(
+        "tcb-counts-its-own-absence-against-others",
+        "runtime/hosts/dynamic/reachability/failure_detector.py",
+        "if self._host.protocol.could_outvote(name, silent)",
+        "",
+        "175",
+    ),
+    Planted(
+        "tcb-relay-tells-no-address",
+        "runtime/hosts/dynamic/reachability/relay.py",
+        "route.search = self._mesh.spawn(self._look_for(route.origin, address))",
+        "pass",
+        "deploy-with-journals on tcb-dynamic",
+    ),
+    Planted(
+        "tcb-group-calls-no-seed",
+        "runtime/hosts/dynamic/rivals.py",
+        "return not self._holds_a_seed()",
+        "return False",
+        "restart-the-seeds on tcb-dynamic",
+    ),
+    Planted(
+        "tcb-founder-ignores-its-callers",
+        "runtime/hosts/dynamic/bootstrap.py",
+        "callers = self._host.forks.rivals.take_callers()",
+        "callers = []",
+        "restart-all-with-one-journal on tcb-dynamic",
+    ),
+    Planted(
+        "tcb-no-group-gives-way",
+        "protocols/tcb_dynamic/two_groups.py",
+        "return own.may_give_way and (is_smaller or not other.may_give_way)",
+        "return False",
+        "restart-beside-a-journal on tcb-dynamic",
+    ),
+    Planted(
+        "tcb-journal-gives-way",
+        "protocols/tcb_dynamic/two_groups.py",
+        "return own.may_give_way and (is_smaller or not other.may_give_way)",
+        "return is_smaller",
+        "restart-beside-a-journal on tcb-dynamic",
+    ),
+    Planted(
+        "tcb-keeps-the-predecessor-of-a-stranger",
+        "runtime/hosts/dynamic/fork_detector.py",
+        "is_stuck = is_unknown and protocol.evicts_anybody and not protocol.is_fetching",
+        "is_stuck = False",
+        "lose-a-contact-unseen on tcb-dynamic",
+    ),
+    Planted(
+        "tcb-joiner-waits-for-a-busy-consumer",
+        "runtime/hosts/dynamic/admission.py",
+        "return not self._settings.gives and all(",
+        "return False and all(",
+        "join-busy-consumers on tcb-dynamic",
+    ),
+    Planted(
+        "tcb-joiner-skips-no-untaken-message",
+        "protocols/tcb_dynamic/joins.py",
+        "self._skip_untaken(state)",
+        "pass",
+        "join-busy-consumers on tcb-dynamic",
+    ),
+    # Overlays
+    Planted(
+        "overlay-leaver-takes-itself-for-the-last",
+        "runtime/hosts/overlay/handover.py",
+        "if not (has_found or sessions.missing or sessions.neighbours()):",
+        "if not (has_found or sessions.neighbours()):",
+        "two_members_of_an_overlay_leave_behind_a_cut",
+    ),
+    Planted(
+        "overlay-leaver-hands-nothing-over",
+        "runtime/hosts/overlay/handover.py",
+        "while not (self._is_closing or self._is_answered() or await self._is_last(seconds)):",
+        "while False:",
+        "two_members_of_an_overlay_leave_behind_a_cut",
+    ),
+    Planted(
+        "overlay-has-no-rendezvous",
+        "runtime/hosts/overlay/failure_detector.py",
+        "if lost_seeds and not mesh.watch.stuck:",
+        "if False:",
+        "lose-the-seeds on pc",
+        size=24,
+    ),
+    Planted(
+        "overlay-asks-no-seed-for-replacements",
+        "runtime/hosts/overlay/failure_detector.py",
+        "await self._mesh.rpc(random.choice(seeds), misses=misses)",
+        "pass",
+        "replace-a-third on cptcast",
+        size=48,
+    ),
+    Planted(
+        "overlay-lists-all-past-writers",
+        "protocols/dissemination/archiving_ledger.py",
+        "(*self._old, *self.recent, *owner, *also)",
+        "(*self._old, *self.recent, *owner, *also, *dict(self.archive.items()))",
+        "a-year-of-members on cptcast",
+    ),
+    Planted(
+        "overlay-spray-never-rests-behind-nat",
+        "protocols/membership/arcs.py",
+        "self._quiet = quiet",
+        "pass",
+        "spray_comes_to_rest_with_members_behind_nat",
+    ),
+    # VCube-PS
+    Planted(
+        "cube-gives-way-by-its-table",
+        "protocols/pubsub/admission.py",
+        "(own.hears, own.founders.rank, own.sender) < (their_side, theirs.founders.rank, theirs.sender)",
+        "(own.founders.rank, own.sender) < (theirs.founders.rank, theirs.sender)",
+        "restart-without-journals on vcube-ps",
+    ),
+    Planted(
+        "cube-closes-no-name",
+        "protocols/pubsub/admission.py",
+        "self.adopt(self.founders.with_closed(due))",
+        "pass",
+        "found-under-evicted-names on vcube-ps",
+    ),
+    Planted(
+        "cube-gives-a-held-name-away",
+        "protocols/pubsub/claim.py",
+        "return Testimony.HELD if is_heard else Testimony.UNSURE",
+        "return Testimony.VACANT",
+        "18",
+    ),
+    Planted(
+        "cube-queues-for-spare-names",
+        "runtime/hosts/vcube/succession.py",
+        "self.perform(SparesKnown(slots))",
+        "pass",
+        "spare-names on vcube-ps",
+    ),
+    Planted(
+        "cube-leavers-confirm-each-other",
+        "runtime/hosts/vcube/host.py",
+        "if receipt.has_left and (receipt.has_backlog or self._has_backlog()):",
+        "if False:",
+        "two_members_of_a_cube_leave_behind_a_cut",
+    ),
+    Planted(
+        "cube-founder-has-no-suffix",
+        "runtime/hosts/vcube/succession.py",
+        "self._cube.roster = self._members.with_suffixes({names[slot]: each for slot, each in suffixes.items()})",
+        "pass",
+        "restart-all-without-journals on vcube-ps",
+    ),
+    Planted(
+        "cube-tells-no-suffix-of-far-founders",
+        "runtime/hosts/vcube/reopening_mesh.py",
+        "with_marks=self.peer_version >= 8",
+        "with_marks=False",
+        "start-at-once on vcube-ps",
+    ),
+    Planted(
+        "cube-believes-a-dead-witness",
+        "protocols/pubsub/claim.py",
+        "if not silent or self._vacant_second >= 0 or (is_time_up and answering):",
+        "if not self._witnesses or self._vacant_second >= 0:",
+        "restart-all-without-journals on vcube-ps",
+    ),
+    Planted(
+        "cube-start-names-no-wait",
+        "runtime/hosts/vcube/host.py",
+        "return replace(status, waiting=waiting)",
+        "return status",
+        "13",
+    ),
+    # LoCaMu
+    Planted(
+        "tree-opens-no-tunnel",
+        "runtime/hosts/locamu/search.py",
+        "self._relays.open(peer, target, address, after_s=DIRECT_S)",
+        "pass",
+        "sensors-behind-gateways on locamu",
+    ),
+    Planted(
+        "tree-root-does-not-listen",
+        "runtime/hosts/locamu/older_tree.py",
+        "CALL_S: Final = 2.0",
+        "CALL_S: Final = 0.0",
+        "start-with-a-new-root on locamu",
+    ),
+    Planted(
+        "tree-second-root-does-not-give-way",
+        "protocols/tree/two_trees.py",
+        'if is_root_alone:\n        return "root"',
+        "if is_root_alone:\n        return None",
+        "new-root-without-callers on locamu",
+    ),
+    Planted(
+        "tree-leftover-stays-beside-its-new-parent",
+        "runtime/hosts/locamu/search.py",
+        "(is_known and not (is_namesake and (view.contact or parent(answer.path))))",
+        "is_known",
+        "restart-without-journals on locamu",
+    ),
+    Planted(
+        "tree-waits-for-a-sleeping-site",
+        "runtime/hosts/locamu/host.py",
+        "return [peer for peer in unheard if self._silent.get(peer, 0) < SUSPECT_S]",
+        "return unheard",
+        "sleeping-site on locamu",
+    ),
+    Planted(
+        "tree-admits-before-its-welcome",
+        "runtime/hosts/locamu/host.py",
+        "raise LinkError(self.name + NOT_IN_YET, EARLY)",
+        "pass",
+        "replace-a-far-site on locamu",
+    ),
+    Planted(
+        "tree-leavers-confirm-each-other",
+        "runtime/hosts/locamu/host.py",
+        " and peer not in dependants",
+        "",
+        "two_nodes_of_a_tree_leave_behind_a_cut",
+    ),
+    Planted(
+        "tree-has-no-founder",
+        "runtime/hosts/locamu/bootstrap.py",
+        'claim = MAY_FOUND if claims and not parent(name) else ""',
+        'claim = ""',
+        "start-with-one-list on locamu",
+    ),
+    Planted(
+        "tree-message-has-no-suffix",
+        "protocols/tree/process.py",
+        "return suffix if is_plain else None",
+        "return None",
+        "restart-all-without-journals on locamu",
+    ),
+    Planted(
+        "tree-root-listens-only-to-children",
+        "runtime/hosts/locamu/older_tree.py",
+        "if not any(is_within(name, joiner) for joiner in self._joiners)",
+        "if False",
+        "start-with-a-new-root on locamu",
+    ),
+    Planted(
+        "tree-root-and-child-wait-for-each-other",
+        "runtime/hosts/locamu/older_tree.py",
+        "now - self._joiners.get(name, now) > CALL_S and",
+        "False and",
+        "a_routed_tree_loses_its_root_and_one_child",
+    ),
+    Planted(
+        "tree-larger-of-two-gives-way",
+        "protocols/tree/two_trees.py",
+        '"root" if root < child else "child"',
+        '"child" if root < child else "root"',
+        "second-tree on locamu",
+    ),
+    Planted(
+        "tree-with-one-list-is-no-star",
+        "runtime/hosts/locamu/bootstrap.py",
+        "join_list=self.checksum if has_choice else 0",
+        "join_list=0",
+        "start-with-one-list on locamu",
+    ),
+    Planted(
+        "tree-start-names-no-wait",
+        "runtime/hosts/locamu/host.py",
+        "return self._bootstrap.waiting",
+        'return ""',
+        "14",
+    ),
+)
