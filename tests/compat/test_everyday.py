@@ -44,6 +44,11 @@ SUFFIX = "A sender that starts without a journal file now has a suffix"
 INTENDED = (
     Intended("print an id", False, SUFFIX),
     Intended("keep a table of ids over two groups: (tcb|vcube|locamu)", 2, SUFFIX),
+    Intended(
+        "restart without a journal the first after a (close|crash): tcb",
+        [False, ["hq.a", "hq.b"]],
+        "Seeds that all restart without their journals now join the group that still runs",
+    ),
 )
 
 
