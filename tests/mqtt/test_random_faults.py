@@ -265,8 +265,10 @@ class Day:
         for node, names in self.lamps.items():
             for name in names:
                 lamp = await node.client(name, **login("lamp"))
-                if not lamp.connack[0] or await lamp.payloads(1) != [FIRMWARE]:
-                    self.found.append(("firmware", (node.name, name)))
+                with contextlib.suppress(TimeoutError):
+                    if lamp.connack[0] and await lamp.payloads(1) == [FIRMWARE]:
+                        continue
+                self.found.append(("firmware", (node.name, name)))
 
     async def heal(self):
         self.network.divide({})
