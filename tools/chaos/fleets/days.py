@@ -218,9 +218,11 @@ async def restart_all(fleet: Fleet) -> None:
 
 
 async def restart_the_seeds(fleet: Fleet) -> None:
-    """All seeds are killed and started again at once, without journals. The others run on, and keep the group."""
+    """All seeds are killed and started again at once, without journals. They must join the others, which run on."""
     await start_at_once(fleet)
-    await _restart(fleet, fleet.names[:SEEDS], 0, is_killed=True)
+    await fleet.judge()
+    await fleet.restart(fleet.names[:SEEDS], over_s=0, is_killed=True)
+    await fleet.wait(MEETING_S)
 
 
 async def restart_beside_a_journal(fleet: Fleet) -> None:

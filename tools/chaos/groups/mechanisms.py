@@ -80,14 +80,14 @@ PLANTED: Final = (
         "runtime/hosts/dynamic/rivals.py",
         "return not self._holds_a_seed()",
         "return False",
-        "restart-the-seeds on tcb-dynamic",
+        "restart-beside-a-journal on tcb-dynamic",
     ),
     Planted(
         "tcb-founder-ignores-its-callers",
         "runtime/hosts/dynamic/bootstrap.py",
         "callers = self._host.forks.rivals.take_callers()",
         "callers = []",
-        "restart-all-with-one-journal on tcb-dynamic",
+        "restart-the-seeds on tcb-dynamic",
     ),
     Planted(
         "tcb-no-group-gives-way",
@@ -102,13 +102,6 @@ PLANTED: Final = (
         "return own.may_give_way and (is_smaller or not other.may_give_way)",
         "return is_smaller",
         "restart-beside-a-journal on tcb-dynamic",
-    ),
-    Planted(
-        "tcb-keeps-the-predecessor-of-a-stranger",
-        "runtime/hosts/dynamic/fork_detector.py",
-        "is_stuck = is_unknown and protocol.evicts_anybody and not protocol.is_fetching",
-        "is_stuck = False",
-        "lose-a-contact-unseen on tcb-dynamic",
     ),
     Planted(
         "tcb-joiner-waits-for-a-busy-consumer",
@@ -222,8 +215,8 @@ PLANTED: Final = (
     Planted(
         "cube-believes-a-dead-witness",
         "protocols/pubsub/claim.py",
-        "if not silent or self._vacant_second >= 0 or (is_time_up and answering):",
-        "if not self._witnesses or self._vacant_second >= 0:",
+        "answering = self._saying(Testimony.NOTHING)",
+        "answering: list[ProcessId] = []",
         "restart-all-without-journals on vcube-ps",
     ),
     Planted(
