@@ -90,7 +90,7 @@ class AsyncBusManager(_OverBus, AsyncPubSubManager):  # type: ignore[misc] # the
         return await self._once_subscribed(await super().pre_connect(*arguments, **named))
 
     async def connect(self, *arguments: Any, **named: Any) -> Any:
-        """Do the same for the versions of the library that have no `pre_connect`."""
+        """Do the same for a client that was not pre-connected."""
         return await self._once_subscribed(await super().connect(*arguments, **named))
 
     async def _once_subscribed(self, client: Any) -> Any:
@@ -135,7 +135,7 @@ class BusManager(_OverBus, PubSubManager):  # type: ignore[misc] # the library h
         return self._once_subscribed(super().pre_connect(*arguments, **named))
 
     def connect(self, *arguments: Any, **named: Any) -> Any:
-        """Do the same for the versions of the library that have no `pre_connect`."""
+        """Do the same for a client that was not pre-connected."""
         return self._once_subscribed(super().connect(*arguments, **named))
 
     def _once_subscribed(self, client: Any) -> Any:
