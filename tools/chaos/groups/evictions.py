@@ -4,7 +4,6 @@
 |---|---|
 | all | An operator has evicted it. |
 | tcb, While a member is absent | It has no journal, and a connected majority has not heard it for a grace period. |
-| the same | The backlog is full, and a connected majority has not heard it for ten seconds. |
 | the same | Its contact was evicted by members that had not heard of its join. |
 | vcube-ps, Two groups | A name has had two founders, and another side has at least as many running members. |
 | locamu, Replacing a node | Its parent was replaced before the node that admits the new parent had heard of it. |
@@ -232,17 +231,11 @@ class EvictionReasons:
         return {name}.union(*map(directly, directly(name) & self._world.members.keys()))
 
     def _is_outvoted(self, identity: str, judge: Member, known: tuple[str, ...]) -> bool:
-        """Return whether `judge` belongs to a majority that has not heard `identity` for as long as it has to wait."""
+        """Return whether `judge` belongs to a majority that has not heard `identity` for a grace period."""
         world = self._world
-        apart_s = self._apart_s(judge.name, identity)
-        if apart_s < SILENCE_S - SLACK_S:
+        needed_s = GRACE_S - SLACK_S
+        if member_name(identity) in world.journaled or self._apart_s(judge.name, identity) < needed_s:
             return False
-        if self._is_backlog_full(apart_s):
-            needed_s = SILENCE_S - SLACK_S
-        elif member_name(identity) in world.journaled:
-            return False
-        else:
-            needed_s = GRACE_S - SLACK_S
         if world.loop.time() - self._in_majority_since.get(judge.name, math.inf) < needed_s:
             return False
         # A job has not been there for all of the absence, and seconds the others' vote.
@@ -252,9 +245,3 @@ class EvictionReasons:
             if self._apart_s(name, identity) >= (needed_s if name in world.plan.names else SILENCE_S - SLACK_S)
         ]
         return 2 * len(voters) > len(set(map(member_name, known)))
-
-    def _is_backlog_full(self, absent_s: float) -> bool:
-        world = self._world
-        since = world.loop.time() - absent_s - SLACK_S
-        limit = world.plan.backlog_limit
-        return limit is not None and sum(each.size for each in world.oracle.messages if each.at >= since) >= limit * 0.9
