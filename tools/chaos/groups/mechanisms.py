@@ -91,14 +91,14 @@ PLANTED: Final = (
     ),
     Planted(
         "tcb-no-group-gives-way",
-        "protocols/tcb_dynamic/two_groups.py",
+        "protocols/two_groups.py",
         "return own.may_give_way and (is_smaller or not other.may_give_way)",
         "return False",
         "restart-beside-a-journal on tcb-dynamic",
     ),
     Planted(
         "tcb-journal-gives-way",
-        "protocols/tcb_dynamic/two_groups.py",
+        "protocols/two_groups.py",
         "return own.may_give_way and (is_smaller or not other.may_give_way)",
         "return is_smaller",
         "restart-beside-a-journal on tcb-dynamic",

@@ -1,6 +1,6 @@
 """A *rival* is a member of another group of the same name. This module keeps track of rivals, and acts on them.
 
-`tcb_dynamic.two_groups` has the rules. The fork detector asks the questions, and passes their answers on. Release 0.7.0
+`protocols.two_groups` has the rules. The fork detector asks the questions, and passes their answers on. Release 0.7.0
 tells no `GroupStanding`, so a group with such a member neither gives way nor makes another give way through it.
 """
 
@@ -12,7 +12,7 @@ import logging
 import time
 from typing import TYPE_CHECKING, Final
 
-from causalcast.protocols.tcb_dynamic.two_groups import GroupStanding, are_related, gives_way
+from causalcast.protocols.two_groups import GroupStanding, are_related, gives_way
 from causalcast.runtime.journal.inputs import Ousted
 from causalcast.runtime.limits import ASK_S, DISPUTE_S, SEARCHED_ADDRESSES, SEED_CALL_S, SEED_CALLING_S
 from causalcast.runtime.links.rpc import ANSWER, AskRival

@@ -1,4 +1,4 @@
-"""The rule for two groups of one name that meet. They are never merged, but one may give way to the other.
+"""The rule for two groups of TCB with one name that meet. They are never merged, but one may give way to the other.
 
 A second group arises when all members on the `join` list (the *seeds*) restart without journals while other members
 run on. The seeds find nobody on their list, and found a group. Two rules end that without an operator:
