@@ -5,13 +5,14 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import itertools
+import math
 import random
 from typing import TYPE_CHECKING, Final
 
 import causalcast
 from causalcast.testing.bottleneck import Bottleneck
 from causalcast.testing.disk import MEAN_SYNC_S
-from causalcast.testing.network import RESOLVER_S, Wire
+from causalcast.testing.network import Wire
 from causalcast.testing.process import VirtualMachine
 from chaos.groups import catching_up
 from chaos.groups.members import PORT, Member, Run, links_between
@@ -83,7 +84,7 @@ class Faults:
         world.oracle.note(f"end of {what}")
 
     def _hang_resolver(self, fault: Fault) -> None:
-        """Let the name server be silent during half of the cuts and the redials after them, or until a process starts.
+        """Let the name server be silent from half of the cuts on, until the next process starts.
 
         That must change nothing, so the oracle is not told. Plans in which an address changes are left alone.
         """
@@ -92,7 +93,7 @@ class Faults:
         has_moves = any(each.kind == "move" for each in world.plan.faults)
         if not (is_anybody_joining or has_moves) and self._chance(fault).random() < 0.5:
             world.oracle.note("the resolver hangs")
-            self._network.break_resolver(fault.seconds + fault.healing_s + RESOLVER_S, hangs=True)
+            self._network.break_resolver(math.inf, hangs=True)
 
     def _member(self, fault: Fault) -> Member:
         return self._world.members[fault.names[0]]
