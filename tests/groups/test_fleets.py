@@ -5,12 +5,9 @@ import sys
 
 import pytest
 
-from chaos.fleets.days import DAYS
-from chaos.fleets.run import LARGE_SIZES
 from harness.processes import ROOT
 from tests.conftest import environment_or_skip
-
-CASES = [(stack, name) for stack in LARGE_SIZES for name, day in DAYS.items() if stack.partition("(")[0] in day.systems]
+from tests.groups.runs import CASES
 
 
 def play(stack, day, environment=None):

@@ -5,8 +5,7 @@ import pytest
 from chaos.groups.mechanisms import PLANTED
 from chaos.groups.planted import search
 from chaos.planting import PRODUCT
-from tests.groups.test_fleets import CASES
-from tests.groups.test_seeds import PLANS, SEEDS
+from tests.groups.runs import CASES, PLANS, SEEDS
 
 each_fault = pytest.mark.parametrize("fault", PLANTED, ids=lambda fault: fault.name)
 

@@ -8,33 +8,9 @@ import sys
 import msgspec
 import pytest
 
-from chaos.groups.plan import DEPARTURES, FAULTS, KEPT_PLANS, SYSTEMS, TURNOVER, Plan, draw
-from tests.effort import examples
+from chaos.groups.plan import DEPARTURES, FAULTS, SYSTEMS, TURNOVER, Plan, draw
+from tests.groups.runs import PLANS, SEEDS
 from tests.sites.simulator import simulating
-
-SEEDS = sorted(
-    {
-        *range(examples(gate=15, full=200)),
-        *range(15, 20),
-        32,
-        *range(50, 55),
-        *range(60, 65),
-        85,
-        88,
-        89,
-        143,
-        175,
-        233,
-        279,
-        710,
-        1849,
-        73088,
-        73108,
-        73158,
-    }
-)
-"""The further seeds have the saved state and the kinds of fault that the first ones lack."""
-PLANS = sorted(KEPT_PLANS.glob("*.json"))
 
 KNOWN_FAULTS = {}
 """By seed or plan, the kinds of failure that it shows until the product is fixed. Each must show."""

@@ -142,7 +142,8 @@ class TreeMesh(DynamicMesh):
         if known == hello.incarnation or hello.knows == self._me.incarnation:
             return
         is_mistaken = hello.once or (hello.addressee and (known or hello.knows))
-        if is_mistaken and self._dynamic_host.is_member and self._me.deployment.is_foreign_to(hello.deployment):
+        is_in_a_tree = self.closed_because is None and self._dynamic_host.is_member
+        if is_mistaken and is_in_a_tree and self._me.deployment.is_foreign_to(hello.deployment):
             raise LinkError(foreign_reason(hello.sender, self._name), REFUSED)
 
     def _check_caller(self, hello: Hello) -> None:
