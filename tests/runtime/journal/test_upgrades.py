@@ -17,6 +17,7 @@ from causalcast.protocols import BroadcastMessage
 from causalcast.runtime.hosts.durable import DurableHost
 from causalcast.runtime.transport import endpoint
 from causalcast.runtime.transport.address import Address
+from causalcast.runtime.transport.dialling import candidate_of
 from causalcast.trace import read_jsonl
 from harness.ports import free_ports
 from harness.releases import unpack
@@ -117,8 +118,7 @@ def test_journals_of_the_first_release_go_on_under_altered_code(members, monkeyp
     with tarfile.open(STORED / f"{members.stack}.tar.gz") as archive:
         unpack(archive, members.folder)
     moved = {port: Address.parse(members.addresses[name]) for name, port in STORED_PORTS.items()}
-    resolve = endpoint.resolve
-    monkeypatch.setattr(endpoint, "resolve", lambda address, _last_seen: resolve(moved.get(address.port, address)))
+    monkeypatch.setattr(endpoint, "candidate_of", lambda host, port: candidate_of(*moved.get(port, (host, port))))
     alter(monkeypatch)
 
     async def alone():
