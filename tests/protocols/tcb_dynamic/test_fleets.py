@@ -51,7 +51,7 @@ def without_finding(**nothing):
 RULES = {
     "digests": (*CHECK_DIGEST, staticmethod(lambda *_: True)),
     "nobody takes back their word": (*CHECK_EARLIER_CLAIMS, lambda *_: True),
-    "runs": (DigestHistory, "begin_run", lambda *_: None),
+    "runs": (DigestHistory, "begin_run", lambda *_, **__: None),
     "the numbers of links": (Machine, "is_behind", lambda *_: False),
     "stable data has a veto": without_finding(lacks=()),
     "who holds what was discarded gives way": without_finding(discarded=False),
