@@ -283,7 +283,10 @@ def test_a_gap_is_reported_under_the_plain_name():
 
 
 @pytest.mark.parametrize("stack", ["pc", "cptcast"])
-def test_founders_merge_once_dns_shows_them_each_other(stack):
+def test_founders_merge_once_dns_shows_them_each_other(stack, monkeypatch):
+    # The simulated DNS gives everybody the same answer, so three names stand for three views of one name.
+    monkeypatch.setattr("causalcast.runtime.api.launch.listed_addresses", lambda _: ["service"])
+
     async def story(fleet):
         fleet.network.names |= {f"service-at-{name}": [name] for name in "abc"}
         a, *others = [await fleet.start(name, [f"service-at-{name}"]) for name in "abc"]
