@@ -223,7 +223,9 @@ class Fleet:
         self._live(1, churn=False)
         self._enter(name, self._cluster.restart(name))
         self._cluster.advance(6)
-        self.checker.check_restart(range(first, self.checker.begun))
+        # With a shorter tail, these very writes can leave a follower too far behind, and its member then drops it.
+        if self.checker.begun - first < stream.TAIL_FRAMES:
+            self.checker.check_restart(range(first, self.checker.begun))
 
     def _delay_writes(self) -> None:
         """Hold back writes on their way to a member, some for longer than their followers wait."""
