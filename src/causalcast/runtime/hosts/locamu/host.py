@@ -639,7 +639,8 @@ class TreeHost(DurableHost):
         """Take the entries of an ancestor, or those of a child at the root. So all nodes share the root's address."""
         tree = self._tree
         deployment = self._dynamic.me.deployment
-        if not (self.is_member and parent(tree.view.path)) or hello.sender in tree.ancestors:
+        is_joining = not (self._lifecycle.begun and self.is_member)
+        if is_joining or not parent(tree.view.path) or hello.sender in tree.ancestors:
             if hello.version < 8:
                 deployment.withhold()
             deployment.add(hello.deployment)
