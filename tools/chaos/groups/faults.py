@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import itertools
-import math
 import random
 from typing import TYPE_CHECKING, Final
 
@@ -92,8 +91,7 @@ class Faults:
         is_anybody_joining = any(each.run is not None and each.run.life is None for each in world.members.values())
         has_moves = any(each.kind == "move" for each in world.plan.faults)
         if not (is_anybody_joining or has_moves) and self._chance(fault).random() < 0.5:
-            world.oracle.note("the resolver hangs")
-            self._network.break_resolver(math.inf, hangs=True)
+            world.hang_resolver()
 
     def _member(self, fault: Fault) -> Member:
         return self._world.members[fault.names[0]]
