@@ -206,7 +206,9 @@ def account(compared: PaperComparison, summaries: dict[str, summary.Summary]) ->
         rows = [(work.systems, *(counts[work.number, outcome] for outcome in OUTCOMES)) for work in WORKS]
         total = ("All", *(sum(counts[work.number, outcome] for work in WORKS) for outcome in OUTCOMES))
         text += "\n" + table((heading, *map(str.capitalize, OUTCOMES)), [*rows, total])
-    text += f"\nFor {sum(row.guess for row in compared.rows)} of the values that differ, our reason is a guess.\n"
+    differing = sum(row.outcome == "differ" for row in compared.rows)
+    guesses = sum(row.guess for row in compared.rows)
+    text += f"\nWith CPU times included, {differing} values differ. Our reason is a guess for {guesses} of them.\n"
     older = "".join(f"- `{name}`: {each.older}\n" for name, each in summaries.items() if each.older)
     yield "the comparison", text + (older and f"\nThese results were made by an older model:\n\n{older}")
 
