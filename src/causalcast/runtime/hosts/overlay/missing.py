@@ -2,6 +2,9 @@
 
 No member of an overlay lists the group. But when a part of the group is cut off, or the rest is killed, some member of
 that part loses a neighbour. It passes that name on when it goes, so the last member of the part knows it too.
+
+A member forgets a name after `MISSED_S`, but only while it has a neighbour and reaches all seeds. Otherwise it may be
+its own side that is cut off. So a dead seed stays missing.
 """
 
 from __future__ import annotations

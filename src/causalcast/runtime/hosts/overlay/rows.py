@@ -14,7 +14,8 @@ The copy begins only if the peer's next counts still show the gap. Its link is p
 travels. Release 0.5 knows no offers: it gets a copy when the giver is free, and sends its own unasked.
 
 The counts of past writers travel with the rows, by the same rules: the receiver's request has the digests of its
-`CountArchive`, and it gets the buckets that differ.
+`CountArchive`, and it gets the buckets that differ. It merges them piece by piece, but reports all their gaps in one
+event. Only a member that lacks most of the group's past has many, such as a seed that has founded a group of its own.
 
 The application must have applied its whole queue whenever rows are given or merged. The host sees to that.
 """
