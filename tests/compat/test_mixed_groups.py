@@ -84,6 +84,29 @@ def test_a_wait_counts_a_collector_of_0_5_and_breaks_no_link_to_it(epochless_rel
     run(main(), 100, real_time=True)
 
 
+@pytest.mark.timeout(120)
+def test_nobody_defers_phantoms_beside_a_member_of_the_last_release(last_release):
+    async def main():
+        async with (
+            causalcast.open("b", listen="127.0.0.1:0", send_only=True) as b,
+            causalcast.open("c", listen="127.0.0.1:0", join=b.address, send_only=True) as c,
+        ):
+            meshes = [host_of(each).mesh for each in (b, c)]
+            await until(lambda: all(mesh.all_defer() for mesh in meshes))
+            options = {"listen": "127.0.0.1:0", "join": b.address}
+            with old_member(last_release, "a", options, {"Delivered": 2, "Stable": 2}) as old:
+                await until(lambda: all(mesh.is_connected("a") for mesh in meshes), 60)
+                assert not any(mesh.all_defer() for mesh in meshes)
+                connections = [mesh.connection("a") for mesh in meshes]
+                for group in (b, c):
+                    group.holders(await group.broadcast(b"x"))  # the old member must get no `PROMPT`
+                assert await asyncio.to_thread(old.stdout.readline) == "has all\n"
+                assert [mesh.connection("a") for mesh in meshes] == connections
+                b.evict("a")
+
+    run(main(), 100, real_time=True)
+
+
 IDLE_MEMBER = """
 import asyncio, sys, causalcast
 

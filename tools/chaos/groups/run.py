@@ -212,7 +212,7 @@ async def _judge_recovery(world: World, workload: Workload) -> None:
             if world.plan.system == "pc" and world.plan.behind_nat:
                 await comes_true(world, "unrest", checks.RestCheck(world), FORGETTING_S)
             if world.plan.system == "tcb-dynamic":
-                await comes_true(world, "stable", lambda: tags.never_stable(oracle, world.lives), HEALING_S)
+                await comes_true(world, "stable", lambda: tags.never_stable(oracle, world.stable_lives), HEALING_S)
             if world.plan.waits:
                 await _judge_waits(world, workload)
             oracle.counts["recoveries judged"] += 1
@@ -307,7 +307,7 @@ def _without_options(plan: Plan) -> Iterator[Plan]:
         yield replace(plan, limits={name: plan.limits[name] for name in names})
     plain = Plan(plan.seed, plan.stack, plan.names)
     options = ("one_name", "behind_nat", "kept_messages", "has_state", "distance_s", "iterates", "scope")
-    for field in (*options, "waits", "ack_delay", "firewalled", "firewall_s", "hung_addresses"):
+    for field in (*options, "waits", "ack_delay", "without_stable", "firewalled", "firewall_s", "hung_addresses"):
         if getattr(plan, field):
             yield replace(plan, **{field: getattr(plain, field)})
 

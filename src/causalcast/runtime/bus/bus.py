@@ -112,7 +112,7 @@ class Bus:
 
         if hasattr(peers, "items"):
             peers = {plain(name): address for name, address in peers.items()}
-        return opening.open(plain(self.name), peers=peers, join=join, **self._options)
+        return opening.open(plain(self.name), peers=peers, join=join, stable=False, **self._options)
 
     @property
     def address(self) -> str:

@@ -40,7 +40,7 @@ _BASICS: Final = frozenset(
 ) | {"link_trace", "knows_peers", "is_root"}
 """The settings that say who and where a member is. All other settings are called options here."""
 _FOR_ALL_STACKS: Final = frozenset(
-    ("redeliver", "send_only", "pin_address", "secret_file", "compression", "keep_alive")
+    ("stable", "redeliver", "send_only", "pin_address", "secret_file", "compression", "keep_alive")
 )
 _NEEDS: Final[dict[str, Capability]] = {
     "advertise": "advertise",
@@ -51,7 +51,8 @@ _NEEDS: Final[dict[str, Capability]] = {
     "merge": "merge",
 }
 """The capability that an option needs. The options that are neither here nor for all stacks need "state"."""
-_ABOUT_CONNECTIONS: Final = frozenset(("pin_address", "secret_file", "compression", "keep_alive"))
+_KEEP_A_FIXED_ROSTER: Final = frozenset(("pin_address", "secret_file", "compression", "keep_alive", "stable"))
+"""The options that change no membership event of a program with `peers`."""
 _WITH_MERGE: Final = frozenset(("apply", "observe", "load", "flush"))
 """The options that need the capability "merge" in place of "state", if `merge` is given."""
 _BESIDE_APPLY: Final = frozenset(("merge", "observe", "load", "flush", "set_aside", "unseal"))
@@ -91,6 +92,7 @@ class Settings:
     grace_period: float | None = GRACE_S
     backlog_limit: int = BACKLOG_BYTES
     ack_delay: float | None = None
+    stable: bool = True
     apply: Callable[[Message], object] | None = None
     merge: Callable[[str, bytes, bytes], bytes] | None = None
     observe: Callable[[Event], object] | None = None
@@ -140,7 +142,13 @@ class Settings:
     @property
     def expects_fixed_roster(self) -> bool:
         """Whether the program may have been written for 0.1.0, in which `peers` were the members for good."""
-        return bool(self.peers) and self.stack is None and _ABOUT_CONNECTIONS.issuperset(self._given_options())
+        return bool(self.peers) and self.stack is None and _KEEP_A_FIXED_ROSTER.issuperset(self._given_options())
+
+    @property
+    def shows_stable(self) -> bool:
+        """Whether `Stable` events are not declined, and can reach the application or a trace."""
+        reaches_application = not self.send_only and (self.apply is None or self.observe is not None)
+        return self.stable and (reaches_application or self.trace is not None)
 
     def phantom_slowdown(self, members: int) -> float:
         """Return the factor by which `ack_delay` stretches the delays of phantoms among so many `members`."""

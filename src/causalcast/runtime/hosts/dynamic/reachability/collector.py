@@ -43,7 +43,17 @@ if TYPE_CHECKING:
 class Collector:
     """The supplier's side. It costs O(members) for each part, and nothing while nobody subscribes."""
 
-    def __init__(self, host: MemberCore, last_heard: LastHeard, next_relayed: Callable[[RelayCursor], bytes]) -> None:
+    def __init__(
+        self,
+        host: MemberCore,
+        last_heard: LastHeard,
+        next_relayed: Callable[[RelayCursor], bytes],
+        defers: Callable[[], bool],
+    ) -> None:
+        """`defers` tells whether phantoms wait for heartbeats, see `deferral`."""
+        self._defers = defers
+        self._gathered = 0
+        """How many phantoms have come since the last part."""
         self._last_heard = last_heard
         self._next_relayed = next_relayed
         self._host = host
@@ -88,10 +98,14 @@ class Collector:
             self._next_part.cancel()
 
     def _gather(self) -> None:
-        """Pass a new phantom on soon, together with those that come meanwhile."""
-        if not self._is_gathering:
+        """Pass a new phantom on soon, together with those that come meanwhile.
+
+        Deferred phantoms wait for the next part. More than one for each member show a load, which must not wait.
+        """
+        self._gathered += 1
+        members = len(self._mesh.links) + 1
+        if not self._is_gathering and (self._gathered > members or not self._defers()):
             self._is_gathering = True
-            members = len(self._mesh.links) + 1
             gathering_s = gathering_ns(members) / 1e9 * self._host.settings.phantom_slowdown(members)
             # A part is also the heartbeat, which must not be late.
             self._send_in(min(gathering_s, self._next_part_at - self._loop.time()))
@@ -105,6 +119,7 @@ class Collector:
     def _send(self) -> None:
         assert self._cursor is not None
         self._is_gathering = False
+        self._gathered = 0
         self._send_in(HEARTBEAT_S)
         part = self._part(self._cursor)
         for rpc in list(self._subscribers):
@@ -134,10 +149,12 @@ class Subscription:
         last_heard: LastHeard,
         look_soon: Callable[[], None],
         on_idle: Callable[[], None],
+        defers: Callable[[], bool],
         *,
         is_patient: bool,
     ) -> None:
-        """`on_idle` is called after each part without phantoms, while all links rest."""
+        """While all links rest, `on_idle` is called after each part that has no phantoms, or deferred ones."""
+        self._defers = defers
         self._on_idle = on_idle
         self._look_soon = look_soon
         self._is_patient = is_patient
@@ -242,7 +259,7 @@ class Subscription:
             if not host.protocol.listens_to(name):
                 del resting[name]
         self._rest_only(resting)
-        if not part.batch and self.covers_all:
+        if (not part.batch or self._defers()) and self.covers_all:
             self._on_idle()
 
     def _rest_only(self, sent: dict[ProcessId, int]) -> None:
