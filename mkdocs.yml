@@ -3,6 +3,7 @@ site_description: Causal broadcast for Python, reliable, tagged, and model-check
 docs_dir: docs
 site_dir: site
 strict: true
+use_directory_urls: false  # so that the links work in a site that is opened as files
 
 theme:
   name: material
@@ -43,6 +44,7 @@ nav:
       - MQTT across sites: operate/mqtt.md
       - The journal: operate/journal.md
       - Upgrading: operate/upgrading.md
+      - Upgrading from 0.5.0 and earlier: operate/upgrading-earlier.md
   - Experiments:
       - The laboratory: research/lab.md
       - Measuring on Spark: research/measuring.md
