@@ -12,7 +12,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
 PAGE = "reference/performance.md"
-OTHER_PAGES = {"demo": "../README.md"}
+OTHER_PAGES = {"demo": "reference/cli.md"}
 """The results whose tables stand elsewhere."""
 RESULTS = DOCS.parent / "tools" / "benchmarks" / "results"
 
