@@ -3,8 +3,11 @@
 A host has at most one open grant. That grant *ends* before every other input, and before a question about what is taken
 or sent is answered: each such method is marked `ends_grant`. So the process gets the same inputs in the same order as
 without grants, and a message has exactly the taken events as its causes. The next turn of the event loop ends the grant
-too, in case the application has stopped. Only a member without a journal or trace gets grants, since those record each
-step before it is done.
+too, in case the application has stopped.
+
+With a journal, the group stores each take and each message before it hands over the event or the tag, as it does
+without a grant. So a kill amid a grant loses and repeats nothing: the replay gives the process the same inputs one by
+one. The grant also ends before a tally or a snapshot. A member with a trace gets no grants.
 """
 
 from __future__ import annotations
@@ -84,13 +87,15 @@ class Grants:
 class SpanTakes:
     """Grants the next events in a host's queue, which the group may then hand over without calling the host."""
 
-    __slots__ = ("_begin", "_counts", "_following", "_granted", "_pause", "_queue", "_take", "left", "spans")
+    __slots__ = ("_begin", "_counts", "_following", "_granted", "_pause", "_queue", "_take", "left", "spans", "store")
 
     def __init__(self, begin: Callable[[SpanTakes], None]) -> None:
         self.spans: Collection[object] = ()
         """It is empty while `grant` is not worth a call."""
         self.left = 0
         """How many of the granted events are still at the head of the queue. The group counts it down."""
+        self.store: Callable[[], bool] | None = None
+        """With a journal: stores a take under the grant. If it returns false, the group must take from the host."""
         self._begin = begin
         self._granted: Sequence[Event] = ()
         self._pause = 0
@@ -103,6 +108,7 @@ class SpanTakes:
         spans: Collection[object],
         following: Callable[[Event], int],
         take: Callable[[Sequence[Event]], None],
+        store: Callable[[], bool] | None,
     ) -> None:
         """Give grants from now on. Taken events are added to `counts`, by type, and passed to `take`.
 
@@ -113,6 +119,7 @@ class SpanTakes:
         self.spans = spans
         self._following = following
         self._take = take
+        self.store = store
 
     def grant(self, event: Event, most: int) -> int:
         """Grant up to `most` events that continue the span of `event`, which was just taken. Returns how many."""
@@ -158,7 +165,7 @@ class SpanSends:
 
     __slots__ = (
         "_begin", "_counts", "_granted", "_next_tags", "_pause", "_send", "_size", "most_bytes", "payloads", "spans",
-        "tags", "topic",
+        "store", "tags", "topic",
     )  # fmt: skip
 
     def __init__(self, begin: Callable[[SpanSends], None]) -> None:
@@ -169,6 +176,8 @@ class SpanSends:
         self.payloads: list[bytes] = []
         self.topic = ""
         self.most_bytes = 0
+        self.store: Callable[[bytes, str], None] | None = None
+        """With a journal: stores a payload and its topic, before they get a tag. Raises `JournalError`."""
         self._begin = begin
         self._granted: list[Tag] = []
         self._size = FIRST_SENDS
@@ -181,6 +190,7 @@ class SpanSends:
         spans: Collection[object],
         next_tags: Callable[[int], list[Tag]],
         send: Callable[[list[Tag], list[bytes], str], None],
+        store: Callable[[bytes, str], None] | None,
     ) -> None:
         """Give grants from now on. Messages are counted in `counts`, and passed to `send` with their tags and topic.
 
@@ -190,6 +200,7 @@ class SpanSends:
         self.spans = spans
         self._next_tags = next_tags
         self._send = send
+        self.store = store
 
     def grant(self, payload: bytes, topic: str, most: int) -> int:
         """Grant up to `most` messages like the one that was just sent, with `SPAN_BYTES` at most. Returns how many."""

@@ -123,6 +123,16 @@ class Run:
                 member.protocol.receive_span(sender, span)
                 self.used["received"] += sender in member.protocol.spans
 
+    def carry_singly(self, sender, name, most):
+        """Carry single frames, as a link does that resends them, on the host's path for those."""
+        member = self.members[name]
+        link = self.members[sender].links.get(name, ())
+        messages = iter([link.popleft() for _ in range(min(most, len(link)))])
+        had_spans = sender in member.protocol.spans
+        while (message := member.protocol.follow(sender, messages)) is not None:
+            member.process.receive(sender, message)
+        self.used["folded"] += sender in member.protocol.spans and not had_spans
+
     def take(self, name, most):
         member = self.members[name]
         events = deque(member.queue.popleft() for _ in range(min(most, len(member.queue))))
@@ -139,6 +149,7 @@ class Run:
             if span:
                 member.protocol.take_span(span)
                 self.used[kind] += 1
+                self.used["of a page"] += kind is Stable and bool(member.process.tables()["pages"])
 
     def fire(self, name):
         member = self.members[name]
@@ -188,7 +199,7 @@ def drawn(seed, *, spans):
     """A random schedule. Every second seed also has joins, leaves, evictions, restarts and parked members."""
     draw = random.Random(seed)
     run = Run("abcd"[: 2 + seed % 3], spans=spans)
-    weights = {"broadcast": 20, "carry": 60, "take": 30, "fire": 10}
+    weights = {"broadcast": 20, "carry": 45, "carry_singly": 15, "take": 30, "fire": 10}
     if seed % 2:
         weights |= {"join": 0.6, "leave": 0.2, "suspect": 0.2, "park": 0.6, "restart": 1, "multicast": 0.2}
     for step in draw.choices(list(weights), list(weights.values()), k=250):
@@ -197,6 +208,7 @@ def drawn(seed, *, spans):
         arguments = {
             "broadcast": (count, draw.choice(("", "", "topic"))),
             "carry": (other, 3 * count),
+            "carry_singly": (other, 3 * count),
             "take": (5 * count,),
             "suspect": (other,),
             "park": (other,),
@@ -215,15 +227,42 @@ def test_spans_change_nothing_in_random_schedules(limits, page_weight):
         for least in (NEVER, 1 + seed % 4):
             limits(SPAN_LEAST=least, SPAN_MOST=25)
             run = drawn(seed, spans=least != NEVER)
-            # A snapshot unfolds the spans, so only some seeds take one before the group comes to rest.
-            states = [each.state() for each in run.members.values()] if seed % 5 < 2 else []
+            states = [each.state() for each in run.members.values()]
             midway = repr((run.outcome(), states))
             run.rest()
             outcomes.append((midway, run.outcome(), [each.state() for each in run.members.values()]))
         is_same = outcomes[0] == outcomes[1]  # pytest would take minutes to show the difference
         assert is_same, f"seed {seed}"
         used += run.used
-    assert used.keys() == {"own", "own at once", "received", Delivered, Stable}
+    assert used.keys() >= {"own", "own at once", "received", "folded", Delivered, Stable}
+    assert used["of a page"] or page_weight > 8_000
+
+
+@pytest.mark.parametrize("least", [1, 3])
+@pytest.mark.parametrize("topics", [("",), ("one", "one", "other")])
+def test_spans_change_nothing_when_a_parked_member_catches_up_from_pages(limits, topics, least):
+    limits(backlog, PAGE_WEIGHT=20_000, MARKS_WHILE_ABSENT=2)
+    limits(SUPPLY_WEIGHT=100_000, SPAN_MOST=12)
+    outcomes = []
+    for span_least in (NEVER, least):
+        limits(SPAN_LEAST=span_least)
+        run = Run("abc", spans=span_least != NEVER)
+        run.park("a", "c")
+        run.park("b", "c")
+        for turn in range(9):
+            sender, other = ("ab", "ab", "ba")[turn % 3]
+            run.broadcast(sender, 31, topics[turn % len(topics)])
+            run.carry(sender, other, NEVER)
+            run.take(other, 25 + 5 * turn)
+        assert run.members["a"].process.tables()["pages"] > 5
+        midway = [each.state() for each in run.members.values()]
+        for _ in range(20):
+            run.rest()
+        assert [each.process.tables()["graph"] for each in run.members.values()] == [0, 0, 0]
+        outcomes.append((midway, run.outcome(), [each.state() for each in run.members.values()]))
+    is_same = outcomes[0] == outcomes[1]
+    assert is_same
+    assert run.used["of a page"]
 
 
 def test_a_burst_is_a_span_from_its_second_message_if_the_previous_burst_was_long(limits):

@@ -39,8 +39,9 @@ def fields(tag):
     return tag.origin, tag.counter, tag.context, tag.counts
 
 
+@pytest.mark.parametrize("journal", [False, True])
 @pytest.mark.parametrize("taken", [7, 40, 66, BURST])
-def test_a_message_that_is_sent_amid_a_span_follows_exactly_what_was_taken(taken):
+def test_a_message_that_is_sent_amid_a_span_follows_exactly_what_was_taken(taken, journal):
     async def main():
         tags = await burst(a)
         await asyncio.sleep(1)
@@ -51,7 +52,7 @@ def test_a_message_that_is_sent_amid_a_span_follows_exactly_what_was_taken(taken
         assert b.status().deliveries == taken
 
     with Cluster(seed=1) as cluster:
-        a, b, _ = three(cluster, journal=False)
+        a, b, _ = three(cluster, journal=journal)
         cluster.run(main())
 
 
@@ -77,6 +78,7 @@ AMID_A_BURST = {
     "other topic": lambda group: group.broadcast(b"other", "other"),
     "large": lambda group: group.broadcast(bytes(40_000)),
     "send": lambda group: asyncio.sleep(0, group.send(b"at once")),
+    "commit": lambda group: group.commit(),
     "status": lambda group: asyncio.sleep(0, group.status().broadcasts),
     "links": lambda group: asyncio.sleep(0, [link.lag for link in group.links()]),
 }
@@ -85,7 +87,10 @@ AMID_A_BURST = {
 @pytest.mark.sampled(4)
 @pytest.mark.parametrize("topic", ["", "topic"])
 @pytest.mark.parametrize("step", AMID_A_BURST)
-def test_the_tag_that_a_burst_returns_is_the_one_that_others_get_whatever_comes_between(monkeypatch, step, topic):
+@pytest.mark.parametrize("journal", [False, True])
+def test_the_tag_that_a_burst_returns_is_the_one_that_others_get_whatever_comes_between(
+    monkeypatch, journal, step, topic
+):
     async def main():
         await burst(b)
         await asyncio.sleep(1)
@@ -108,7 +113,7 @@ def test_the_tag_that_a_burst_returns_is_the_one_that_others_get_whatever_comes_
     singles = mock.create_autospec(DynamicHost.broadcast, side_effect=DynamicHost.broadcast)
     monkeypatch.setattr(DynamicHost, "broadcast", singles)
     with Cluster(seed=1) as cluster:
-        a, b, c = three(cluster, journal=False)
+        a, b, c = three(cluster, journal=journal)
         cluster.run(main())
     assert singles.call_count < 600
 
@@ -200,3 +205,76 @@ def test_spans_survive_broken_connections_snapshots_and_kills(limits, monkeypatc
             assert sum(int(cluster[name].state.get(origin, b"0")) for origin in "abc") == 12 * 40
             assert (cluster[name].members.names, cluster[name].status().tables["graph"]) == (tuple("abc"), 0)
     assert spans
+
+
+def counted(monkeypatch, method):
+    counter = mock.create_autospec(getattr(DynamicHost, method), side_effect=getattr(DynamicHost, method))
+    monkeypatch.setattr(DynamicHost, method, counter)
+    return counter
+
+
+@pytest.mark.parametrize("inputs", [70, 10**6])
+@pytest.mark.parametrize("count", [45, 150, 1100])
+def test_a_kill_amid_a_grant_loses_and_repeats_nothing(limits, monkeypatch, count, inputs):
+    """The journal's tail is so small that it also fills amid grants."""
+    limits(JOURNAL_INPUTS=inputs, TAIL_BYTES=8192)
+
+    async def killed_after(group, work):
+        result = await work
+        was_granted.append(group._grants.open is not None)  # noqa: SLF001 - nothing public shows a grant
+        cluster.kill(group.name)
+        return result
+
+    async def send_more():
+        await burst(cluster["a"], 1)
+        await asyncio.sleep(5)
+        return await take(cluster["b"], Delivered, 6)
+
+    was_granted = []
+    with Cluster(seed=1) as cluster:
+        a, b, _ = three(cluster)
+        tags = cluster.run(killed_after(a, burst(a, count)))
+        cluster.restart("a")
+        tags += cluster.run(burst(cluster["a"], 50))
+        cluster.advance(5)
+        events = cluster.run(killed_after(b, take(b, Delivered, count + 45)))
+        cluster.restart("b")
+        events += cluster.run(send_more())
+        assert [fields(event.message.tag) for event in events[:-1]] == list(map(fields, tags))
+        assert [event.message.payload for event in events] == [b"%d" % n for n in (*range(count), *range(50), 0)]
+    assert was_granted[0]
+    assert was_granted[1] or inputs == 70
+
+
+@pytest.mark.parametrize("journal", [False, True])
+@pytest.mark.parametrize("away_s", [0.5, 15])
+def test_a_member_that_catches_up_takes_spans_and_so_do_the_others(limits, monkeypatch, away_s, journal):
+    """After a short cut the links resend single frames. After a long one, the member is supplied from pages."""
+    limits(PAGE_WEIGHT=400_000, MARKS_WHILE_ABSENT=1, RESEND_FRAMES=10**5 if away_s < 1 else 1500)
+    count = 4000
+    takes = counted(monkeypatch, "take")
+
+    async def read(group):
+        events = []
+        async for event in group:
+            if type(event) is Stable:
+                events.append(event.tag.counter)
+                if len(events) == count:
+                    return events
+        return events
+
+    async def main():
+        readers = [asyncio.create_task(read(group)) for group in (a, b, c)]
+        await asyncio.sleep(away_s)
+        await burst(a, count)
+        await asyncio.sleep(0.5)
+        assert bool(a.status().tables["pages"]) == (away_s > 1)
+        takes.reset_mock()
+        cluster.heal()
+        assert await asyncio.gather(*readers) == [list(range(1, count + 1))] * 3
+
+    with Cluster(seed=1) as cluster:
+        a, b, c = three(cluster, journal=journal)
+        cluster.partition({"a", "b"}, "c")
+        cluster.run(main(), timeout=120)
+    assert takes.call_count < 4 * count / 5

@@ -10,12 +10,13 @@ Cost: constant for a span, and for each message its CRC, its tag and its events.
 
 from __future__ import annotations
 
-from itertools import repeat
+from itertools import groupby, repeat
 from operator import attrgetter
 from typing import TYPE_CHECKING
 from zlib import crc32
 
 from causalcast.model import Delivered, Message, Stable, Tag
+from causalcast.protocols.ordering.tcb_graph import STABLE
 from causalcast.protocols.tcb_dynamic.state.backlog import DOT_WEIGHT
 from causalcast.protocols.tcb_dynamic.wire.digests import digest_of
 from causalcast.protocols.tcb_dynamic.wire.messages import DottedMessage
@@ -33,6 +34,11 @@ if TYPE_CHECKING:
 
 _context_of = attrgetter("context")
 _payload_of = attrgetter("message.payload")
+_tag_of = attrgetter("tag")
+_kept_of = attrgetter("kept")
+_kept_payload_of = attrgetter("kept.payload")
+_digest_of_node = attrgetter("digest")
+_stage_of = attrgetter("stage")
 
 
 class Bursts:
@@ -198,6 +204,34 @@ class Bursts:
             self._outbox.deliver_span(messages)
         return count
 
+    def fold(self, origin: ProcessId, counters: range) -> None:
+        """Replace the single nodes of the messages `counters` by spans, where enough of them have one topic.
+
+        These messages were delivered without another dot between them, and each has added only itself to its past.
+        """
+        if len(counters) < SPAN_LEAST:
+            return
+        graph = self._ledger.graph
+        vectors = self._ledger.vectors
+        unit = vectors.lanes.units[vectors.view.columns[origin]]
+        nodes = list(map(graph.singles.__getitem__, zip(repeat(origin), counters)))
+        topics = [kept.topic if type(kept) is DottedMessage else "" for kept in map(_kept_of, nodes)]
+        end = 0
+        for topic, alike in groupby(topics):
+            start = end
+            end += len(list(alike))
+            for position in range(start, end - SPAN_LEAST + 1, SPAN_MOST):
+                folded = nodes[position : min(position + SPAN_MOST, end)]
+                first = folded[0]
+                tags = list(map(_tag_of, folded))
+                payloads = list(map(_kept_payload_of if topic else _kept_of, folded))
+                digests = list(map(_digest_of_node, folded))
+                span = SpanNode(origin, first.counter, first.index, first.past, unit, topic, tags, payloads, digests)
+                span.stable = first.counter - 1 + list(map(_stage_of, folded)).count(STABLE)
+                for node in folded:
+                    del graph.singles[origin, node.counter]
+                graph.enter_span(span)
+
     def _unawaited(self, origin: ProcessId, counters: range) -> range:
         """The leading `counters` of `origin` whose delivery frees no dot or phantom, and needs no wider lanes."""
         ledger = self._ledger
@@ -236,11 +270,12 @@ class Bursts:
 
         The `events` are of one type, for messages of one span, and directly follow the event that was taken last. So
         each `Delivered` only replaces its predecessor in the contexts, and each `Stable` only raises the floor. What a
-        take may do beyond that concerns changes of members, pages and marks, and makes this method decline.
+        take may do beyond that concerns changes of members and marks, and makes this method decline. The caller looks
+        after the end of a page.
         """
         ledger = self._ledger
         last = events[-1]
-        if not self._members.is_steady or ledger.backlog.pages or ledger.untaken_changes:
+        if not self._members.is_steady or ledger.untaken_changes:
             return False
         if type(last) is Stable:
             floor = ledger.graph.leave_span(last.tag.origin, last.tag.counter, len(events))

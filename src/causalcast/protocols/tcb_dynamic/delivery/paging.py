@@ -6,6 +6,8 @@ the application takes those events, so the end of a long absence needs little me
 
 from __future__ import annotations
 
+from itertools import repeat
+from operator import attrgetter, itemgetter
 from typing import TYPE_CHECKING
 
 from causalcast.model import Tag
@@ -13,13 +15,16 @@ from causalcast.protocols.ordering.tcb_graph import DELIVERED
 from causalcast.protocols.tcb_dynamic.state.backlog import PageContents, is_within
 from causalcast.protocols.tcb_dynamic.state.graph import RESTORED, index_of
 from causalcast.protocols.tcb_dynamic.wire.messages import DotNode, DottedMessage
+from causalcast.protocols.tcb_dynamic.wire.spans import SpanNode, stretches
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping
+    from collections.abc import Callable, Iterable, Mapping
 
     from causalcast.protocols.tcb_dynamic.delivery.repair import DotRepair
     from causalcast.protocols.tcb_dynamic.state.ledger import DotLedger
     from causalcast.protocols.tcb_dynamic.state.members import MemberTable
+    from causalcast.protocols.tcb_dynamic.wire.messages import Dotted
+    from causalcast.protocols.tcb_dynamic.wire.spans import StablePart
 
 
 class Paging:
@@ -32,9 +37,13 @@ class Paging:
     __slots__ = ("_ledger", "_members", "_repair", "_tell_stable")
 
     def __init__(
-        self, members: MemberTable, ledger: DotLedger, repair: DotRepair, tell_stable: Callable[[list[DotNode]], None]
+        self,
+        members: MemberTable,
+        ledger: DotLedger,
+        repair: DotRepair,
+        tell_stable: Callable[[list[DotNode | StablePart]], None],
     ) -> None:
-        """`tell_stable` reports nodes of the graph as stable."""
+        """`tell_stable` reports nodes of the graph, and parts of its spans, as stable."""
         self._members = members
         self._ledger = ledger
         self._repair = repair
@@ -59,15 +68,26 @@ class Paging:
         backlog = self._ledger.backlog
         vectors = self._ledger.vectors
         start = backlog.pages[-1].mark if backlog.pages else stable
-        spans = (graph.between(column, start.get(column, 0), mark.get(column, 0)) for column in stable)
-        nodes = sorted([node for span in spans for node in span if node.stage == DELIVERED], key=index_of)
-        dots = [message for node in nodes if (message := node.message)]
-        pasts = [vectors.lanes.unpack(node.past) for node in nodes]
-        backlog.append(mark, PageContents(vectors.view.column_names, dots, pasts))
-        for dot in dots:
-            # Changes are few, and the membership looks them up: they stay in the graph as well.
-            if type(dot) is DottedMessage:
-                del graph.nodes[dot.origin, dot.counter]
+        parts: list[DotNode | SpanNode] = []
+        for column in stable:
+            counts = start.get(column, 0), mark.get(column, 0)
+            parts += graph.cut_spans(column, *counts)
+            parts += [node for node in graph.singles_between(column, *counts) if node.stage == DELIVERED]
+        contents = PageContents(vectors.view.column_names, [], [])
+        for part in sorted(parts, key=index_of):
+            past = vectors.lanes.unpack(part.past)
+            if isinstance(part, SpanNode):
+                contents.dots += part.messages()
+                columns: list[Iterable[int]] = list(map(repeat, past))
+                columns[vectors.view.columns[part.column]] = range(part.first, part.last + 1)
+                contents.pasts += zip(*columns, strict=False)
+            elif dot := part.message:
+                contents.dots.append(dot)
+                contents.pasts.append(past)
+                # Changes are few, and the membership looks them up: they stay in the graph as well.
+                if type(dot) is DottedMessage:
+                    graph.leave(part)
+        backlog.append(mark, contents)
 
     def release(self) -> None:
         """Tell the application of the next stable page, if it has taken the events of the previous one."""
@@ -84,38 +104,68 @@ class Paging:
         if not is_within(page.mark, stable):
             return False
         unseen = {column: backlog.unseen.get(column, 0) for column in stable}
-        nodes = [] if is_within(page.mark, unseen) else self._restore_page(backlog.read(page), unseen)
+        parts = [] if is_within(page.mark, unseen) else self._restore_page(backlog.read(page), unseen)
         backlog.drop_oldest()
-        self._tell_stable(nodes)
+        self._tell_stable(parts)
         if not backlog.pages:
             backlog.last_told = None
-            rest = self._ledger.graph.nodes.values()
-            delayed = [node for node in rest if node.stage == DELIVERED and node.counter <= stable[node.column]]
-            self._tell_stable(delayed)
-        elif nodes:
-            backlog.last_told = nodes[-1].column, nodes[-1].counter
+            self._tell_stable(self._ledger.graph.unreported(stable))
+        elif parts:
+            last = parts[-1]
+            tag = last.tag if isinstance(last, DotNode) else last.tags[-1]
+            assert tag is not None
+            backlog.last_told = tag.origin, tag.counter
         return True
 
-    def _restore_page(self, contents: PageContents, unseen: Mapping[str, int]) -> list[DotNode]:
-        """Put the messages of a page back into the graph, except the `unseen` ones, and return their nodes.
+    def _restore_page(self, contents: PageContents, unseen: Mapping[str, int]) -> list[DotNode | StablePart]:
+        """Put the messages of a page back into the graph, except the `unseen` ones, and return them in order.
 
         No member is forgotten while there are pages, so the present view has every column of the page.
         """
         ledger = self._ledger
         view = ledger.vectors.view
         pack = ledger.vectors.lanes.pack
-        graph = ledger.graph.nodes
+        dots = contents.dots
         pasts = contents.pasts
         members = len(view)
         if contents.columns != view.column_names:
             named = (dict(zip(contents.columns, past, strict=True)) for past in pasts)
             pasts = [tuple([past.get(column, 0) for column in view.columns]) for past in named]
-        nodes = []
-        for index, (dot, past) in enumerate(zip(contents.dots, pasts, strict=True), RESTORED + ledger.deliveries):
-            if type(dot) is DottedMessage and dot.counter > unseen[dot.origin]:
-                tag = Tag(dot.origin, dot.counter, dot.context if dot.seen is None else dot.seen, past[:members], view)
-                node = DotNode(dot.origin, dot.counter, DELIVERED, 0, index, pack(past), tag, dot, dot.digest)
-                graph[dot.origin, dot.counter] = node
-                nodes.append(node)
+        offset = RESTORED + ledger.deliveries
+        parts: list[DotNode | StablePart] = []
+        for positions, is_span in stretches(dots):
+            chosen = slice(positions.start, positions.stop)
+            if is_span and (span := self._span_of(dots[chosen], pasts[chosen], offset + positions.start, unseen)):
+                ledger.graph.enter_span(span)
+                parts.append(span.stable_through(span.last))
+                continue
+            for position, dot, past in zip(positions, dots[chosen], pasts[chosen], strict=True):
+                if type(dot) is DottedMessage and dot.counter > unseen[dot.origin]:
+                    context = dot.context if dot.seen is None else dot.seen
+                    tag = Tag(dot.origin, dot.counter, context, past[:members], view)
+                    node = DotNode(dot.origin, dot.counter, DELIVERED, 0, offset + position, pack(past), tag, dot)
+                    node.digest = dot.digest
+                    parts.append(ledger.graph.enter(node))
         ledger.deliveries += len(pasts)
-        return nodes
+        return parts
+
+    def _span_of(
+        self, dots: list[Dotted], pasts: list[tuple[int, ...]], index: int, unseen: Mapping[str, int]
+    ) -> SpanNode | None:
+        """The node for `dots`, a span of a page; `None` if one is `unseen`, or adds more than itself to its past."""
+        vectors = self._ledger.vectors
+        view = vectors.view
+        first = dots[0]
+        assert type(first) is DottedMessage
+        origin = first.origin
+        unit = vectors.lanes.units[view.columns[origin]]
+        past = vectors.lanes.pack(pasts[0])
+        # The pasts of one origin only grow, so the first and the last vouch for all.
+        if first.counter <= unseen[origin] or vectors.lanes.pack(pasts[-1]) != past + (len(dots) - 1) * unit:
+            return None
+        counters = range(first.counter, first.counter + len(dots))
+        counts = map(itemgetter(slice(len(view))), pasts)
+        tags = list(map(Tag, repeat(origin), counters, map(attrgetter("context"), dots), counts, repeat(view)))
+        payloads = list(map(attrgetter("payload"), dots))
+        digests = list(map(attrgetter("digest"), dots))
+        return SpanNode(origin, first.counter, index, past, unit, first.topic, tags, payloads, digests)

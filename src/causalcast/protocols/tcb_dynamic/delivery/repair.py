@@ -22,6 +22,7 @@ causes: see `causes_from`.
 
 from __future__ import annotations
 
+from itertools import chain
 from typing import TYPE_CHECKING, Final
 
 from causalcast.protocols.tcb_dynamic.state.backlog import DOT_WEIGHT
@@ -62,33 +63,31 @@ _ALL: Final = 2**62
 
 def batch_of(dots: Iterable[Dotted], weight: int | None = None) -> tuple[tuple[Dotted, ...], bool]:
     """As many of `dots` as one message carries, or as have this `weight`, and whether there are more."""
-    batch: list[Dotted] = []
-    room = weight or SUPPLY_WEIGHT
-    for dot in dots:
-        if room <= 0:
-            return tuple(batch), True
-        batch.append(dot)
-        room -= _weight_of(dot)
-    return tuple(batch), False
+    batch, following = _split_off(dots, weight or SUPPLY_WEIGHT)
+    return batch, following is not None
 
 
-def _parts_of(dots: Iterable[Dotted]) -> list[tuple[Dotted, ...]]:
+def _parts_of(dots: Iterator[Dotted]) -> list[tuple[Dotted, ...]]:
     """The first of `dots`, in at least one part and at most `READ_AHEAD_PARTS`. A single part has all of `dots`."""
-    parts: list[list[Dotted]] = [[]]
-    room = SUPPLY_WEIGHT // 4
+    parts = []
+    while len(parts) < READ_AHEAD_PARTS:
+        part, following = _split_off(dots, SUPPLY_WEIGHT // 4)
+        parts.append(part)
+        if following is None:
+            break
+        dots = chain((following,), dots)
+    return parts
+
+
+def _split_off(dots: Iterable[Dotted], room: int) -> tuple[tuple[Dotted, ...], Dotted | None]:
+    """The first of `dots` up to the weight `room`, which the last may exceed, and the next dot if there is one."""
+    batch: list[Dotted] = []
     for dot in dots:
         if room <= 0:
-            if len(parts) == READ_AHEAD_PARTS:
-                break
-            parts.append([])
-            room = SUPPLY_WEIGHT // 4
-        parts[-1].append(dot)
-        room -= _weight_of(dot)
-    return list(map(tuple, parts))
-
-
-def _weight_of(dot: Dotted) -> int:
-    return DOT_WEIGHT + (len(dot.payload) if type(dot) is DottedMessage else 0)
+            return tuple(batch), dot
+        batch.append(dot)
+        room -= DOT_WEIGHT + (len(dot.payload) if type(dot) is DottedMessage else 0)
+    return tuple(batch), None
 
 
 class DotRepair:
@@ -159,7 +158,8 @@ class DotRepair:
         if lacking.reads_ahead and name in members.parked:
             parts = _parts_of(lacked)
             if len(parts) > 1:
-                promised = {column_of(dot): dot.counter for part in parts[1:] for dot in part}
+                last_dots = {(dot.origin, type(dot) is DottedMessage): dot for part in parts[1:] for dot in part}
+                promised = {column_of(dot): dot.counter for dot in last_dots.values()}
                 self._port.send([name], Supply(parts[0], more=True, parked=True, promised=tuple(promised.items())))
                 for part in parts[1:]:
                     self._port.send([name], Supply(part, more=True, parked=True, is_answer=False))

@@ -97,7 +97,7 @@ class DynamicTCBState(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 def state_of(ledger: DotLedger, membership: MembershipState, multicast: MulticastState | None) -> DynamicTCBState:
     """The state of a process. It shares containers with the process, so encode it before the process goes on."""
-    nodes = ledger.graph.nodes.values()
+    nodes = ledger.graph.read_nodes()
     lanes = ledger.vectors.lanes
     return DynamicTCBState(
         context=ledger.contexts.of_dot(),

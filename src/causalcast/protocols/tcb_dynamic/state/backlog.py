@@ -148,11 +148,11 @@ class DotBacklog:
         contents = self.read(self.pages[index])
         return (contents, contents.positions[dot]) if dot in contents.positions else None
 
-    def beyond(self, have: Mapping[str, int]) -> Iterator[Dotted]:
-        """The dots in pages that `have`, which names every column, does not cover; in causal order."""
+    def beyond(self, have: Mapping[str, int]) -> Iterator[list[Dotted]]:
+        """For each page, its dots that `have`, which names every column, does not cover; in causal order."""
         for page in self.lacking(have):
             dots = self.read(page).dots
-            yield from [
+            yield [
                 dot for dot in dots if dot.counter > have[dot.origin if type(dot) is DottedMessage else column_of(dot)]
             ]
 

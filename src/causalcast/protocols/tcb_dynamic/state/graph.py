@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from bisect import bisect_right
-from itertools import repeat
+from bisect import bisect_right, insort
+from itertools import chain, repeat
 from operator import attrgetter
 from typing import TYPE_CHECKING, Final
 
@@ -15,15 +15,14 @@ from causalcast.protocols.tcb_dynamic.wire.messages import (
     columns_of,
     member_of,
 )
-from causalcast.protocols.tcb_dynamic.wire.spans import StablePart
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Iterable, Iterator
+    from collections.abc import Collection, Iterable, Iterator, Mapping
 
     from causalcast.model import ProcessId, RawDot
     from causalcast.protocols.ordering.lanes import Lanes
     from causalcast.protocols.tcb_dynamic.wire.messages import Dotted, DottedMessage
-    from causalcast.protocols.tcb_dynamic.wire.spans import SpanNode
+    from causalcast.protocols.tcb_dynamic.wire.spans import SpanNode, StablePart
 
 RESTORED: Final = -(2**62)
 """Added to the index of a node from a page or a contact, so that it precedes every node that stayed in memory."""
@@ -68,20 +67,45 @@ class DotGraph:
     @property
     def nodes(self) -> dict[RawDot, DotNode]:
         """A node for every dot. This unfolds all spans."""
-        for column in list(self.spans):
-            self._unfold(column)
+        if self.spans:
+            for node in self._nodes_of_spans():
+                self.singles[node.column, node.counter] = node
+            self.spans.clear()
+            self.growing = None
         return self.singles
 
-    def _unfold(self, column: str) -> None:
-        for span in self.spans.pop(column, ()):
-            if span is self.growing:
-                self.growing = None
-            for counter in range(span.first, span.last + 1):
-                self.singles[column, counter] = span.node(counter)
+    def read_nodes(self) -> list[DotNode]:
+        """A node for every dot, for reading only. This unfolds nothing."""
+        return [*self.singles.values(), *self._nodes_of_spans()]
+
+    def _nodes_of_spans(self) -> list[DotNode]:
+        spans = chain.from_iterable(self.spans.values())
+        return [span.node(counter) for span in spans for counter in range(span.first, span.last + 1)]
 
     def enter_span(self, span: SpanNode) -> None:
-        """Add `span`, which has the latest delivered messages of its column."""
-        self.spans.setdefault(span.column, []).append(span)
+        """Add `span`, none of whose messages is here."""
+        insort(self.spans.setdefault(span.column, []), span, key=_first_of)
+
+    def cut_spans(self, column: str, after: int, last: int) -> list[SpanNode]:
+        """Remove the unstable messages of `column` with `after < counter <= last` from its spans, and return them."""
+        cut = []
+        kept = []
+        for span in self.spans.pop(column, ()):
+            start = max(span.first, after + 1, span.stable + 1)
+            end = min(span.last, last)
+            if start > end:
+                kept.append(span)
+                continue
+            cut.append(span.part(start, end))
+            if start > span.first:
+                kept.append(span.part(span.first, start - 1))
+            if end < span.last:
+                kept.append(span.part(end + 1, span.last))
+            if span is self.growing:
+                self.growing = None
+        if kept:
+            self.spans[column] = kept
+        return cut
 
     def span_of(self, column: str, counter: int) -> SpanNode | None:
         """The span that has this dot, if one has."""
@@ -115,16 +139,35 @@ class DotGraph:
 
     def newly_stable(self, column: str, after: int, last: int) -> Iterator[DotNode | StablePart]:
         """Yield what is here of the dots of `column` with `after < counter <= last`. Those in spans become `STABLE`."""
-        spans = self.spans.get(column, [])
+        for span in self._spans_between(column, after, last):
+            yield from self.singles_between(column, after, span.first - 1)
+            yield span.stable_through(last)
+            after = span.stable
+        yield from self.singles_between(column, after, last)
+
+    def unreported(self, stable: Mapping[str, int]) -> list[DotNode | StablePart]:
+        """What is within the counts `stable`, and lacks the stage `STABLE`. The messages in spans get that stage."""
+        nodes = self.singles.values()
+        spans = chain.from_iterable(self.spans.values())
+        due = [span for span in spans if max(span.first - 1, span.stable) < min(span.last, stable[span.column])]
+        return [
+            *[node for node in nodes if node.stage == DELIVERED and node.counter <= stable[node.column]],
+            *[span.stable_through(stable[span.column]) for span in due],
+        ]
+
+    def parts_between(self, column: str, after: int, last: int) -> Iterator[DotNode | SpanNode]:
+        """Yield what is here of the dots of `column` with `after < counter <= last`, for reading only."""
+        for span in self._spans_between(column, after, last):
+            yield from self.singles_between(column, after, span.first - 1)
+            part = span.part(max(span.first, after + 1), min(span.last, last))
+            yield part
+            after = part.last
+        yield from self.singles_between(column, after, last)
+
+    def _spans_between(self, column: str, after: int, last: int) -> list[SpanNode]:
+        spans = self.spans.get(column, []) if after < last else []
         begin = max(bisect_right(spans, after + 1, key=_first_of) - 1, 0)
-        for span in spans[begin : bisect_right(spans, last, key=_first_of)]:
-            if span.last > after:
-                yield from self._singles_between(column, after, span.first - 1)
-                start = max(after + 1 - span.first, 0)
-                after = min(span.last, last)
-                span.stable = after
-                yield StablePart(span.index + start, span.tags[start : after + 1 - span.first], span.topic)
-        yield from self._singles_between(column, after, last)
+        return [span for span in spans[begin : bisect_right(spans, last, key=_first_of)] if span.last > after]
 
     def enter(self, node: DotNode) -> DotNode:
         """Add `node`, and return it."""
@@ -191,13 +234,8 @@ class DotGraph:
         """The nodes of those of `dots` that are among the `singles`."""
         return list(filter(None, map(self.singles.get, dots)))
 
-    def between(self, column: str, after: int, last: int) -> Iterator[DotNode]:
-        """The nodes that are here of the dots of `column` with `after < counter <= last`."""
-        if after < last:
-            self._unfold(column)
-        return self._singles_between(column, after, last)
-
-    def _singles_between(self, column: str, after: int, last: int) -> Iterator[DotNode]:
+    def singles_between(self, column: str, after: int, last: int) -> Iterator[DotNode]:
+        """The nodes among the `singles` of the dots of `column` with `after < counter <= last`."""
         return filter(None, map(self.singles.get, zip(repeat(column), range(after + 1, last + 1))))
 
     def in_order(self) -> list[DotNode]:

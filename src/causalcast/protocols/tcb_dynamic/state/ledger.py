@@ -25,7 +25,7 @@ from causalcast.protocols.tcb_dynamic.wire.digests import UNKNOWN, DigestHistory
 from causalcast.protocols.tcb_dynamic.wire.messages import DotNode, DottedMessage, columns_of, member_of
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Iterable, Iterator, Mapping
+    from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 
     from causalcast.model import ProcessId, RawDot, Roster
     from causalcast.protocols.port import Port
@@ -187,13 +187,20 @@ class DotLedger:
     # ------------------------------------------------------------------ many dots
 
     def beyond(self, have: Mapping[str, int], last: Mapping[str, int]) -> Iterator[Dotted]:
-        """Yield the dots above the counts `have`, in causal order: all in pages, and those in memory up to `last`."""
+        """Iterate the dots above the counts `have`, in causal order: all in pages, and those in memory up to `last`."""
+        return chain.from_iterable(self._lists_beyond(have, last))
+
+    def _lists_beyond(self, have: Mapping[str, int], last: Mapping[str, int]) -> Iterator[Sequence[Dotted]]:
         have = {column: max(count, self.graph.payloadless.get(column, 0)) for column, count in have.items()}
         yield from self.backlog.beyond(have)
         paged = self.backlog.pages[-1].mark if self.backlog.pages else {}
         lacking = [column for column in last if have[column] < last[column]]
-        spans = [self.graph.between(each, max(have[each], paged.get(each, 0)), last[each]) for each in lacking]
-        yield from filter(None, (node.message for node in merge(*spans, key=index_of)))
+        columns = [self.graph.parts_between(each, max(have[each], paged.get(each, 0)), last[each]) for each in lacking]
+        for part in merge(*columns, key=index_of):
+            if not isinstance(part, DotNode):
+                yield part.messages()
+            elif message := part.message:
+                yield (message,)
 
     def own_dots_lacked_by(self, name: ProcessId) -> Iterator[Dotted]:
         """This process's dots that the member `name` was not heard to have, in causal order."""
@@ -212,7 +219,9 @@ class DotLedger:
         view = self.vectors.view
         stable = self.vectors.by_column()
         change_columns = view.column_names[len(view) :]
-        spans = (self.graph.between(column, stable[column], self.delivered[column]) for column in change_columns)
+        spans = (
+            self.graph.singles_between(column, stable[column], self.delivered[column]) for column in change_columns
+        )
         return [message for span in spans for node in span if (message := node.message)]
 
     def missing(self) -> dict[str, int]:

@@ -6,8 +6,9 @@ shorter way to write down single messages or nodes, and can be *unfolded* into t
 2023, section 10.1, points to batching.
 
 A span has up to 1,024 messages. On the wire it is unfolded for a message that waits for a cause, or that a dot or
-phantom waits for, and while members change. In the graph it is unfolded for a snapshot, a page, a repair, a change of
-members, and wider vectors.
+phantom waits for, and while members change. In the graph it is unfolded for a change of members, and for wider vectors.
+Snapshots, pages and repairs have single messages. Making them leaves the graph's spans as they are, and the messages of
+a page or a repair become spans again when they enter a graph.
 
 The tags of a span are all made at once, not when they are read. A receiver makes them at delivery, and a sender
 without a journal makes them before the messages, so that a broadcast in a burst only notes its payload. `Tag` and
@@ -17,7 +18,9 @@ their type. Each message's tag is also needed for two events.
 
 from __future__ import annotations
 
-from typing import Final
+from itertools import groupby, repeat
+from operator import attrgetter
+from typing import TYPE_CHECKING, Final
 from zlib import crc32
 
 import msgspec
@@ -27,11 +30,43 @@ from causalcast.protocols.ordering.tcb_graph import DELIVERED, STABLE
 from causalcast.protocols.tcb_dynamic.wire.digests import digest_of
 from causalcast.protocols.tcb_dynamic.wire.messages import DotNode, DottedMessage
 
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Sequence
+
+    from causalcast.protocols.tcb_dynamic.wire.messages import Dotted
+
 SPAN_LEAST: Final = 32
 """Messages from which on a span is used. Spans of about nine cost 14 % more instructions than single messages."""
 
 SPAN_MOST: Final = 1024
 """Messages in one span."""
+
+_context_of: Final = attrgetter("context")
+
+
+def stretches(dots: Sequence[Dotted]) -> Iterator[tuple[range, bool]]:
+    """Divide the positions of `dots` into consecutive ranges, and yield each with whether its dots make a span."""
+    # The counter less the position is the same for all messages of a span, and tells it from a later one.
+    keys = [
+        (dot.origin, dot.topic, dot.counter - position)
+        if type(dot) is DottedMessage
+        and dot.context == ((dot.origin, dot.counter - 1),)
+        and dot.seen is None
+        and not dot.run
+        else None
+        for position, dot in enumerate(dots)
+    ]
+    end = 0
+    done = 0
+    for key, alike in groupby(keys):
+        start = end
+        end += len(list(alike))
+        if key is not None and end - start >= SPAN_LEAST:
+            yield range(done, start), False
+            for first in range(start, end, SPAN_MOST):
+                yield range(first, min(first + SPAN_MOST, end)), True
+            done = end
+    yield range(done, end), False
 
 
 def digests_after(digest: int, payloads: list[bytes], topic: str) -> list[int]:
@@ -101,6 +136,25 @@ class SpanNode(msgspec.Struct, eq=False, gc=False):
         if self.topic:
             kept = DottedMessage(self.column, counter, tag.context, self.payloads[position], None, self.topic, digest)
         return DotNode(self.column, counter, stage, 0, self.index + position, past, tag, kept, digest)
+
+    def part(self, first: int, last: int) -> SpanNode:
+        """A copy with only the messages from `first` to `last`, all of which are in this span."""
+        start = first - self.first
+        chosen = slice(start, last + 1 - self.first)
+        past = self.past + start * self.unit
+        lists = self.tags[chosen], self.payloads[chosen], self.digests[chosen]
+        return SpanNode(self.column, first, self.index + start, past, self.unit, self.topic, *lists, self.stable)
+
+    def messages(self) -> list[DottedMessage]:
+        """The messages as they would have travelled alone."""
+        dots = repeat(self.column), range(self.first, self.last + 1), map(_context_of, self.tags)
+        return list(map(DottedMessage, *dots, self.payloads, repeat(None), repeat(self.topic), self.digests))
+
+    def stable_through(self, counter: int) -> StablePart:
+        """Give the messages up to `counter` the stage `STABLE`, and return those that did not have it."""
+        start = max(self.stable + 1 - self.first, 0)
+        self.stable = min(self.last, counter)
+        return StablePart(self.index + start, self.tags[start : self.stable + 1 - self.first], self.topic)
 
     def drop_through(self, counter: int) -> DotNode:
         """Remove the messages up to `counter`, which are stable, and return the floor that the last of them leaves."""
