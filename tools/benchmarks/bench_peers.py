@@ -2,13 +2,17 @@
 
 | Comparison | Systems | Peers | Group |
 |---|---|---|---|
-| `mesh` | `tcb-dynamic`, also with a journal | NATS | four members, each a process, which all send |
+| `mesh` | `tcb-dynamic`, also without `Stable` or with a journal | NATS, pyzmq | four processes, which all send |
 | `overlays` | `pc`, `cptcast` | hashicorp/memberlist | thirty members in one process, which all send |
 | `topics` | `vcube-ps`, `locamu` | NATS, Mosquitto at QoS 0 | a publisher, two subscribers and a hub, each a process |
 
 Payloads have 100 bytes, and come in bursts, at 20 a second, or at one a second. The figures are medians of the rounds.
 In bursts the systems take turns. At the low rates they run at once and send at different moments, so that all meet the
 same machine. The last release runs beside TCB, VCube-PS and LoCaMu.
+
+The overlays get the loads twice: right after their start, and once they have *settled*. For two minutes after a member
+has come or gone, Spray exchanges neighbours and the former links linger. A member of `pc` then floods over about 15
+links instead of 7.
 
 CPU time is that of all processes of a system, servers included: all that they spend during the load, and what they
 spend above idling until their acknowledgements have ended. Bytes are counted in the same way, with the headers of
@@ -79,17 +83,17 @@ class Comparison(NamedTuple):
     """Whether the last member only relays. A peer's server then takes its place."""
     in_one_process: bool = False
     mixing_s: float = 0
-    """How long the members exchange neighbours after their start."""
+    """How long the members exchange neighbours after their start. If they do, the loads are repeated afterwards."""
 
 
 COMPARISONS: Final = {
     "mesh": Comparison(
-        ("nats", "tcb-dynamic", "tcb-dynamic, journal", "tcb-dynamic" + OLDER),
+        ("nats", "pyzmq", "tcb-dynamic", "tcb-dynamic, stable=False", "tcb-dynamic, journal", "tcb-dynamic" + OLDER),
         4,
         4,
         range(4),
         PacedLoad(20_000, 1, 0),
-        1,
+        3,
     ),
     "overlays": Comparison(
         ("memberlist", "pc", "cptcast"),
@@ -236,9 +240,7 @@ def count_lost(system: str, due: dict[int, list[int]], arrived: dict[int, list[i
     return lost
 
 
-async def compare(
-    comparison: Comparison, systems: list[MeasuredSystem], rounds: int, mixing_s: float | None
-) -> list[Case]:
+async def compare(comparison: Comparison, systems: list[MeasuredSystem], rounds: int) -> list[Case]:
     """Run the systems of one comparison side by side, and give them each load in turn."""
     async with AsyncExitStack() as exits:
         logs = Path(exits.enter_context(tempfile.TemporaryDirectory()))
@@ -249,15 +251,24 @@ async def compare(
                 running.append(system)
             except UnavailableError as error:
                 _skip(system.name, error)
-        await asyncio.sleep(comparison.mixing_s if mixing_s is None else min(mixing_s, comparison.mixing_s))
-        # The first messages shape the tree of CPTCast, and warm all caches.
-        await asyncio.gather(*(system.measure(PacedLoad(1, 4, 0.6)) for system in running))
-        await asyncio.gather(*(system.rest() for system in running))
-        cases = []
-        for label, load in (("bursts", comparison.bursts), ("20 a second", STEADY), ("1 a second", SLOW)):
-            runs = [await _round(running, load) for _ in range(rounds)]
-            cases += [Case(f"{label}: {name}", _summary(name, comparison.systems[0], runs)) for name in runs[0]]
+        settled_at = time.monotonic() + comparison.mixing_s
+        cases = await _give_loads(comparison, running, rounds)
+        if comparison.mixing_s:
+            await asyncio.sleep(settled_at - time.monotonic())
+            settled = await _give_loads(comparison, running, rounds)
+            cases += [Case(f"settled, {case.name}", case.figures) for case in settled]
         return cases
+
+
+async def _give_loads(comparison: Comparison, systems: list[MeasuredSystem], rounds: int) -> list[Case]:
+    # The first messages shape the tree of CPTCast, and warm all caches.
+    await asyncio.gather(*(system.measure(PacedLoad(1, 4, 0.6)) for system in systems))
+    await asyncio.gather(*(system.rest() for system in systems))
+    cases = []
+    for label, load in (("bursts", comparison.bursts), ("20 a second", STEADY), ("1 a second", SLOW)):
+        runs = [await _round(systems, load) for _ in range(rounds)]
+        cases += [Case(f"{label}: {name}", _summary(name, comparison.systems[0], runs)) for name in runs[0]]
+    return cases
 
 
 async def _round(systems: list[MeasuredSystem], load: PacedLoad) -> dict[str, dict[str, float]]:
@@ -292,7 +303,6 @@ def main() -> None:
     parser.add_argument("--comparisons", nargs="+", choices=COMPARISONS, default=COMPARISONS)
     parser.add_argument("--systems", nargs="+", choices=names, default=names)
     parser.add_argument("--rounds", type=int, default=3)
-    parser.add_argument("--mixing", type=float, metavar="SECONDS", help="wait less long for the overlays to settle")
     options = parser.parse_args()
     # All is built first, because a namespace reaches no package registry.
     built = defaultdict(list)
@@ -305,7 +315,7 @@ def main() -> None:
             except UnavailableError as error:
                 _skip(name, error)
     for title, systems in built.items():
-        write(f"peers_{title}", asyncio.run(compare(COMPARISONS[title], systems, options.rounds, options.mixing)))
+        write(f"peers_{title}", asyncio.run(compare(COMPARISONS[title], systems, options.rounds)))
 
 
 if __name__ == "__main__":

@@ -38,7 +38,8 @@ ALL_SPREAD: Final = "all send, spread over the second"
 ONE: Final = "one sends"
 IDLE: Final = "idle"
 LOADS: Final = (ALL_AT_ONCE, ALL_SPREAD, ONE, IDLE)
-ACK_DELAY_S: Final = 5
+OPTIONS: Final[dict[str, dict[str, Any]]] = {"ack_delay=5": {"ack_delay": 5}, "stable=False": {"stable": False}}
+"""The further arguments of `causalcast.open` with which the load `ONE` is repeated."""
 SECONDS: Final = 12
 SETTLE_S: Final = 6
 """The pause before each load, in which what the last one has left behind ends."""
@@ -149,13 +150,10 @@ def main() -> None:
     """Measure and report."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--members", type=int, default=50)
-    parser.add_argument(
-        "--only", choices=("this", "delayed", "last", "nats"), help="print the raw counts of one system"
-    )
+    parser.add_argument("--only", choices=("this", *OPTIONS, "last", "nats"), help="print the raw counts of one system")
     parser.add_argument("--loads", nargs="+", choices=LOADS, default=LOADS, help="with --only")
     options = parser.parse_args()
-    if options.only == "delayed":
-        _options["ack_delay"] = ACK_DELAY_S
+    _options.update(OPTIONS.get(options.only, {}))
     if options.only:
         print(json.dumps(_measure(options.members, options.loads, with_nats=options.only == "nats")))
         return
@@ -163,9 +161,9 @@ def main() -> None:
     last = _measured("last", options.members, [ONE, IDLE])
     theirs = _measured("nats", options.members, [ALL_AT_ONCE, ALL_SPREAD, ONE])
     cases = []
-    delayed = _measured("delayed", options.members, [ONE])[ONE]
     rows = [(load, load, counts) for load, counts in ours.items()]
-    for name, load, counts in (*rows, (f"{ONE}, ack_delay={ACK_DELAY_S}", ONE, delayed)):
+    rows += [(f"{ONE}, {option}", ONE, _measured(option, options.members, [ONE])[ONE]) for option in OPTIONS]
+    for name, load, counts in rows:
         figures = {"percent_of_a_core": 100 * counts["cpu_s"] / (SECONDS + 1)}
         if load in last:
             figures["ratio_to_last_release"] = counts["cpu_s"] / last[load]["cpu_s"]

@@ -1,8 +1,9 @@
-"""Members of causalcast, and clients of NATS and Mosquitto. The name of the system precedes the other arguments."""
+"""Members of causalcast, and of its peers in Python. The name of the system precedes the other arguments."""
 
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import gc
 import logging
 import struct
@@ -33,14 +34,16 @@ class Members:
         self._send: dict[int, Send] = {}
         self._groups: dict[int, causalcast.Group] = {}
         self._readers: list[asyncio.Task[None]] = []
+        self._connecting: list[Awaitable[object]] = []
+        """What `get_ready` must wait for."""
         self._deliveries: list[tuple[int, bytes, int]] = []
         self._expected = 0
         self._complete = asyncio.Event()
 
     async def start(self, place: int) -> None:
         """Start one member. All that follow it in the group have started."""
-        opening = {"nats": self._open_nats, "mosquitto": self._open_mosquitto}.get(self._system, self._open_group)
-        self._send[place] = await opening(place)
+        peers = {"nats": self._open_nats, "mosquitto": self._open_mosquitto, "pyzmq": self._open_pyzmq}
+        self._send[place] = await peers.get(self._system, self._open_group)(place)
 
     def _arrived(self, place: int, payload: bytes) -> None:
         self._deliveries.append((place, payload, time.time_ns()))
@@ -81,6 +84,41 @@ class Members:
             await subscribed.wait()
         return send
 
+    async def _open_pyzmq(self, place: int) -> Send:
+        """Each member publishes on a socket of its own, and subscribes to all others."""
+        import zmq.asyncio  # noqa: PLC0415 - only this peer needs it
+
+        async def send(payload: bytes) -> None:
+            publisher.send(payload)
+
+        async def read() -> None:
+            while True:
+                self._arrived(place, await subscriber.recv())
+                # The plain socket spares a future for each message that is there already.
+                with contextlib.suppress(zmq.Again):
+                    while True:
+                        self._arrived(place, plain_subscriber.recv(zmq.DONTWAIT))
+
+        async def count_subscribers() -> None:
+            for _ in others:
+                await asyncio.to_thread(publisher.recv)
+
+        others = [address for each, address in enumerate(self._addresses) if each != place]
+        context = zmq.Context.instance()
+        context.setsockopt(zmq.SNDHWM, 0)  # by default it drops what exceeds 1,000 queued messages
+        context.setsockopt(zmq.RCVHWM, 0)
+        publisher = context.socket(zmq.XPUB)
+        publisher.setsockopt(zmq.XPUB_VERBOSE, 1)
+        publisher.bind(f"tcp://{self._addresses[place]}")
+        plain_subscriber = context.socket(zmq.SUB)
+        plain_subscriber.subscribe(b"")
+        for address in others:
+            plain_subscriber.connect(f"tcp://{address}")
+        subscriber = zmq.asyncio.Socket.from_socket(plain_subscriber)
+        self._readers.append(asyncio.create_task(read()))
+        self._connecting.append(count_subscribers())
+        return send
+
     async def _open_group(self, place: int) -> Send:
         addresses = self._addresses
         names = [f"m{each:02}" for each in range(len(addresses))]
@@ -89,9 +127,8 @@ class Members:
         way: dict[str, Any] = {"join": addresses[-1:] if place < len(addresses) - 1 else []}
         if self._system == "vcube-ps":
             way = {"peers": {name: at for name, at in zip(names, addresses, strict=True) if name != names[place]}}
-        stack = self._system.removesuffix(", journal")
-        if stack != self._system:
-            way["journal"] = f"{names[place]}.journal"
+        stack, _, option = self._system.partition(", ")
+        way |= {"": {}, "journal": {"journal": f"{names[place]}.journal"}, "stable=False": {"stable": False}}[option]
         group = causalcast.open(names[place], listen=addresses[place], stack=stack, compression="never", **way)
         self._groups[place] = await group.__aenter__()
         self._readers.append(asyncio.create_task(self._read(place, group)))
@@ -106,6 +143,7 @@ class Members:
 
     async def get_ready(self) -> None:
         """Wait until the members can get every message."""
+        await asyncio.gather(*self._connecting)
         for place, group in self._groups.items():
             is_mesh = self._system.startswith(("vcube-ps", "tcb-dynamic"))
             while is_mesh and len(group.connected()) < len(self._addresses) - 1:

@@ -43,6 +43,8 @@ def member_command(system: str) -> list[str]:
         return [str(_build("memberlist", [_program("go"), "build", "-mod=mod", "-buildvcs=false"]) / "member")]
     if system == "mosquitto" and importlib.util.find_spec("paho") is None:
         raise UnavailableError("the package paho-mqtt is not installed")
+    if system == "pyzmq" and importlib.util.find_spec("zmq") is None:
+        raise UnavailableError("the package pyzmq is not installed")
     return [sys.executable, "-m", "benchmarks.peers.member", system]
 
 
