@@ -144,6 +144,13 @@ class SpanTakes:
             self._begin(self)
         return count
 
+    def skip(self) -> None:
+        """Take the granted events without handing them over. If one cannot be stored, the grant must end next."""
+        store = self.store
+        while self.left and (store is None or store()):
+            self.left -= 1
+            self._queue.popleft()
+
     def end(self) -> None:
         """Do the work of `Grants.end`."""
         taken = self._granted[: len(self._granted) - self.left]

@@ -278,3 +278,23 @@ def test_a_member_that_catches_up_takes_spans_and_so_do_the_others(limits, monke
         cluster.partition({"a", "b"}, "c")
         cluster.run(main(), timeout=120)
     assert takes.call_count < 4 * count / 5
+
+
+@pytest.mark.parametrize("stable", [False, True])
+def test_a_member_that_has_taken_or_skipped_spans_of_stable_events_replays_its_journal(limits, stable):
+    limits(TAIL_BYTES=8192)
+
+    async def main():
+        readers = [asyncio.create_task(take(group, Delivered, 10**6)) for group in (a, b, c)]
+        await burst(a, 1500)
+        await asyncio.sleep(10)
+        for reader in readers:
+            reader.cancel()
+
+    with Cluster(seed=1) as cluster:
+        a, b, c = three(cluster, stable=stable)
+        cluster.run(main())
+        for name in "ab":
+            cluster.kill(name)
+            status = cluster.restart(name).status()
+            assert status.tables["graph"] == 0
