@@ -27,7 +27,7 @@ class TreePosition(msgspec.Struct, frozen=True, array_like=True, gc=False):
     address: str = ""
 
 
-class _Suffixed(BroadcastMessage, frozen=True, array_like=True, gc=False, kw_only=True, omit_defaults=True):
+class _Suffixed(BroadcastMessage, frozen=True, array_like=True, gc=False, kw_only=True):
     """Its field is keyword-only, and so travels behind those of every subclass, where earlier releases ignore it."""
 
     suffix: Annotated[int, msgspec.Meta(ge=0)] | None = None
@@ -107,7 +107,7 @@ class Join(WireMessage, frozen=True, array_like=True, gc=False, tag=92):
     stage: Stage = ""
 
 
-class Welcome(WireMessage, frozen=True, array_like=True, gc=False, omit_defaults=True, tag=93):
+class Welcome(WireMessage, frozen=True, array_like=True, gc=False, tag=93):
     """The answer to `Join`, behind the copies that the parent keeps: the child's path, its near nodes, the rows."""
 
     path: str
