@@ -9,12 +9,16 @@ from typing import TYPE_CHECKING, Final, cast
 
 from msgspec.structs import replace
 
-from causalcast.model import EvictedError, MembershipChanged, Roster
+from causalcast.model import Delivered, EvictedError, MembershipChanged, ProtocolViolationError, Roster
 from causalcast.protocols.releases import CURRENT
-from causalcast.protocols.tree.locamu import KEPT_BYTES
+from causalcast.protocols.tree.locamu import BYTES_PER_COPY, KEPT_BYTES
 from causalcast.protocols.tree.messages import Children
+from causalcast.protocols.tree.process import takes_runs
+from causalcast.protocols.tree.runs import LEAST_RUN, split_runs
 from causalcast.protocols.tree.shape import HERE, is_within, parent
+from causalcast.protocols.wire import UNDECODABLE
 from causalcast.runtime.hosts.durable import DurableHost
+from causalcast.runtime.hosts.grants import ends_grant
 from causalcast.runtime.hosts.locamu.bootstrap import TreeBootstrap
 from causalcast.runtime.hosts.locamu.mesh import TreeMesh
 from causalcast.runtime.hosts.locamu.older_tree import OlderTree
@@ -24,18 +28,19 @@ from causalcast.runtime.journal.journal import JournalError
 from causalcast.runtime.journal.lifecycle import Lifecycle
 from causalcast.runtime.journal.replay import JournalReplay
 from causalcast.runtime.journal.snapshot import DynamicHostState
-from causalcast.runtime.limits import JOIN_S, LINGER_S, SUSPECT_S
+from causalcast.runtime.limits import JOIN_S, LINGER_S, SPAN_BYTES, SUSPECT_S
 from causalcast.runtime.transport.address import Address
 from causalcast.runtime.transport.frames import EARLY, EVICTED, OUTDATED, PARTED, REFUSED, LinkError
 from causalcast.runtime.transport.identity import member_name, new_suffix
 from causalcast.runtime.transport.joining import NOT_IN_YET, JoinError
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Sequence
+    from collections.abc import Collection, Iterable, Sequence
 
-    from causalcast.model import Event, ProcessId, Tag
+    from causalcast.model import CausalcastError, Event, Message, ProcessId, Tag
     from causalcast.protocols import Stack, Timer, WireMessage
     from causalcast.protocols.releases import Release
+    from causalcast.protocols.tree.messages import Copy
     from causalcast.protocols.tree.neighbourhood import Neighbourhood
     from causalcast.protocols.tree.process import LoCaMuProcess
     from causalcast.runtime.hosts.settings import Settings
@@ -76,7 +81,7 @@ class _ExactReplay(JournalReplay):
 
 
 class TreeHost(DurableHost):
-    """The `Port` of a `LoCaMuProcess`, and the `TreeMeshHost` of its links."""
+    """The `Port` and `RunPort` of a `LoCaMuProcess`, and the `TreeMeshHost` of its links."""
 
     def __init__(self, me: Identity, stack: Stack, settings: Settings, journal: Journal | None = None) -> None:
         """The contacts are the addresses of the parent. The root needs none, and may have those of children."""
@@ -97,6 +102,8 @@ class TreeHost(DurableHost):
         """Whether a near node is known to have this node's leave."""
         self._root_asks = (-math.inf, -math.inf)
         """When a new root has first asked to join here, and when last."""
+        self._last_topic: list[str] = []
+        """The topic of the last broadcast, if there was one. The group may be granted more messages to it."""
         self._older = OlderTree(self, self._dynamic, lambda: self._tree)
         self._bootstrap = TreeBootstrap(self, self._dynamic, self._older)
         self._search = TreeSearch(self, self._dynamic, lambda: self._tree, self._older)
@@ -112,7 +119,9 @@ class TreeHost(DurableHost):
         """Attach the host to a process that is new, or was restored."""
         self._tree.attach(self._dynamic, member_name)
         self._dissemination = cast("LoCaMuProcess", self._process).dissemination
-        self._take = self._process.take
+        self._dissemination.collect_by_volume()
+        self._takes_runs = takes_runs(self._process)
+        self._take = cast("LoCaMuProcess", self._process).ordering.take if self._takes_runs else self._process.take
 
     def _make_mesh(self, me: Identity) -> TreeMesh:
         self._dynamic = TreeMesh(self, me, self.settings.listen, self.settings.tls, self.settings.advertise)
@@ -382,7 +391,8 @@ class TreeHost(DurableHost):
         return peer in self._silent or now - self._moved.get(peer, (0, now))[1] > self._dynamic.patience_s
 
     def _after_input(self, link: DurableLink | None) -> None:
-        self._full = {full for full in self._full if full.peer in self._links and not self._is_stuck(full.peer)}
+        if self._full:
+            self._full = {full for full in self._full if full.peer in self._links and not self._is_stuck(full.peer)}
         if self._full:
             self._dynamic.wake()
         super()._after_input(link)
@@ -513,6 +523,42 @@ class TreeHost(DurableHost):
     def has_room(self) -> bool:
         return self._dissemination.log.own_bytes < (PACED_BYTES if self._full else OWN_BYTES)
 
+    def broadcast(self, payload: bytes, topic: str = "") -> Tag:
+        tag = super().broadcast(payload, topic)
+        self._last_topic[:] = (topic,)
+        return tag
+
+    def enable_grants(self, counts: dict[type, int]) -> None:
+        if self._takes_runs and self.recorder is None and self.link_rows is None:
+            self.grants.sends.enable(counts, self._last_topic, self._next_tags, self._broadcast_run, None)
+
+    def _next_tags(self, most: int) -> list[Tag]:
+        """Return the tags of `most` messages like the last one, if they surely have room."""
+        size = SPAN_BYTES + BYTES_PER_COPY * most
+        if self._dissemination.log.own_bytes + size >= (PACED_BYTES if self._full else OWN_BYTES):
+            return []
+        return cast("LoCaMuProcess", self._process).ordering.next_tags(self._last_topic[0], most)
+
+    def _broadcast_run(self, _: list[Tag], payloads: list[bytes], topic: str) -> None:
+        """Do what `broadcast` does, for messages to which the group has given their tags under a grant."""
+        cast("LoCaMuProcess", self._process).broadcast_run(payloads, topic, self)
+
+    @ends_grant
+    def subscribe(self, topic: str) -> None:
+        super().subscribe(topic)
+
+    @ends_grant
+    def unsubscribe(self, topic: str) -> None:
+        super().unsubscribe(topic)
+
+    @ends_grant
+    def fail(self, failure: CausalcastError) -> None:
+        super().fail(failure)
+
+    @ends_grant
+    def _link_states(self) -> tuple[LinkState, ...]:
+        return super()._link_states()
+
     def has_room_in(self, topic: str) -> bool:
         return topic == HERE or self.has_room()
 
@@ -537,6 +583,7 @@ class TreeHost(DurableHost):
 
         An open connection is no answer, since a line can die without a reset.
         """
+        self.grants.end()
         self._dynamic.hurry()
         counts = self._dissemination.own_counts()
         asked: dict[ProcessId, int] = {}
@@ -598,6 +645,18 @@ class TreeHost(DurableHost):
         self._has_sent = True
         super().send([each for each in destinations if self._dynamic.sending_to(each)], message)
 
+    def send_run(self, destinations: Sequence[ProcessId], copies: Sequence[Copy]) -> None:
+        self._has_sent = True
+        bodies = [*map(self._encode, copies)]
+        for peer in filter(self._dynamic.sending_to, destinations):
+            link = self._links[peer]
+            if link.push_all(bodies):
+                self._full.add(link)
+        self._dynamic.flush_soon()
+
+    def deliver_run(self, messages: Iterable[Message]) -> None:
+        self.queue.extend(map(Delivered, messages))
+
     def announce(self, event: Event) -> None:
         super().announce(event)
         if isinstance(event, MembershipChanged):
@@ -625,6 +684,45 @@ class TreeHost(DurableHost):
         self._cancel_timers()
 
     # ------------------------------------------------------------------ `DynamicMeshHost`
+
+    def received(self, link: DurableLink, bodies: Sequence[bytes]) -> None:
+        """See `DurableHost.received`. The runs among the messages take one step each."""
+        if self.grants.open is not None:
+            self.grants.end()
+        messages = self._decoded_burst(bodies) if len(bodies) >= LEAST_RUN else None
+        if messages is None:
+            super().received(link, bodies)
+            return
+        process = cast("LoCaMuProcess", self._process)
+        peer = link.peer
+        done = 0
+        try:
+            for singles, run in split_runs(messages):
+                for message in singles:
+                    process.receive(peer, message)
+                    done += 1
+                if run and process.continue_run(peer, run, self):
+                    done += len(run)
+                    continue
+                for message in run:
+                    process.receive(peer, message)
+                    done += 1
+        except ProtocolViolationError as error:
+            raise LinkError(f"{peer} sent what no correct member sends: {error}") from None
+        finally:
+            if done:
+                self._record(inputs.Received(peer, bodies[:done]))
+            link.unprocessed(len(bodies) - done)
+            self._after_input(link)
+
+    def _decoded_burst(self, bodies: Sequence[bytes]) -> list[WireMessage] | None:
+        """Return the messages in `bodies`, or `None` if each must be traced, watched or refused by itself."""
+        if not self._takes_runs or self.link_rows is not None:
+            return None
+        try:
+            return [*map(self._decode, bodies)]
+        except UNDECODABLE:
+            return None
 
     def met(self, link: DurableLink) -> None:
         if self.recorder is not None and (where := self._dynamic.book.address(link.peer)) is not None:
