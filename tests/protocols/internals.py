@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from causalcast.protocols.dissemination.safelinks import SafeLinks
+from causalcast.protocols.pubsub.agenda import Agenda
 from causalcast.protocols.pubsub.vcube_ps import VCubePS
 from causalcast.protocols.tcb_dynamic.multicast.layer import Multicast
 from causalcast.protocols.tcb_dynamic.ordering import DynamicTCB
@@ -106,3 +107,8 @@ def intercept_sends(world, carry):
     for port in world.ports.values():
         port._carry = carry
     return world._carry
+
+
+def forget_agenda(vcube_ps):
+    """Have the next period look at every topic."""
+    vcube_ps._agenda = Agenda()

@@ -22,7 +22,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, Protocol, TypeAlias
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Collection, Sequence
 
     from causalcast.model import ProcessId
     from causalcast.protocols.membership.vcube import VCube
@@ -97,6 +97,46 @@ class Fans:
         return Fans, ()
 
 
+class WavesByTopic:
+    """The active waves of each topic, in the order of `Waves.active`. It follows from those, so it pickles as empty.
+
+    It is built when it is first asked for, and dropped when no wave is active. So a stream of publications without
+    changes of subscriptions does not pay for it.
+    """
+
+    __slots__ = ("waves",)
+
+    def __init__(self) -> None:
+        self.waves: dict[str, dict[Key, Wave]] | None = None
+
+    def __reduce__(self) -> tuple[type[WavesByTopic], tuple[()]]:
+        return WavesByTopic, ()
+
+    def of(self, topic: str, active: dict[Key, Wave]) -> Collection[Wave]:
+        """Return the waves of `topic` among the `active` ones."""
+        if not active:
+            return ()
+        if self.waves is None:
+            self.waves = {}
+            for wave in active.values():
+                self.add(wave)
+        return self.waves.get(topic, {}).values()
+
+    def add(self, wave: Wave) -> None:
+        """Enter `wave` in an index that is built."""
+        assert self.waves is not None
+        self.waves.setdefault(wave.key[3], {})[wave.key] = wave
+
+    def remove(self, key: Key) -> None:
+        """Undo `add`."""
+        assert self.waves is not None
+        del self.waves[key[3]][key]
+        if not self.waves[key[3]]:
+            del self.waves[key[3]]
+        if not self.waves:
+            self.waves = None
+
+
 class SentTally:
     """Copies sent, by kind of wave. No part of the protocol's state: pickles as empty."""
 
@@ -133,7 +173,7 @@ class Crew(Protocol):
 class Waves:
     """All waves on their way through one process. A wave is `active` only while a cluster is awaited or unsent."""
 
-    __slots__ = ("_crew", "_fans", "_membership", "_port", "_slot", "active", "sent")
+    __slots__ = ("_by_topic", "_crew", "_fans", "_membership", "_port", "_slot", "active", "sent")
 
     def __init__(self, port: Port, membership: VCube, crew: Crew) -> None:
         self._slot = membership.slot
@@ -141,6 +181,7 @@ class Waves:
         self._membership = membership
         self._crew = crew
         self.active: dict[Key, Wave] = {}
+        self._by_topic = WavesByTopic()
         self.sent = SentTally()
         self._fans = Fans()
 
@@ -166,6 +207,8 @@ class Waves:
                 self._crew.ended(wave)
                 return
             self.active[key] = wave
+            if self._by_topic.waves is not None:
+                self._by_topic.add(wave)
         if parent is not None and parent not in wave.parents:
             wave.parents = (*wave.parents, parent)
         if height > wave.height:
@@ -217,7 +260,7 @@ class Waves:
 
     def resume(self, topic: str) -> None:
         """The audience of the topic's waves is known now."""
-        for wave in [wave for wave in self.active.values() if wave.key[3] == topic and wave.unsent]:
+        for wave in [wave for wave in self._by_topic.of(topic, self.active) if wave.unsent]:
             clusters = wave.unsent
             wave.unsent = ()
             self._send(wave, clusters)
@@ -231,7 +274,7 @@ class Waves:
 
     def of_topic(self, topic: str) -> bool:
         """Whether a wave of the topic is on its way here."""
-        return any(wave.key[3] == topic for wave in self.active.values())
+        return bool(self._by_topic.of(topic, self.active))
 
     def _fan_out(self, wave: Wave, height: int) -> bool:
         """Send to the first `height` clusters what was sent to none yet, as the last one of this height; `False` if
@@ -292,6 +335,8 @@ class Waves:
         if not wave.awaited and not wave.unsent:
             if self.active.pop(wave.key, None) is None:
                 return
+            if self._by_topic.waves is not None:
+                self._by_topic.remove(wave.key)
             parents = wave.parents
             wave.parents = ()
             if parents:
