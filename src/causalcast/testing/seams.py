@@ -24,6 +24,10 @@ from contextlib import ExitStack
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, Self
 
+# A host that was imported only at a member's start would keep the real clock.
+import causalcast.runtime.hosts.locamu.host
+import causalcast.runtime.hosts.overlay.host
+import causalcast.runtime.hosts.vcube.host  # noqa: F401
 from causalcast.datatypes.threads import replica_thread
 from causalcast.runtime.journal.disk import DiskWorker
 from causalcast.runtime.journal.tail import machine_start
