@@ -140,6 +140,11 @@ class ReopeningLink(FixedLink):
         """Return the messages that the peer may lack."""
         return [frame[HEADER.size :] for frame in self._single_frames()]
 
+    @property
+    def is_claiming(self) -> bool:
+        """Whether this process does not know yet whether it is a founder."""
+        return self._host.epoch == UNDECIDED
+
     def with_epochs(self, hello: Hello) -> Hello:
         """Return `hello` with the incarnations at both ends of this link, and those of the founders."""
         host = self._host
@@ -184,6 +189,11 @@ class _EpochProbe(HelloProbe):
     def __init__(self, me: Identity, link: ReopeningLink) -> None:
         super().__init__(me, link.peer)
         self._link = link
+
+    @property
+    def waits_for_disk(self) -> bool:
+        """A claim promises nothing. If it waited for a slow disk, no member would seem to know the name."""
+        return not self._link.is_claiming
 
     def _hello(self) -> Hello:
         return self._link.with_epochs(super()._hello())
