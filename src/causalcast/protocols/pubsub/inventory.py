@@ -12,14 +12,16 @@ if TYPE_CHECKING:
 
     from causalcast.model import ProcessId
     from causalcast.protocols.membership.vcube import VCube
+    from causalcast.protocols.pubsub.expiry import LeftTopic
     from causalcast.protocols.pubsub.topic import PubSubTopic
 
 
 class Inventory:
     """A view of the table of topics. Most questions cost O(topics)."""
 
-    def __init__(self, topics: Mapping[str, PubSubTopic], membership: VCube) -> None:
+    def __init__(self, topics: Mapping[str, PubSubTopic], left: Mapping[str, LeftTopic], membership: VCube) -> None:
         self._topics = topics
+        self._left = left
         self._membership = membership
 
     def held_back(self) -> int:
@@ -35,6 +37,12 @@ class Inventory:
         """Return, by topic, how far `origin` is known to have published."""
         column = self._membership.columns[origin]
         return {name: topic.last[column] for name, topic in self._topics.items() if topic.last[column]}
+
+    def publication_count(self, origin: ProcessId) -> int:
+        """Return how many publications of `origin` are known, also in the topics that this process has left."""
+        column = self._membership.columns[origin]
+        in_left_topics = sum(dict(topic.last).get(column, 0) for topic in self._left.values())
+        return sum(self.published(origin).values()) + in_left_topics
 
     def subscribers(self, name: str) -> list[ProcessId]:
         """Return the names of the known subscribers of a topic."""
