@@ -1,4 +1,4 @@
-"""The gate's share of the five systems' random faults: fixed seeds, and the plans that once showed a fault.
+"""The gate's share of the five systems' random faults: fixed seeds, and the kept plans.
 
 `python -m chaos.groups SEED --shrink` keeps the log of a failure, and cuts its plan down.
 """
@@ -8,7 +8,7 @@ import sys
 import msgspec
 import pytest
 
-from chaos.groups.plan import DEPARTURES, FAULTS, SYSTEMS, TURNOVER, Plan, draw
+from chaos.groups.plan import DEPARTURES, FAULTS, SYSTEMS, TARGETED, TURNOVER, Plan, draw
 from tests.groups.runs import PLANS, SEEDS
 from tests.sites.simulator import simulating
 
@@ -36,7 +36,8 @@ def check(name, outcome):
 def test_the_gates_runs_have_every_system_and_every_fault():
     plans = [draw(seed) for seed in SEEDS] + [read(file) for file in PLANS]
     assert {plan.system for plan in plans} == set(SYSTEMS)
-    assert {fault.kind for plan in plans for fault in plan.faults} == {*FAULTS, *DEPARTURES, *TURNOVER, "catch-up"}
+    kinds = {*FAULTS, *DEPARTURES, *TURNOVER, *TARGETED, "catch-up"}
+    assert {fault.kind for plan in plans for fault in plan.faults} == kinds
 
 
 @pytest.mark.parametrize("seed", SEEDS, ids=lambda seed: f"{seed}-{SYSTEMS[seed % len(SYSTEMS)]}")

@@ -4,6 +4,7 @@
 |---|---|
 | all | An operator has evicted it. |
 | tcb, While a member is absent | It has no journal, and a connected majority has not heard it for a grace period. |
+| the same | The backlog is full, and a connected majority has not heard it for 10 s. It may have a journal. |
 | the same | Its contact was evicted by members that had not heard of its join. |
 | vcube-ps, Two groups | A name has had two founders, and another side has at least as many running members. |
 | locamu, Replacing a node | Its parent was replaced before the node that admits the new parent had heard of it. |
@@ -231,10 +232,12 @@ class EvictionReasons:
         return {name}.union(*map(directly, directly(name) & self._world.members.keys()))
 
     def _is_outvoted(self, identity: str, judge: Member, known: tuple[str, ...]) -> bool:
-        """Return whether `judge` belongs to a majority that has not heard `identity` for a grace period."""
+        """Return whether `judge` belongs to a majority that has not heard `identity` for long enough."""
         world = self._world
-        needed_s = GRACE_S - SLACK_S
-        if member_name(identity) in world.journaled or self._apart_s(judge.name, identity) < needed_s:
+        is_full = self._may_have_filled_backlog(identity, judge)
+        needed_s = (SILENCE_S if is_full else GRACE_S) - SLACK_S
+        is_expected_back = member_name(identity) in world.journaled and not is_full
+        if is_expected_back or self._apart_s(judge.name, identity) < needed_s:
             return False
         if world.loop.time() - self._in_majority_since.get(judge.name, math.inf) < needed_s:
             return False
@@ -245,3 +248,11 @@ class EvictionReasons:
             if self._apart_s(name, identity) >= (needed_s if name in world.plan.names else SILENCE_S - SLACK_S)
         ]
         return 2 * len(voters) > len(set(map(member_name, known)))
+
+    def _may_have_filled_backlog(self, identity: str, judge: Member) -> bool:
+        """Return whether the payloads that were sent since `judge` has heard `identity` reach the plan's limit."""
+        limit = self._world.plan.backlog_limit
+        if not limit or (judge.name, identity) not in self._apart:
+            return False
+        since, _ = self._apart[judge.name, identity]
+        return sum(each.size for each in self._world.oracle.messages if each.at >= since - SLACK_S) >= limit

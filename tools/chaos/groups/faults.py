@@ -6,11 +6,11 @@ import asyncio
 import contextlib
 import itertools
 import random
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import causalcast
 from causalcast.testing.bottleneck import Bottleneck
-from causalcast.testing.disk import MEAN_SYNC_S
+from causalcast.testing.disk import MEAN_SYNC_S, Disk
 from causalcast.testing.network import Wire
 from causalcast.testing.process import VirtualMachine
 from chaos.groups import catching_up
@@ -28,6 +28,10 @@ JOBS: Final = 4
 """How many short-lived members one fault starts, one after another."""
 START_S: Final = 15.0
 """How long a deploy or a job waits for a member to be in its group."""
+POLL_S: Final = 0.01
+"""How often a fault looks at a status. A plan that must strike within a round trip needs a longer `distance_s`."""
+STRANGERS: Final = "strangers"
+"""The DNS name in the `join` list of another deployment."""
 SLOW_SYNC_S: Final = 0.3
 UNSYNCED_S: Final = (0, 0.003, 0.3, 3)
 """For how long members go on between their last commit and a loss of power."""
@@ -63,6 +67,10 @@ class Faults:
             "evict": self._evict,
             "broken-joins": self._break_joins,
             "twin": self._start_twin,
+            "lost-contact": self._lose_contact,
+            "strangers": self._start_strangers,
+            "relocation": self._relocate,
+            "quiet": self._keep_quiet,
         }
 
     async def strike(self, fault: Fault) -> None:
@@ -125,6 +133,17 @@ class Faults:
             elif fault.kind == "move":
                 member.move()
         await _hold_down(struck, fault.seconds)
+
+    async def _relocate(self, fault: Fault) -> None:
+        world = self._world
+        for name in fault.names:
+            world.members[name].wipe()
+            world.members[name].move()
+        await asyncio.sleep(fault.seconds)
+        for run, group, life in filter(None, (member.active for member in world.members.values())):
+            for silent in run.process.call(group.status).silent:
+                if causalcast.member_name(silent) in fault.names:
+                    world.oracle.fail("status", f"{life.identity} still misses {silent}, whose replacement runs")
 
     async def _lose(self, fault: Fault) -> None:
         member = self._member(fault)
@@ -241,6 +260,11 @@ class Faults:
         for _ in range(fault.count):
             await self._workload.request(self._member(fault))
 
+    async def _keep_quiet(self, fault: Fault) -> None:
+        self._workload.pauses += 1
+        await asyncio.sleep(fault.seconds)
+        self._workload.pauses -= 1
+
     async def _evict(self, fault: Fault) -> None:
         world = self._world
         victim, judge = (world.members[name] for name in fault.names)
@@ -286,6 +310,44 @@ class Faults:
 
         if member.active is not None:
             await run.do(entering())
+
+    async def _lose_contact(self, fault: Fault) -> None:
+        """Wipe a node, and wipe its contact as soon as the new node's status says that it has asked to be let in."""
+        world = self._world
+        joiner = self._member(fault)
+        joiner.wipe()
+        async with asyncio.timeout(fault.seconds):
+            while not (contact := _asked_contact(joiner)):
+                await asyncio.sleep(POLL_S)
+        world.oracle.note(f"{contact} loses its disk before it has let {joiner.name} in")
+        world.members[causalcast.member_name(contact)].wipe()
+
+    async def _start_strangers(self, fault: Fault) -> None:
+        """Run two foreign founders with journals at a member's address, one with a `join` list and one without.
+
+        They have the same group name and never give way. Nobody may give way to them, or join them.
+        """
+        world = self._world
+        member = self._member(fault)
+        member.kill()
+        member.held_down += 1
+        for name, contacts in (("listed-stranger", [f"{STRANGERS}:{PORT}"]), ("lone-stranger", [])):
+            world.loop.network.names[STRANGERS] = member.hosts[:1]
+            disk = Disk(world.folder / name, random.Random(name))
+            run = Run(VirtualMachine(member.hosts[0], disk))
+            options = world.options(member, is_replaced=False) | {"join": contacts, "journal": disk.folder / "journal"}
+            await run.do(self._be_stranger(name, options, fault.seconds / 2))
+        member.held_down -= 1
+        member.changed.set()
+
+    async def _be_stranger(self, name: str, options: dict[str, Any], seconds: float) -> None:
+        oracle = self._world.oracle
+        async with causalcast.open(name, **options) as group:
+            await asyncio.sleep(seconds)
+            if tuple(group.members) != (name,):
+                oracle.fail("strangers", f"{name} of another deployment has the members {group.members}")
+            if not group.status().conflict:
+                oracle.fail("strangers", f"{name} of another deployment reports no conflict")
 
     async def _run_jobs(self, fault: Fault) -> None:
         for turn in range(1, JOBS + 1):
@@ -388,6 +450,15 @@ def _change_disk(member: Member, kind: str, step: int) -> None:
         disk.full = bool(faults["full-disk"])
         if kind == "failed-sync":
             disk.failing_syncs = max(step, 0)
+
+
+def _asked_contact(member: Member) -> str:
+    """Return the node whose answer the start of `member` waits for, after it has asked to be let in. Else empty."""
+    run = member.run
+    if run is None or run.group is None:
+        return ""
+    contact, is_asked, _ = run.process.call(run.group.status).waiting.partition(" to let it in")
+    return contact if is_asked else ""
 
 
 async def _wait_until_in(member: Member) -> None:

@@ -117,6 +117,62 @@ PLANTED: Final = (
         "pass",
         "join-busy-consumers on tcb-dynamic",
     ),
+    Planted(
+        "tcb-joiner-takes-its-state-for-stable",
+        "protocols/tcb_dynamic/snapshots/transfer.py",
+        "if each.stable:\n                outbox.stable(",
+        "if True:\n                outbox.stable(",
+        "a_joiner_gets_a_state_that_an_absent_member_lacks",
+    ),
+    Planted(
+        "tcb-joiner-takes-untaken-messages-for-stable",
+        "protocols/tcb_dynamic/snapshots/transfer.py",
+        "lanes.pack(_word_of(state))",
+        "lanes.pack(state.taken)",
+        "a_contact_admits_ahead_of_its_application",
+    ),
+    Planted(
+        "tcb-keeps-the-predecessor-of-a-stranger",
+        "runtime/hosts/dynamic/fork_detector.py",
+        "is_stuck = is_unknown and protocol.evicts_anybody and not protocol.is_fetching",
+        "is_stuck = False",
+        "a_contact_is_replaced_before_its_joiner_is_known",
+    ),
+    Planted(
+        "tcb-takes-any-list-for-related",
+        "protocols/two_groups.py",
+        "not set(own_list).isdisjoint(other.join_list) if",
+        "True if",
+        "strangers_listen_at_the_address_of_a_seed",
+    ),
+    Planted(
+        "tcb-takes-any-lone-founder-for-related",
+        "protocols/two_groups.py",
+        "else has_had_its_name",
+        "else True",
+        "strangers_listen_at_the_address_of_a_seed",
+    ),
+    Planted(
+        "tcb-evicts-nobody-at-a-full-backlog",
+        "runtime/hosts/dynamic/reachability/failure_detector.py",
+        "if is_overdue or self._is_out_of_room():",
+        "if is_overdue:",
+        "a_member_with_a_journal_fills_the_backlog",
+    ),
+    Planted(
+        "tcb-shows-changes-of-a-fixed-roster",
+        "runtime/hosts/dynamic/founders.py",
+        "return hides",
+        "return False",
+        "founders_with_a_fixed_roster_are_replaced",
+    ),
+    Planted(
+        "tcb-keeps-the-link-of-a-dead-joiner",
+        "runtime/hosts/dynamic/host.py",
+        "self._let_go_soon(peer, EVICTED)",
+        "pass",
+        "a_joiner_dies_while_it_copies_the_backlog",
+    ),
     # Overlays
     Planted(
         "overlay-leaver-takes-itself-for-the-last",
@@ -145,8 +201,7 @@ PLANTED: Final = (
         "runtime/hosts/overlay/failure_detector.py",
         "await self._mesh.rpc(random.choice(seeds), misses=misses)",
         "pass",
-        "replace-a-third on cptcast",
-        size=48,
+        "members_of_an_overlay_are_replaced_at_other_addresses",
     ),
     Planted(
         "overlay-lists-all-past-writers",
@@ -161,6 +216,23 @@ PLANTED: Final = (
         "self._quiet = quiet",
         "pass",
         "spray_comes_to_rest_with_members_behind_nat",
+    ),
+    Planted(
+        "overlay-leavers-take-each-other-over",
+        "runtime/hosts/overlay/handover.py",
+        "case AskTakeOver(number) if self._may_take_over(peer):",
+        # Each of the two guards, the order of names and the renewed question, is enough behind a cut.
+        "case AskTakeOver(number) if self._leaving.locked():\n"
+        "                self._say((peer,), TakenOver(number))\n"
+        "            case AskTakeOver(number) if self._may_take_over(peer):",
+        "two_members_of_an_overlay_leave_behind_a_cut",
+    ),
+    Planted(
+        "overlay-archive-forgets-counts",
+        "protocols/dissemination/archiving_ledger.py",
+        "self.archive.assign(counts.items())",
+        "pass",
+        "writers_come_and_go_during_a_long_absence",
     ),
     # VCube-PS
     Planted(
@@ -225,6 +297,34 @@ PLANTED: Final = (
         "return replace(status, waiting=waiting)",
         "return status",
         "13",
+    ),
+    Planted(
+        "cube-waits-for-each-unsure-member",
+        "protocols/pubsub/claim.py",
+        " if self._answers[peer].second > self._vacant_second]",
+        "]",
+        "a_member_of_a_cube_keeps_restarting_beside_a_replacement",
+    ),
+    Planted(
+        "cube-successor-calls-a-name-new",
+        "protocols/pubsub/claim.py",
+        "if is_founder and not is_known:",
+        "if not is_known:",
+        "a_replacement_on_a_cube_reaches_only_another_replacement",
+    ),
+    Planted(
+        "cube-claim-waits-for-the-disk",
+        "runtime/hosts/vcube/reopening_mesh.py",
+        "return not self._link.is_claiming",
+        "return True",
+        "a_replacement_on_a_cube_starts_on_a_hung_disk",
+    ),
+    Planted(
+        "cube-counts-no-publication-of-a-left-topic",
+        "protocols/pubsub/inventory.py",
+        " + in_left_topics",
+        "",
+        "a_member_of_a_cube_gives_way_after_it_has_left_topics",
     ),
     # LoCaMu
     Planted(
@@ -324,5 +424,12 @@ PLANTED: Final = (
         "return self._bootstrap.waiting",
         'return ""',
         "14",
+    ),
+    Planted(
+        "tree-root-waits-for-its-replaced-contact",
+        "runtime/hosts/locamu/host.py",
+        "if self._older.replaced([self._tree.view.contact]):",
+        "if False:",
+        "a_new_root_loses_its_contact_before_the_welcome",
     ),
 )
