@@ -10,6 +10,7 @@ import pytest
 
 import causalcast
 from causalcast.runtime.transport.keep_alive import KeepAlive
+from causalcast.runtime.transport.shared_timers import SharedTimers
 from tests.clock import run
 
 
@@ -50,7 +51,7 @@ class Path:
 
 async def watched(peer_period_s=0, **counts):
     path = Path(**counts)
-    path.keeper = KeepAlive()
+    path.keeper = KeepAlive(SharedTimers())
     path.keeper.begin(path, path, peer_period_s)
     await asyncio.sleep(400)
     return path

@@ -11,44 +11,65 @@ import asyncio
 import math
 from typing import TYPE_CHECKING
 
-from causalcast.runtime.limits import DETECTIONS, SUSPECT_S
+from causalcast.runtime.limits import ABSENT_S, DETECTIONS, NEXT_BEAT_S, SUSPECT_S
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
     from causalcast.model import ProcessId
+    from causalcast.runtime.transport.shared_timers import SharedTimers
 
 
 class Detector:
-    """Looks at the silence of all peers, `DETECTIONS` times within `SUSPECT_S`."""
+    """Looks at the silence of all peers, `DETECTIONS` times within `SUSPECT_S`.
 
-    def __init__(self, heard: Callable[[], Iterable[tuple[ProcessId, float]]]) -> None:
+    While no peer can have missed its heartbeats, it looks only with this member's own.
+    """
+
+    def __init__(self, heard: Callable[[], Iterable[tuple[ProcessId, float]]], timers: SharedTimers) -> None:
         """`heard` yields each peer that has not left, with the time at which it was last heard, or minus infinity."""
         self.silent: dict[ProcessId, float] = {}
         """The suspected peers, each with the loop time at which its silence began."""
         self._heard = heard
         self._ticking: asyncio.TimerHandle | None = None
+        self._timers = timers
+        self._changed: Callable[[ProcessId], None] = lambda _peer: None
+        self._pause = 0.0
+        """The longest time from the last look to the next."""
         self._last = -math.inf
         self._from = 0.0
         """Silence before this loop time does not count, because this process itself was stopped or busy."""
 
     def start(self, changed: Callable[[ProcessId], None]) -> None:
         """Look now and periodically. `changed` is called for each peer that becomes silent, or is heard again."""
+        self._changed = changed
+        self._look()
+
+    def _look(self) -> None:
         loop = asyncio.get_running_loop()
         step = SUSPECT_S / DETECTIONS
-        self._ticking = loop.call_later(step, self.start, changed)
+        self._ticking = loop.call_later(step, self._look)
         now = loop.time()
-        if now - self._last > 2 * step:
+        if now - self._last > self._pause + step:
             self._from = now
         self._last = now
+        self._pause = step
+        longest = 0.0
         for peer, heard in self._heard():
             silence = now - max(heard, self._from)
+            longest = max(longest, silence)
             if silence > SUSPECT_S and peer not in self.silent:
                 self.silent[peer] = now - silence
-                changed(peer)
+                self._changed(peer)
             elif peer in self.silent and now - heard <= SUSPECT_S:
                 del self.silent[peer]
-                changed(peer)
+                self._changed(peer)
+        # A late look shows that this process was stopped. So the last looks before a suspicion are always frequent.
+        pause = min(ABSENT_S + step - longest, NEXT_BEAT_S)
+        if pause > step and not self.silent and not self._ticking.cancelled():
+            self._pause = pause
+            self._ticking.cancel()
+            self._ticking = self._timers.call_within(pause, self._look)
 
     def excuse(self) -> None:
         """Do not count the silence so far, because this process has accepted no connection."""

@@ -12,16 +12,20 @@ that is merely slow. Only Linux tells enough for this second rule.
 
 from __future__ import annotations
 
-import asyncio
 import ipaddress
 import socket
 import struct
 import sys
 from contextlib import suppress
-from typing import Any, Final, Protocol
+from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from causalcast.runtime.limits import KEEP_ALIVE_MOST_S, KEEP_ALIVE_S
 from causalcast.runtime.transport.frames import LinkError
+
+if TYPE_CHECKING:
+    import asyncio
+
+    from causalcast.runtime.transport.shared_timers import SharedTimers
 
 PROBES: Final = 3
 PROBE_S: Final = 2
@@ -45,7 +49,8 @@ class Watched(Protocol):
 class KeepAlive:
     """The keep-alive of all connections of an endpoint. It has one timer, and none while nothing is written."""
 
-    def __init__(self) -> None:
+    def __init__(self, timers: SharedTimers) -> None:
+        self._timers = timers
         self.period_s = KEEP_ALIVE_S
         """The quiet period that this process asks for in its hellos. Set it before there is a connection."""
         self._sockets: dict[Watched, tuple[Any, int]] = {}
@@ -84,7 +89,7 @@ class KeepAlive:
 
     def _plan(self) -> None:
         if self._timer is None and self._unconfirmed:
-            self._timer = asyncio.get_running_loop().call_later(KEEP_ALIVE_S, self._look)
+            self._timer = self._timers.call_within(KEEP_ALIVE_S, self._look)
 
     def _look(self) -> None:
         self._timer = None

@@ -64,6 +64,9 @@ class AckWaiters:
         self._by_origin: dict[ProcessId, _OriginWaiters] = {}
         self._following: asyncio.Task[None] | None = None
 
+    def __bool__(self) -> bool:
+        return bool(self._by_origin)
+
     def add(self, origin: ProcessId, counter: int) -> asyncio.Future[None]:
         """Return a future that is done when the members that have acknowledged a message may have changed."""
         if origin not in self._by_origin:

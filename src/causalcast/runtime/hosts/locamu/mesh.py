@@ -345,6 +345,9 @@ class TreeMesh(DynamicMesh):
         if self._ticking is not None and not self._asleep and not self._closed:
             self._tick()
 
+    def _follow_heartbeat(self) -> None:
+        """Do nothing, since the links of a tree rest."""
+
     def _begin_ticking(self, pause_s: float = TICK_S) -> None:
         self._asleep = False
         self._tick_at(self._loop.time() + pause_s)

@@ -118,6 +118,9 @@ class Collector:
 
     def _send(self) -> None:
         assert self._cursor is not None
+        if not self._is_gathering:
+            # The subscribers wake up for the part, and read this member's own heartbeats with it.
+            self._mesh.share_tick()
         self._is_gathering = False
         self._gathered = 0
         self._send_in(HEARTBEAT_S)
@@ -148,14 +151,12 @@ class Subscription:
         host: MemberCore,
         last_heard: LastHeard,
         look_soon: Callable[[], None],
-        on_idle: Callable[[], None],
         defers: Callable[[], bool],
         *,
         is_patient: bool,
     ) -> None:
-        """While all links rest, `on_idle` is called after each part that has no phantoms, or deferred ones."""
+        """`defers` tells whether phantoms wait for heartbeats, see `deferral`."""
         self._defers = defers
-        self._on_idle = on_idle
         self._look_soon = look_soon
         self._is_patient = is_patient
         self._last_heard = last_heard
@@ -260,7 +261,8 @@ class Subscription:
                 del resting[name]
         self._rest_only(resting)
         if (not part.batch or self._defers()) and self.covers_all:
-            self._on_idle()
+            # Under a load, parts with phantoms come more often than heartbeats.
+            mesh.share_tick(least_s=HEARTBEAT_S / 2 if part.batch else 0.0)
 
     def _rest_only(self, sent: dict[ProcessId, int]) -> None:
         """Have exactly the members in `sent` spare this one. See `_sent` for the values."""

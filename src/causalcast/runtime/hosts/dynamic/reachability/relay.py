@@ -140,6 +140,11 @@ class Relays:
         """For each origin that this member could not relay, the members that wait to be told when it can."""
         self._mesh.on_hears = self._supplier_hears
 
+    @property
+    def has_work(self) -> bool:
+        """Whether a relay runs, or a member waits to be told that it could."""
+        return bool(self._routes or self._askers)
+
     def origin_echoes(self, origin: ProcessId) -> bool:
         """Return whether `origin` is relayed now, and its supplier has said that its release answers probes."""
         return bool(self.supplier_of(origin)) and self._routes[origin].origin_echoes
