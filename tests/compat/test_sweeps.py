@@ -75,7 +75,7 @@ def test_a_sweep_exports_what_its_own_release_exported(spark, tmp_path, monkeypa
 @pytest.mark.parametrize(
     ("name", "released"),
     [
-        ("five-systems", {"6fd0268e20bd886c1616d495", "cfcb6ad44785385ce8b4a147"}),
+        ("five-systems", {"6fd0268e20bd886c1616d495", "cfcb6ad44785385ce8b4a147", "2b605f45b36cb2ae52bf0c69"}),
         ("choosing", {"ef3f4919e9b856ec007d6cdc"}),
     ],
 )

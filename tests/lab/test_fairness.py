@@ -105,7 +105,7 @@ def test_all_learn_of_a_crash_after_the_same_time(name, monkeypatch):
 
 
 def test_the_figures_of_crashes_state_their_setting():
-    said = f"after {FIVE.run['network']['detection_ns'] / 1e9:g} s. LoCaMu has f = {stack('locamu').f}."
+    said = f"after {spec_of('pc').network.detection_ns / 1e9:g} s. LoCaMu has f = {stack('locamu').f}."
     assert [plot.note.endswith(said) for plot in FIVE.plots if plot.x == "crashes"] == [True, True]
 
 

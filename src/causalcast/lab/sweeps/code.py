@@ -26,6 +26,7 @@ SIMULATING: Final = (
     "lab/model/spec.py",
     "lab/sweeps/judge.py",
     "lab/sweeps/observe.py",
+    "lab/sweeps/separation.py",
     "lab/sweeps/task.py",
     "lab/metrics/base.py",
 )

@@ -58,6 +58,36 @@ def importable(own: Sequence[UserModule]) -> Iterator[None]:
             sys.modules.update(before)
 
 
+class ModuleCopies:
+    """Several copies of the user's modules, of which imports find one at a time. See `module_copies`."""
+
+    def __init__(self, own: Sequence[UserModule]) -> None:
+        parts = [source.module.split(".") for source in own]
+        self._modules = {".".join(each[:length]) for each in parts for length in range(1, len(each) + 1)}
+        self._current = ""
+        self._hidden: dict[str, dict[str, ModuleType]] = {}
+
+    def enter(self, copy: str) -> None:
+        """Let imports find the copy of this name, which has no module at first. The originals have the name ""."""
+        if copy != self._current:
+            self._hidden[self._current] = {name: sys.modules.pop(name) for name in self._modules if name in sys.modules}
+            sys.modules.update(self._hidden.pop(copy, {}))
+            self._current = copy
+
+
+@contextlib.contextmanager
+def module_copies(own: Sequence[UserModule]) -> Iterator[ModuleCopies]:
+    """Let this code be imported several times within the block. Afterwards, imports find the originals again."""
+    copies = ModuleCopies(own)
+    finder = _TextFinder(own)
+    sys.meta_path.insert(0, finder)
+    try:
+        yield copies
+    finally:
+        sys.meta_path.remove(finder)
+        copies.enter("")
+
+
 def _is_outdated(module: str, own: Sequence[UserModule]) -> bool:
     """Whether `module` was loaded with other code than `own`. Even if it is unchanged, its base classes may be old."""
     if module not in sys.modules:

@@ -8,6 +8,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from causalcast.lab.metrics import ENDED
+from causalcast.lab.sweeps.separation import shares_state
 from causalcast.protocols import stack
 from causalcast.simulation import Broadcasts, Replies, process_names
 from causalcast.trace.schema import GAP
@@ -28,6 +29,8 @@ FAILURES: Final = {
     "misordered": ("causal-order", "fifo-order", "missing-cause"),
 }
 """What may have happened to messages, and the kinds of the audit's findings that show it."""
+SHARED: Final = "shared"
+"""The members of a simulated run have shared state outside the network. See `separation`."""
 GRACE_S: Final = 1.0
 """A member is owed all that was broadcast so long after it came and before it went, whatever else it has seen."""
 AT_REST_NS: Final = 1_000_000_000
@@ -40,7 +43,7 @@ def column_beside(parameters: Iterable[str]) -> str:
 
 
 def verdict_of(run: LabRun, trace: Path, record: RunRecord) -> str:
-    """Return `PASS`, `INCONCLUSIVE`, or the `FAILURES` with commas between them, such as `lost, misordered`.
+    """Return `PASS`, `INCONCLUSIVE`, or the `FAILURES` and `SHARED` with commas between them: `lost, misordered`.
 
     A trace shows an altered payload only if its size has changed. The `record` of a simulated run knows of the others.
     """
@@ -79,6 +82,8 @@ def verdict_of(run: LabRun, trace: Path, record: RunRecord) -> str:
     if record.has_altered:
         found.add("altered")
     failures = [failure for failure, kinds in FAILURES.items() if found.intersection(kinds)]
+    if record.is_simulated and shares_state(run):
+        failures.append(SHARED)
     return ", ".join(failures) or (PASS if is_decided else INCONCLUSIVE)
 
 

@@ -54,6 +54,7 @@ class RunRecord(msgspec.Struct, frozen=True):
     verdict: str = ""
     """See `judge.verdict_of`; empty if the run was not judged."""
     has_faults: bool = False
+    is_simulated: bool = False
 
 
 class Audited(msgspec.Struct, frozen=True):

@@ -137,7 +137,9 @@ def measure(run: LabRun, trace: TraceSink | None = None, events: TraceSink | Non
                 by_probe[mark] = found
     measured = records.chosen(by_probe, run.marks.values())
     seconds = time.process_time() - started
-    return records.RunRecord(run.key, run.parameters, run.seed, measured, seconds, by_probe, has_altered)
+    return records.RunRecord(
+        run.key, run.parameters, run.seed, measured, seconds, by_probe, has_altered, is_simulated=run.spec is not None
+    )
 
 
 def judged(

@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from causalcast.lab.model.looks import system_name
-from causalcast.lab.sweeps.judge import FAILURES, INCONCLUSIVE, PASS
+from causalcast.lab.sweeps.judge import FAILURES, INCONCLUSIVE, PASS, SHARED
 from causalcast.lab.verdicts import order
 
 if TYPE_CHECKING:
@@ -93,5 +93,10 @@ def sentences(lines: Mapping[str, JudgedRuns]) -> list[str]:
 
 def _kinds(failed: Sequence[tuple[int, str]]) -> str:
     """Name each kind of failure with a seed that repeats it, as in `messages lost (seed 1), misordered (seed 3)`."""
-    seeds = {kind: [seed for seed, verdict in failed if kind in verdict] for kind in FAILURES}
-    return "messages " + ", ".join(f"{kind} (seed {min(each)})" for kind, each in seeds.items() if each)
+    seeds = {kind: [seed for seed, verdict in failed if kind in verdict] for kind in (*FAILURES, SHARED)}
+    sharing = seeds.pop(SHARED)
+    kinds = ", ".join(f"{kind} (seed {min(each)})" for kind, each in seeds.items() if each)
+    parts = [f"messages {kinds}"] if kinds else []
+    if sharing:
+        parts.append(f"members shared state outside the network (seed {min(sharing)})")
+    return "; ".join(parts)
