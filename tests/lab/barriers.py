@@ -152,7 +152,7 @@ class CountsInTheClass(Barriers):
     received = 0
 
     def receive(self, note):
-        from tests.lab import barriers  # noqa: PLC0415
+        from tests.lab import barriers  # noqa: PLC0415, PLW0406
 
         CountsInTheClass.received += 1
         if isinstance(note, barriers.Note):

@@ -19,7 +19,7 @@ from causalcast.lab.reports import latex, page, plots
 from causalcast.lab.sweeps.code import write_sources
 from causalcast.lab.sweeps.judge import column_beside
 from causalcast.lab.verdicts.compare import compare
-from causalcast.lab.verdicts.estimate import interval
+from causalcast.lab.verdicts.estimate import interval_of
 
 if TYPE_CHECKING:
     import os
@@ -141,12 +141,14 @@ def _figure(plot: Plot, experiment: Experiment, summary: Summary, made: str) -> 
         yield form, plots.image(plot, lines, marks, form, legend, paper=True)
     across = plot.x or ("bin" if plot.bins else "share")
     points = [
-        (label, x, seeds, y, *((y - half, y + half) if seeds > 1 else (None, None)))
+        (label, x, seeds, y, *((y - below, y + above) if seeds > 1 else (None, None)))
         for label, line in lines.items()
-        for x, y, half, seeds in line
+        for x, y, below, above, seeds in line
     ]
     yield "csv", _csv(("series", across, "seeds", "mean", "low", "high"), points)
-    columns = [{point.x: latex.estimate(point.y, point.half) for point in line} for line in lines.values()]
+    columns = [
+        {point.x: latex.estimate(point.y, point.below, point.above) for point in line} for line in lines.values()
+    ]
     xs = dict.fromkeys(x for column in columns for x in column) if plot.kind != "cdf" else (0.5, 0.9, 0.99, 1.0)
     rows = [[latex.text(x), *(column.get(x, "--") for column in columns)] for x in xs]
     heads = [
@@ -176,7 +178,7 @@ def _tables(
                     number_and_text = (None, value) if isinstance(value, str) else (value, None)
                     tables["runs"].append((*where, seed, *what, *number_and_text, cell.verdicts.get(seed)))
                 if numbers := [value for value in values if isinstance(value, int | float)]:
-                    around = interval(numbers) or (None, None)
+                    around = interval_of(metric, statistic, numbers) or (None, None)
                     tables["summary"].append((*where, *what, len(numbers), fmean(numbers), *around))
     for each in distributions:
         first = (*(each.run.parameters[name] for name in names), each.run.seed, each.metric, unit(each.metric))
@@ -187,8 +189,11 @@ def _tables(
 def _means(names: Sequence[str], summary: Iterable[tuple[Any, ...]], made: str) -> str:
     """The summary as LaTeX, without the percentiles that distributions are drawn from."""
     rows = [
-        [*map(latex.text, (*where, metric, statistic, unit)), latex.estimate(mean, 0 if low is None else mean - low)]
-        for *where, metric, statistic, unit, _, mean, low, _ in summary
+        [
+            *map(latex.text, (*where, metric, statistic, unit)),
+            latex.estimate(mean, 0) if low is None else latex.estimate(mean, mean - low, high - mean),
+        ]
+        for *where, metric, statistic, unit, _, mean, low, high in summary
         if statistic in {"p90", "p99"} or not re.fullmatch(r"p[\d.]+", statistic)
     ]
     return latex.tabular(made, [*names, "metric", "statistic", "unit", "mean"], rows, len(names) + 3)

@@ -18,7 +18,7 @@ from causalcast.lab.sweeps import gather
 from causalcast.lab.sweeps.folder import column_of
 from causalcast.lab.sweeps.summary import Summary, SummaryCell, this_machine, with_verdicts
 from causalcast.lab.verdicts import delivery
-from causalcast.lab.verdicts.estimate import interval
+from causalcast.lab.verdicts.estimate import interval_of
 from causalcast.spark import jobs
 from causalcast.spark.errors import JobFailed
 
@@ -187,7 +187,7 @@ def distributions(
         elif not table:
             found.missing[metric.title] = f"{metric.title.lower()}, since no message has all its rows, times and sizes"
         else:
-            table = [row | _over_seeds(by_seed.get(_group_of(row, by), {}).values()) for row in table]
+            table = [row | _over_seeds(metric.name, by_seed.get(_group_of(row, by), {}).values()) for row in table]
             found.tables[metric] = sorted(table, key=lambda row: [(row[name] is None, row[name]) for name in by])
     found.notes += _doubts(tables)
     return found
@@ -250,11 +250,11 @@ def _group_of(row: dict[str, Any], by: Sequence[str]) -> tuple[str, str]:
     return row["metric"], repr([row[name] for name in by])
 
 
-def _over_seeds(seeds: Iterable[Sequence[dict[str, Any]]]) -> dict[str, Any]:
+def _over_seeds(metric: str, seeds: Iterable[Sequence[dict[str, Any]]]) -> dict[str, Any]:
     """The columns `OVER_SEEDS`, given the rows of the runs of each seed."""
     means = sorted(sum(run["sum"] for run in runs) / sum(run["count"] for run in runs) for runs in seeds)
-    around = interval(means)
-    figures = (sum(around) / 2, *around) if around else (None, None, None)
+    around = interval_of(metric, "mean", means)
+    figures = (sum(means) / len(means), *around) if around else (None, None, None)
     return dict(zip(OVER_SEEDS, (len(means), *figures), strict=True))
 
 

@@ -27,12 +27,23 @@ _SPARKS_OWN: Final = ("pyspark", "py4j", "grpc")
 
 
 def cores(session: SparkSession) -> int:
-    """Return how many tasks Spark runs at once. Connect tells it only by the way it splits a range."""
+    """Return Spark's default parallelism. Connect tells it only by the way it splits a range."""
     with named_failures():
         if not is_connect(session):
             return session.sparkContext.defaultParallelism
         last = session.range(MOST_CORES).where(f"id = {MOST_CORES - 1}").selectExpr("spark_partition_id()")
         return int(last.collect()[0][0]) + 1
+
+
+def slots(session: SparkSession) -> int:
+    """Return how many tasks the present executors can run at once, and at least 1.
+
+    Spark's default parallelism is only a setting. But Connect tells no more, and needs a job to tell that.
+    """
+    if is_connect(session):
+        return cores(session)
+    with named_failures():
+        return max(1, internals.task_slots(session))
 
 
 def tagged(session: SparkSession, tag: str, description: str, work: Callable[[], _T]) -> Callable[[], _T]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from dataclasses import replace
 from itertools import pairwise
 from statistics import fmean
@@ -125,6 +126,10 @@ def test_regions_come_from_a_spreadsheet(text: str, tmp_path: Path) -> None:
         (read_regions, "", "is empty"),
         (read_regions, ",a\na,nan", ":2: 'nan' is no time"),
         (read_regions, ",a,b\na,1,2", "each region"),
+        (read_regions, ",a,b,c\na,,1,\nb,1,,\nc,2,2,", "regions lack values: 'c'. Complete"),
+        (read_regions, ",a,b,c\na,0,1,2\nb,1,0,3\nc,2,0", "regions lack values: 'c'. Complete"),
+        (read_regions, ",a,b,x\na,,1,2\nb,1,,2\ny,2,2,", "no row: 'x'; these have no column: 'y'. Complete"),
+        (read_regions, ",a,b\na,0,1\nb,1,0\nb,1,0", "named twice: 'b'"),
         (read_regions, ",a\na,1,2", ":2: 3 values"),
         (read_regions, "5,45,90\n45,10,75", ":1: 3 values in a table of 2 rows"),
         (read_regions, "a,b,c\n5,45,90\n45,10,75\n90,75,15", "name the regions in both"),
@@ -154,6 +159,12 @@ def test_tables_are_read_as_spreadsheets_save_them(separator: str, encoding: str
     assert churn.events == ((S // 2, "p1", "crash"), (2 * S, "p1", "join"))
 
 
+@pytest.mark.parametrize("empty", ["", "-", "N/A"])
+def test_an_empty_diagonal_is_no_delay(empty: str, tmp_path: Path) -> None:
+    (tmp_path / "r.csv").write_text(f"Source,North Land,Far Isle\nNorth Land,{empty},24\nFar Isle,25,{empty}\n")
+    assert read_regions(tmp_path / "r.csv").baselines_ns == ((0, 24 * MS), (25 * MS, 0))
+
+
 def test_conditions_hold_by_site_and_time() -> None:
     conditions = (
         Condition(receiver="site1", at_ns=2 * S, for_ns=S, added_ns=7 * MS),
@@ -166,6 +177,16 @@ def test_conditions_hold_by_site_and_time() -> None:
     assert [time // MS for (name, _), time in found.items() if name == "p2"] == [1, 1, 201]
     with pytest.raises(InvalidModelError, match="'site1', which is no process or site"):
         simulate("tcb", nodes=3, network=Network(conditions=conditions))
+
+
+@pytest.mark.parametrize("comes", [(), ((S, "new", "join"), (4 * S, "new", "crash"), (9 * S, "new", "join"))])
+def test_a_node_of_a_tree_that_returns_in_a_churn_trace_recovers_and_misses_nothing(comes: Any) -> None:
+    outages = ((10 * S, "p1", "crash"), (20 * S, "p1", "join"), (30 * S, "p3", "crash"), (40 * S, "p3", "join"))
+    rows: Any = Rows()
+    workload = Broadcasts(25, Constant(2 * S), senders=1)
+    simulate("locamu", nodes=10, workload=workload, faults=[ChurnTrace((*comes, *outages))], trace=rows)
+    delivered = Counter(row.process for row in rows if row.event == "deliver")
+    assert delivered == dict.fromkeys([*(f"p{number}" for number in range(1, 10)), *["new"] * bool(comes)], 25)
 
 
 @pytest.mark.parametrize(("name", "last"), [("cptcast", "p1+3"), ("tcb", "p1")])

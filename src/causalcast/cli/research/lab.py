@@ -600,7 +600,7 @@ def _show_figures(experiment: Experiment, found: Summary) -> None:
     from causalcast.lab.metrics import metrics_of  # noqa: PLC0415
     from causalcast.lab.reports.page import number, span  # noqa: PLC0415
     from causalcast.lab.verdicts import delivery  # noqa: PLC0415
-    from causalcast.lab.verdicts.estimate import interval  # noqa: PLC0415 - see `list_`
+    from causalcast.lab.verdicts.estimate import interval_of  # noqa: PLC0415 - see `list_`
 
     values: dict[str, set[Any]] = {}
     for cell in found.cells:
@@ -618,7 +618,8 @@ def _show_figures(experiment: Experiment, found: Summary) -> None:
             mean: float | str | None = fmean(numbers) if numbers else " or ".join(texts) or None
             told = [str(cell.parameters[name]) if not index else "" for name in telling]
             known = metrics.find(metric)
-            row = (*told, metric, statistic, known.unit if known else "", number(mean), span(interval(numbers)))
+            around = span(interval_of(metric, statistic, numbers))
+            row = (*told, metric, statistic, known.unit if known else "", number(mean), around)
             table.add_row(*map(Text, row))
         table.add_section()
     stdout_console().print(table)

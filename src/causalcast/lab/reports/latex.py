@@ -24,11 +24,17 @@ def text(value: object, *, math: bool = False) -> str:
     return "".join(part if index % 2 else part.translate(_ESCAPES) for index, part in enumerate(parts))
 
 
-def estimate(mean: float, half: float) -> str:
-    """A mean and half its interval, rounded to two significant digits of the interval, or four of the mean."""
+def estimate(mean: float, below: float, above: float | None = None) -> str:
+    """A mean and how far its interval reaches, rounded to two significant digits of that, or four of the mean.
+
+    An interval that is shorter on one side, as that of a share near 100 %, is written with both distances.
+    """
+    half = max(below, above or 0)
     size, digits = (half, 2) if half else (abs(mean), 4)
     exact = not half and float(mean).is_integer()
     decimals = 0 if exact or not math.isfinite(size) else max(digits - 1 - math.floor(math.log10(size)), 0)
+    if above is not None and not math.isclose(above, below, rel_tol=1e-6, abs_tol=abs(mean) * 1e-12):
+        return f"${mean:.{decimals}f}^{{+{above:.{decimals}f}}}_{{-{below:.{decimals}f}}}$"
     return f"${mean:.{decimals}f} \\pm {half:.{decimals}f}$" if half else f"${mean:.{decimals}f}$"
 
 

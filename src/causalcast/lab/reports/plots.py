@@ -18,7 +18,7 @@ from causalcast.lab.model import looks
 from causalcast.lab.model.references import references
 from causalcast.lab.model.tolerance import band, needs_expected
 from causalcast.lab.verdicts import delivery, order
-from causalcast.lab.verdicts.estimate import NotMeasuredError, base_of, estimate, interval, values_of
+from causalcast.lab.verdicts.estimate import NotMeasuredError, base_of, estimate, interval_of, values_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
@@ -59,14 +59,15 @@ _OF_POINTS: Final = (None, "min", "max", "mean", "median")
 
 
 class Point(NamedTuple):
-    """One cell in a plot: the mean over the seeds and half its confidence interval.
+    """One cell in a plot: the mean over the seeds, and how far its confidence interval reaches.
 
     In a cdf, `x` is a share of the values and `y` the quantile of that share.
     """
 
     x: float | str
     y: float
-    half: float
+    below: float
+    above: float
     seeds: int
 
 
@@ -199,10 +200,13 @@ def lines_of(plot: Plot, summary: Summary) -> dict[str, list[Point]]:
                 values = values_of(cell, plot.metric, statistic)
             except NotMeasuredError:
                 continue
-            scaled = [value * plot.scale for value in values if isinstance(value, int | float)]
-            if scaled and x is not None:
-                low, high = interval(scaled) or (0.0, 0.0)
-                point = Point(x, statistics.fmean(scaled), (high - low) / 2, len(scaled))
+            numbers = [value for value in values if isinstance(value, int | float)]
+            if numbers and x is not None:
+                y = statistics.fmean(number * plot.scale for number in numbers)
+                mean = statistics.fmean(numbers)
+                ends = interval_of(plot.metric, statistic, numbers) or (mean, mean)
+                below, above = sorted((end - mean) * plot.scale for end in ends)
+                point = Point(x, y, abs(below), abs(above), len(numbers))
                 lines.setdefault(_label(plot, series, cell.parameters), []).append(point)
     if any(isinstance(point.x, str | bool) for points in lines.values() for point in points):
         return {label: [point._replace(x=str(point.x)) for point in points] for label, points in lines.items()}
@@ -389,15 +393,16 @@ def _draw_lines(axes: Any, plot: Plot, lines: dict[str, list[Point]], legend: Le
         _, colour, style = legend.looks[label]
         marker = _POINTS[style % len(_POINTS)]
         dashes = _DASHES[style % len(_DASHES)]
-        xs, ys, halves, _ = zip(*points, strict=True)
+        xs, ys, *errors, _ = zip(*points, strict=True)
         look = {"color": colour, "linewidth": 1.1, "linestyle": "none" if isinstance(xs[0], str) else dashes}
         if plot.kind == "cdf":
             handles += axes.plot(ys, xs, **look)
-            lows, highs = ([point.y + sign * point.half for point in points] for sign in (-1, 1))
+            lows = [point.y - point.below for point in points]
+            highs = [point.y + point.above for point in points]
             axes.fill_betweenx(xs, lows, highs, color=colour, alpha=0.2, linewidth=0)
         else:
             handles.append(
-                axes.errorbar(xs, ys, yerr=halves, marker=marker, markersize=4, fillstyle="none", capsize=2, **look)
+                axes.errorbar(xs, ys, yerr=errors, marker=marker, markersize=4, fillstyle="none", capsize=2, **look)
             )
     return handles
 
@@ -414,9 +419,9 @@ def _draw_bars(
         _, colour, style = legend.looks[label]
         # Pale, so that the black marks and intervals show on a bar of any colour.
         look = {"facecolor": f"{colour}70", "edgecolor": colour, "hatch": _HATCHES[style % len(_HATCHES)]}
-        xs, ys, halves, _ = zip(*points, strict=True)
+        xs, ys, *errors, _ = zip(*points, strict=True)
         places = [bins.index(x) + shifts[label] for x in xs]
-        handles.append(axes.bar(places, ys, width, yerr=halves, linewidth=0.5, error_kw={"linewidth": 0.8}, **look))
+        handles.append(axes.bar(places, ys, width, yerr=errors, linewidth=0.5, error_kw={"linewidth": 0.8}, **look))
     axes.set_xticks(range(len(bins)), bins, rotation=45, horizontalalignment="right")
     shown = (mark for mark in marks if mark.x in bins and mark.line in shifts)
     return handles, [mark._replace(x=bins.index(str(mark.x)) + shifts[mark.line]) for mark in shown]

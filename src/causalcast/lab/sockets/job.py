@@ -21,7 +21,7 @@ from causalcast.lab.sockets.conduct import LONGEST_S, conduct
 from causalcast.lab.sockets.replay import replay
 from causalcast.lab.sweeps import records, task
 from causalcast.simulation import Crash, Network, Stream
-from causalcast.spark import internals, jobs
+from causalcast.spark import jobs
 from causalcast.spark.session import is_connect, on_this_machine
 
 if TYPE_CHECKING:
@@ -69,13 +69,11 @@ class OnSockets:
 
 
 def _slots(spark: SparkSession) -> int:
-    """How many tasks can run at once. Spark's default parallelism is only a setting, but Connect tells no more."""
-    if is_connect(spark):
-        return jobs.cores(spark)
-    with jobs.named_failures():
-        if not on_this_machine(spark):
+    """How many tasks can run at once, as soon as there is an executor."""
+    if not is_connect(spark) and not on_this_machine(spark):
+        with jobs.named_failures():
             spark.range(1).collect()  # waits for an executor
-        return max(1, internals.task_slots(spark))
+    return jobs.slots(spark)
 
 
 def _mistakes(run: LabRun) -> Iterator[str]:

@@ -1,6 +1,6 @@
 """A sweep on Spark: jobs carry out the runs that a folder lacks, and Spark commits their rows there.
 
-A job has one task, and as many jobs run at once as there are cores. On a cluster as many again wait.
+A job has one task, and as many jobs run at once as there are task slots. On a cluster as many again wait.
 So what a job has committed outlasts the sweep, and a run whose process is killed fails no job but its own.
 Spark's commit protocol settles retries and speculation.
 
@@ -16,6 +16,7 @@ from __future__ import annotations
 
 import contextlib
 import math
+import time
 import uuid
 import warnings
 from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
@@ -27,7 +28,7 @@ from causalcast.protocols.parameters import split
 from causalcast.simulation.simulator.trial import try_out
 from causalcast.spark import jobs
 from causalcast.spark.errors import JobFailed
-from causalcast.spark.session import has_executors, on_this_machine
+from causalcast.spark.session import has_executors, is_connect, on_this_machine
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Sequence
@@ -46,6 +47,8 @@ MOST_JOBS: Final = 512
 """The most jobs at once. Each has a thread in the driver."""
 RECOUNT_S: Final = 5.0
 """How often the cores are counted while no job ends, since a cluster may have grown, and offers are taken back."""
+CONNECT_RECOUNT_S: Final = 60.0
+"""The least time between two counts over Connect, where each count is a job with a task for each core."""
 CANCEL_S: Final = 0.5
 """How often the jobs of an interrupted sweep are cancelled, until none is left."""
 
@@ -101,9 +104,16 @@ class Simulated:
 
     most_runs = BATCH_RUNS
 
+    def __init__(self) -> None:
+        self._slots = 0
+        self._recount_at = -math.inf
+
     def at_once(self, spark: SparkSession) -> int:
+        if time.monotonic() >= self._recount_at:
+            self._slots = jobs.slots(spark)
+            self._recount_at = time.monotonic() + (CONNECT_RECOUNT_S if is_connect(spark) else 0)
         # A cluster with dynamic allocation adds executors only while tasks wait.
-        return jobs.cores(spark) * (2 if has_executors(spark) else 1)
+        return self._slots * (2 if has_executors(spark) else 1)
 
     def rows(self, spark: SparkSession, runs: Sequence[LabRun], wishes: task.Wishes, overdue: Path | None) -> DataFrame:
         carry_out = partial(task.carry_out, task.JobOrder.of(runs, wishes), BATCH_SECONDS, overdue=overdue)

@@ -8,6 +8,7 @@ from math import sqrt
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from causalcast.lab.experiment import matches
+from causalcast.lab.metrics import PROBES
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -22,6 +23,8 @@ _STUDENT: Final = (
 )  # fmt: skip
 """Student's t at 97.5 % for 1 to 30 degrees of freedom."""
 _NORMAL: Final = 1.960
+WHOLE_PERCENT: Final = 100.0
+_SHARES: Final = frozenset(metric.name for probe in PROBES.values() for metric in probe.metrics if metric.unit == "%")
 
 
 class NotMeasuredError(ValueError):
@@ -54,7 +57,20 @@ def estimate(check: Check, summary: Summary) -> Estimate:
         texts = sorted({str(value) for value in each})
         return Estimate(" or ".join(texts), None, tuple(each))
     numbers = [float(value) for value in each]
-    return Estimate(statistics.fmean(numbers), interval(numbers), tuple(numbers))
+    is_plain = check.over is None and check.scale == 1 and check.fold in {None, "mean", "median", "min", "max"}
+    around = interval_of(check.metric, check.statistic, numbers) if is_plain else interval(numbers)
+    return Estimate(statistics.fmean(numbers), around, tuple(numbers))
+
+
+def interval_of(metric: str, statistic: str, values: Sequence[float]) -> tuple[float, float] | None:
+    """Return the `interval` of a statistic of a metric. That of a share ends at 0 and at 100 %.
+
+    A share is a statistic such as `percent <=50`, a metric of the library in %, or one whose name ends in `percent`.
+    """
+    around = interval(values)
+    is_in_percent = (metric in _SHARES or metric.endswith("percent")) and not statistic.startswith(("sum", "count"))
+    is_share = (is_in_percent or statistic.startswith("percent")) and all(0 <= each <= WHOLE_PERCENT for each in values)
+    return (max(around[0], 0.0), min(around[1], WHOLE_PERCENT)) if around and is_share else around
 
 
 def interval(values: Sequence[float]) -> tuple[float, float] | None:

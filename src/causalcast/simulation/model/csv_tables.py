@@ -9,9 +9,10 @@ from __future__ import annotations
 import codecs
 import csv
 import re
+from collections import Counter
 from contextlib import suppress
 from decimal import Decimal
-from itertools import takewhile
+from itertools import chain, takewhile
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -31,6 +32,8 @@ _COMMENT: Final = re.compile(r"#(?!N/A|NV\b|[A-Z/0]+[!?])")
 """A spreadsheet's error cell, such as `#REF!`, begins no comment: its row would be lost silently."""
 _NUMBER: Final = re.compile(r"[\d.,]+")
 _ONE_NUMBER: Final = re.compile(r"[-+]?(\d+(\.\d*|,\d+)?|\.\d+)([eE][-+]?\d+)?")
+_EMPTY: Final = frozenset({"", "-", "N/A", "n/a"})
+"""What a table has in place of a value. On the diagonal it means 0."""
 _LONGEST: Final = 10**12
 """The largest number that is taken for a time."""
 
@@ -39,7 +42,7 @@ def read_square(path: str | os.PathLike[str]) -> dict[str, list[Decimal]]:
     """The rows of a square table by their names, in the order of its columns.
 
     The names stand in the first row and the first column. The rows of a table of numbers alone are called `site0`,
-    `site1`, ... Raises `InvalidModelError`, which names the line.
+    `site1`, ... With names, the whole diagonal may be empty. Raises `InvalidModelError`, which names the place.
     """
     lines = read_lines(path)
     if _separator_of_numbers(*lines[0]) is None:
@@ -58,10 +61,49 @@ def _square_with_names(path: str | os.PathLike[str], lines: list[tuple[str, str]
         raise InvalidModelError(
             f"{path}: name the regions in both the first row and the first column, or write only numbers"
         )
-    found = {row[0]: [parse_time(word, where, separator) for word in row[1:]] for where, row in rows}
-    if sorted(row[0] for _, row in rows) != sorted(names) or len(found) != len(names):
-        raise InvalidModelError(f"{path}: the first column must name each region of the first row once: {names}")
+    _check_complete(path, names, [row for _, row in rows])
+    found = {
+        row[0]: [parse_time("0" if word in _EMPTY else word, where, separator) for word in row[1:]]
+        for where, row in rows
+    }
     return {name: found[name] for name in names}
+
+
+def _check_complete(path: str | os.PathLike[str], names: list[str], rows: list[list[str]]) -> None:
+    """Raise `InvalidModelError` unless each region has one row, one column, and a value for each other region."""
+    labels = [row[0] for row in rows]
+    shared = set(names) & set(labels)
+    gaps = [
+        (label, name)
+        for label, *words in rows
+        for name, word in zip(names, words, strict=True)
+        if word in _EMPTY and {name, label} <= shared
+    ]
+    # One empty cell of the diagonal may be the end of a row that has lost a value before it.
+    if all((name, name) in gaps for name in shared):
+        gaps = [(label, name) for label, name in gaps if label != name]
+    lacking = {
+        "are named twice": [name for each in (names, labels) for name, times in Counter(each).items() if times > 1],
+        "have no row": [name for name in names if name not in shared],
+        "have no column": [label for label in labels if label not in shared],
+        "lack values": _to_blame(gaps),
+    }
+    found = [f"{what}: {', '.join(map(repr, dict.fromkeys(who)))}" for what, who in lacking.items() if who]
+    if found:
+        raise InvalidModelError(
+            f"{path}: the first column must name each region of the first row once, and only the whole diagonal "
+            f"may be empty. These regions {'; these '.join(found)}. Complete them, or remove their rows and columns"
+        )
+
+
+def _to_blame(gaps: list[tuple[str, str]]) -> list[str]:
+    """Return few regions without which no pair of `gaps` is left, since one empty column leaves a gap in every row."""
+    blamed = []
+    while gaps:
+        ((worst, _),) = Counter(chain.from_iterable(gaps)).most_common(1)
+        blamed.append(worst)
+        gaps = [gap for gap in gaps if worst not in gap]
+    return blamed
 
 
 def _square_without_names(path: str | os.PathLike[str]) -> dict[str, list[Decimal]]:
