@@ -48,6 +48,7 @@ nav:
   - Experiments:
       - The laboratory: research/lab.md
       - Measuring on Spark: research/measuring.md
+      - The benchmark: research/benchmark.md
       - Stacks side by side: research/comparisons.md
       - Reproduction: research/reproduction.md
       - Simulation: research/simulation.md

@@ -39,7 +39,7 @@ def test_the_readmes_example_draws_a_gossip_beside_the_five():
     readme = (ROOT / "README.md").read_text(encoding="utf-8")
     (command,) = re.findall(r"(?m)^causalcast (lab run .*)", readme)
     shutil.copy(ROOT / "examples/paper/gossip.py", ".")
-    done = invoke(*shlex.split(command.replace("examples/paper/", ""), comments=True), "--json")
+    done = invoke(*shlex.split(command.replace("examples/paper/", ""), comments=True), "--json", "--all-stacks")
     assert done.returncode == 0, done
     report = json.loads(done.stdout)
     assert report["repetition"]["same"] > 0

@@ -7,10 +7,14 @@ import pytest
 from causalcast.lab.experiment import current_names, load
 from causalcast.lab.sweeps import summary
 from causalcast.protocols.pubsub import srpt
-from tests.lab.miniatures import BUNDLED, observed, recorded
+from tests.lab.miniatures import BUNDLED, UNMEASURED, observed, recorded
 
 
-@pytest.mark.parametrize("name", current_names())
+def test_the_experiments_without_results_are_named() -> None:
+    assert {name for name in current_names() if summary.read(BUNDLED, name) is None} == UNMEASURED
+
+
+@pytest.mark.parametrize("name", sorted(set(current_names()) - UNMEASURED))
 def test_a_bundled_result_is_of_todays_code_or_marked(name: str) -> None:
     kept = summary.read(BUNDLED, name)
     assert kept is not None

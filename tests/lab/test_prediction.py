@@ -20,7 +20,9 @@ def test_a_parameter_that_only_the_hosts_have_is_noticed():
     assert simulated.latency_ms > 2 * hosted.latency_ms
 
 
-@pytest.mark.parametrize("name", ["five-systems", "choosing", pytest.param(large_group.EXPERIMENT, id="demo")])
+@pytest.mark.parametrize(
+    "name", ["five-systems", "benchmark-v1", "choosing", pytest.param(large_group.EXPERIMENT, id="demo")]
+)
 def test_a_comparison_is_of_deployed_stacks_with_drawn_roles_and_is_audited(name):
     experiment = load(name)
     assert (experiment.run["deployed"], experiment.run["roles"], experiment.audit) == (True, "random", True)

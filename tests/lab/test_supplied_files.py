@@ -71,6 +71,7 @@ def test_the_authors_file_gives_the_bundled_results_and_the_printed_saving(tmp_p
 
 
 def test_a_file_of_0_5_that_extends_the_five_systems_has_the_cells_that_it_had():
-    cells = grid.cells(parse(b'extends = "five-systems"\nparameters = { nodes = 20 }', "mine.toml"))
+    with pytest.warns(UserWarning, match="form of 0.5.0"):
+        cells = grid.cells(parse(b'extends = "five-systems"\nparameters = { nodes = 20 }', "mine.toml"))
     assert len(cells) == 10
     assert {(cell["nodes"], cell["payload_bytes"]) for cell in cells} == {(20, 100), (20, 100_000)}

@@ -6,23 +6,14 @@ import pytest
 from msgspec.structs import replace
 
 from causalcast.lab.experiment import load, matches
-from causalcast.lab.sweeps import grid, task
+from causalcast.lab.sweeps import task
 from causalcast.lab.sweeps.importing import importable
 from causalcast.lab.verdicts import delivery
 from causalcast.simulation import Crash
+from tests.lab.single_runs import run_of
 
 BARRIERS = "tests.lab.barriers:"
-COMPARISONS = ["five-systems"]
-
-
-def run_of(name, comparison="five-systems", **where):
-    """The run of a stack in the first quick cell with these parameters."""
-    experiment = load(comparison)
-    cell = next(cell for cell in grid.cells(experiment, quick=True) if matches(cell, where))
-    alone = replace(experiment, parameters=cell | {"stack": name}, grid={}, together=(), plots=())
-    together = ({parameter: (value,) for parameter, value in alone.parameters.items()},)
-    (run,) = grid.runs(replace(alone, parameters={}, together=together), comparison, seeds=[1])
-    return run
+COMPARISONS = ["five-systems", "benchmark-v1"]
 
 
 def verdict_of(run):

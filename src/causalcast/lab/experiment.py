@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 import tomllib
+import warnings
 from collections.abc import Mapping
 from functools import cached_property
 from importlib.resources import files
@@ -123,6 +124,13 @@ class Published(_ExperimentPart, frozen=True):
     where: dict[str, Scalar | tuple[Scalar, ...]] = {}
 
 
+class Column(_ExperimentPart, frozen=True):
+    """The points of a plot that make a column of an export's table of all lines."""
+
+    x: Scalar
+    head: str
+
+
 class Plot(_ExperimentPart, frozen=True):
     """A figure of the cited work, drawn from our results."""
 
@@ -156,6 +164,7 @@ class Plot(_ExperimentPart, frozen=True):
     """The bars of a `histogram`, each a statistic such as `percent (4, 8]`."""
     note: str = ""
     """A sentence below the axes, such as a setting on which the figure depends."""
+    column: Column | None = None
 
     @property
     def statistics(self) -> tuple[str, ...]:
@@ -249,6 +258,8 @@ class Experiment(_ExperimentPart, frozen=True, dict=True):
 
 
 EXPERIMENTS: Final = files("causalcast.lab").joinpath("experiments")
+SUITE: Final = "benchmark-v1"
+"""The latest comparison whose settings never change."""
 
 
 def names() -> tuple[str, ...]:
@@ -331,6 +342,12 @@ def _extended(table: dict[str, Any], file: str) -> dict[str, Any]:
         )
     # An experiment that has got other parameters since its release keeps its released form for the files that use it.
     released = EXPERIMENTS / "bases" / f"{name}.toml"
+    if name == "five-systems":
+        warnings.warn(
+            f'{file}: extends = "five-systems" gives the form of 0.5.0, whose senders are the top of each tree, and '
+            f'whose stacks lack their deployed parameters. For a fair comparison, write extends = "{SUITE}"',
+            stacklevel=1,
+        )
     source = released if released.is_file() else EXPERIMENTS / f"{name}.toml"
     base = tomllib.loads(source.read_text(encoding="utf-8"))
     if "extends" in base:
@@ -447,15 +464,22 @@ def _plot_mistakes(experiment: Experiment, plot: Plot, where: str) -> Iterator[s
     ):
         if parameter not in experiment.names:
             yield f"{where}: no parameter is called {parameter!r}"
+    if plot.column is not None and plot.column.x not in _values_by_name(experiment).get(plot.x, ()):
+        yield f"{where}: column.x: {plot.column.x!r} is no value of the parameter along x"
     yield from _legend_mistakes(experiment, plot, where)
     for statistic in plot.statistics:
         yield from _statistic_mistakes(where, statistic)
 
 
-def _legend_mistakes(experiment: Experiment, plot: Plot, where: str) -> Iterator[str]:
+def _values_by_name(experiment: Experiment) -> dict[str, tuple[Scalar, ...]]:
     known: dict[str, tuple[Scalar, ...]] = {name: (value,) for name, value in experiment.parameters.items()}
     for group in (experiment.grid, *experiment.together):
         known |= group
+    return known
+
+
+def _legend_mistakes(experiment: Experiment, plot: Plot, where: str) -> Iterator[str]:
+    known = _values_by_name(experiment)
     for name, texts in plot.legend.items():
         values = [str(each) for each in known.get(name, ())]
         if isinstance(texts, str):

@@ -15,7 +15,7 @@ import msgspec
 from causalcast.extras import require
 from causalcast.lab.errors import ResultsUnusableError
 from causalcast.lab.metrics import metrics_of
-from causalcast.lab.reports import latex, page, plots
+from causalcast.lab.reports import captions, latex, page, plots
 from causalcast.lab.sweeps.code import write_sources
 from causalcast.lab.sweeps.judge import column_beside
 from causalcast.lab.verdicts.compare import compare
@@ -97,8 +97,13 @@ def export(
     made = f"causalcast {summary.version}, experiment {summary.digest or summary.experiment}"
     made = f"Mean and 95 % interval over {'up to ' * bool(experiment.fewer)}{len(summary.seeds)} seeds; {made}"
     files: dict[str, bytes] = {}
-    for stem, plot in figure_stems(experiment).items():
-        files |= {f"{stem}.{suffix}": each for suffix, each in _figure(plot, experiment, summary, made)}
+    stems = figure_stems(experiment)
+    for stem, plot in stems.items():
+        files |= _figure(stem, plot, experiment, summary, made)
+    if stems:
+        files["figures.tex"] = captions.figures(stems, summary, made).encode()
+    if any(plot.column for plot in experiment.plots):
+        files["table.tex"] = captions.table(experiment, summary, made).encode()
     names = list(summary.cells[0].parameters)
     tables = _tables(experiment, summary, distributions, names)
     for name, rows in tables.items():
@@ -128,7 +133,7 @@ def figure_stems(experiment: Experiment) -> dict[str, Plot]:
     return found
 
 
-def _figure(plot: Plot, experiment: Experiment, summary: Summary, made: str) -> Iterator[tuple[str, bytes]]:
+def _figure(stem: str, plot: Plot, experiment: Experiment, summary: Summary, made: str) -> Iterator[tuple[str, bytes]]:
     lines = plots.lines_of(plot, summary)
     marks = list(plots.marks_of(plot, experiment, summary))
     if not lines:
@@ -138,14 +143,15 @@ def _figure(plot: Plot, experiment: Experiment, summary: Summary, made: str) -> 
         )
     legend = plots.legend_of(plot, summary, lines)
     for form in ("svg", "pdf"):
-        yield form, plots.image(plot, lines, marks, form, legend, paper=True)
+        yield f"{stem}.{form}", plots.image(plot, lines, marks, form, legend, paper=True)
+    yield captions.bare_file(stem), plots.image(plot, lines, marks, "pdf", legend, paper=True, has_notes=False)
     across = plot.x or ("bin" if plot.bins else "share")
     points = [
         (label, x, seeds, y, *((y - below, y + above) if seeds > 1 else (None, None)))
         for label, line in lines.items()
         for x, y, below, above, seeds in line
     ]
-    yield "csv", _csv(("series", across, "seeds", "mean", "low", "high"), points)
+    yield f"{stem}.csv", _csv(("series", across, "seeds", "mean", "low", "high"), points)
     columns = [
         {point.x: latex.estimate(point.y, point.below, point.above) for point in line} for line in lines.values()
     ]
@@ -156,7 +162,7 @@ def _figure(plot: Plot, experiment: Experiment, summary: Summary, made: str) -> 
         *(legend.looks[label].text or plot.y_label or plot.label or plot.metric for label in lines),
     ]
     comment = " ".join([f"{plot.title}: {plot.label or plot.metric}.", *legend.notes, made])
-    yield "tex", latex.tabular(comment, heads, rows, math=plot.math).encode()
+    yield f"{stem}.tex", latex.tabular(comment, heads, rows, math=plot.math).encode()
 
 
 def _tables(
@@ -234,7 +240,7 @@ def _manifest(experiment: Experiment, summary: Summary, files: Sequence[str]) ->
         "title": experiment.title,
         **{name: value for name, value in msgspec.structs.asdict(summary).items() if name != "cells"},
         "exported_with": {name: version(name) for name in ("causalcast", "matplotlib", "pyarrow")},
-        "metrics": {name: metrics.find(name) for name in summary.cells[0].measured},
+        "metrics": {name: metrics.find(name) for cell in summary.cells for name in cell.measured},
         "tables": {
             table: {name: {"type": COLUMNS[name][0], "description": COLUMNS[name][1]} for name in columns}
             for table, columns in TABLES.items()

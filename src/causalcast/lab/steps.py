@@ -18,7 +18,7 @@ from causalcast.lab.metrics import probe_class
 from causalcast.lab.metrics.base import is_timed
 from causalcast.lab.sockets import job
 from causalcast.lab.sockets.beside import Beside, beside
-from causalcast.lab.sweeps import code, folder, gather, grid, stored, summary, sweep, task
+from causalcast.lab.sweeps import code, folder, gather, grid, reuse, stored, summary, sweep, task
 from causalcast.model.loading import LoadError
 
 if TYPE_CHECKING:
@@ -48,6 +48,8 @@ class SweepOutcome(NamedTuple):
     """A sentence on the finished runs that the folder's indices no longer have, or nothing."""
     beside: Sequence[Beside] = ()
     """Of a sweep on sockets: each figure beside the simulator's."""
+    not_reused: str = ""
+    """Why the plan's kept summary could not stand in for any run, or nothing."""
 
 
 @dataclass(frozen=True)
@@ -69,6 +71,8 @@ class SweepPlan:
     """Whether the members are real processes."""
     stacks: Sequence[str] = ()
     """The stacks that `with_stacks` has added to `experiment`, as the user has given them."""
+    kept: Summary | None = None
+    """A summary of the experiment without `stacks`. If it is of the same code and settings, only `stacks` run."""
 
     @property
     def command(self) -> str:
@@ -146,13 +150,16 @@ class SweepPlan:
             earlier = None if self.events else there.index(folder.EVENTS)
             if earlier is not None and not earlier.is_stale and not self._is_current(earlier):
                 there.write_index(folder.EVENTS, msgspec.structs.replace(earlier, is_stale=True))
-            swept = sweep.sweep(spark, self.runs, there, wishes, progress, maker)
+            reused, not_reused = self._reusable(there, wishes)
+            not_run = tuple(dict.fromkeys(str(cell.parameters["stack"]) for cell in reused))
+            runs = [run for run in self.runs if run.parameters.get("stack") not in not_run]
+            swept = sweep.sweep(spark, runs, there, wishes, progress, maker)
             kept = self._kept(swept.done, wishes)
             receipts = [swept.done[run.key].receipt for run in kept]
             own = self._index(kept, swept)
             left_out: set[str] = set()
             for name in (folder.RESULTS, folder.EVENTS) if self.events else (folder.RESULTS,):
-                left_out |= self._renew_index(there, name, own)
+                left_out |= self._renew_index(there, name, own, runs)
             if wishes.traces and self.experiment.run:
                 there.copy_traces(spark, kept, swept.earlier)
             found = summary.Summary(
@@ -162,10 +169,11 @@ class SweepPlan:
                 summary.this_machine(),
                 tuple(self.seeds),
                 round(sum(receipt.seconds for receipt in receipts), 1),
-                self._cells(spark, kept) if kept else (),
+                self._in_order([*reused, *(self._cells(spark, kept) if kept else ())]),
                 grid.experiment_digest(self.runs),
                 len(swept.failures),
                 inputs=grid.input_digests(self.experiment, self.file),
+                reused=not_run,
             )
             there.write_index(stored.index_of(found), own)
             file = summary.write(found, os.path.join(self.out, "quick") if self.quick else self.out)
@@ -175,16 +183,42 @@ class SweepPlan:
             f"The results in {self.path} now leave out {len(left_out):,} finished runs of an earlier sweep. "
             "Sweep all cells, stacks and seeds to have them again; no finished run is repeated."
         )
-        return SweepOutcome(swept, found, file, audits, stopped, own, warning if left_out else "")
+        return SweepOutcome(
+            swept, found, file, audits, stopped, own, warning if left_out else "", not_reused=not_reused
+        )
 
-    def _renew_index(self, there: folder.SweepFolder, name: str, own: folder.SweepIndex) -> set[str]:
+    def _reusable(self, there: folder.SweepFolder, wishes: task.Wishes) -> tuple[list[SummaryCell], str]:
+        """Return the cells of `kept` that stand in for the runs of the experiment's own stacks, or else why none do.
+
+        A summary has neither traces nor events. Runs that the folder has are better than it, and cost nothing either.
+        """
+        added = {rooted_stack(each, Path()) for each in self.stacks}
+        others = [run for run in self.runs if run.parameters.get("stack") not in added]
+        if self.kept is None or not added or self.sockets or wishes.traces or wishes.events:
+            return [], ""
+        earlier = there.index(folder.RESULTS)
+        if {run.key for run in others} <= {run.key for run in (earlier.runs if earlier else ())}:
+            return [], ""
+        if objection := reuse.objection(self.kept, self.file):
+            return [], objection
+        cells = reuse.cells(self.kept, self.experiment, others, are_judged=wishes.verdicts)
+        return cells, "" if cells else "lacks some of these seeds, statistics or verdicts"
+
+    def _in_order(self, cells: Sequence[SummaryCell]) -> tuple[SummaryCell, ...]:
+        by_place = {summary.place_of(cell.parameters): cell for cell in cells}
+        places = dict.fromkeys(summary.place_of(run.parameters) for run in self.runs)
+        return tuple(by_place[place] for place in places if place in by_place)
+
+    def _renew_index(
+        self, there: folder.SweepFolder, name: str, own: folder.SweepIndex, runs: Sequence[LabRun]
+    ) -> set[str]:
         """Write the index `name`, and return the keys of the finished runs of today's code that it has lost.
 
         A quick sweep is a check, so an index that has all its runs and more keeps them.
         """
         earlier = there.index(name) or own
         current = self._current_keys(earlier)
-        left_out = current - {run.key for run in self.runs}
+        left_out = current - {run.key for run in runs}
         probes = {run.key: set(run.probes) for run in earlier.runs}
         adds_nothing = not own.failures and all(set(run.probes) <= probes.get(run.key, set()) for run in own.runs)
         if self.quick and left_out and adds_nothing and current == probes.keys():
@@ -204,6 +238,7 @@ class SweepPlan:
                 tuple(wishes.marks(run)),
                 done[run.key].receipt.verdict if wishes.verdicts else "",
                 run.spec is not None and run.spec.has_faults,
+                run.spec is not None and run.spec.lacks_joins,
             )
             for run in {run.key: run for run in self.runs}.values()
             if run.key in done
@@ -243,6 +278,7 @@ class SweepPlan:
         if keys <= {run.key for run in self.runs}:
             return keys
         seeds = list(dict.fromkeys(run.seed for run in earlier.runs))
-        current = keys & {run.key for run in grid.runs(self.experiment, self.file, seeds=seeds, all_probes=False)}
+        every = grid.runs(self.experiment, self.file, seeds=seeds, all_probes=False, are_built=False)
+        current = keys & {run.key for run in every}
         absent = set(earlier.stacks).difference(self.experiment.grid.get("stack", ()))
         return current | {run.key for run in earlier.runs if run.parameters.get("stack") in absent}

@@ -151,6 +151,10 @@ def run(  # noqa: PLR0913, PLR0917 - the options of the command
         bool, typer.Option("--sockets", help="Run real members on Spark's executors, and compare with the simulator.")
     ] = False,
     stacks: Stacks = None,
+    all_stacks: Annotated[
+        bool,
+        typer.Option("--all-stacks", help="With --with, run the other stacks too, instead of taking saved results."),
+    ] = False,
 ) -> None:
     """Run an experiment on Spark: one run for each combination of parameters and seed.
 
@@ -202,17 +206,18 @@ def run(  # noqa: PLR0913, PLR0917 - the options of the command
         with showing(name) as show:
             show("starting Spark")
             with spark_session(master, name=f"lab run {name}") as spark, connectors_of(spark):
+                before = _kept(results, name) if (quick or stacks) and not sockets else None
+                plan = dataclasses.replace(plan, kept=before) if stacks and not all_stacks else plan
                 outcome = plan.carry_out(spark, functools.partial(_tell, show, time.monotonic()))
                 found = outcome.summary
                 files = [outcome.file, *([summary.write(found, save)] if save is not None and not found.failed else ())]
-                before = _kept(results, name) if quick and not sockets else None
                 drawn = _draw(chosen, outcome) if stacks else {}
     except AuditError as error:
         raise CommandError(str(error), error.exit_code) from error
     _warn_of(outcome)
     if not found.failed and (stacks or plan.is_judged):
         drawn["order"] = delivery.of_sweep(found.cells)
-    repetition = summary.repeat(chosen, before, found) if before is not None else None
+    repetition = summary.repeat(chosen, before, found) if quick and before is not None and not found.reused else None
     if json:
         more = drawn | ({"beside": outcome.beside} if sockets else {})
         print(msgspec.json.encode(_run_report(name, outcome, repetition, files) | more).decode())
@@ -389,7 +394,7 @@ def export(
     stacks: Stacks = None,
     quick: Annotated[bool, typer.Option("--quick", help="Export what `lab run --quick` has measured.")] = False,
 ) -> None:
-    """Export results for a paper: CSV, Parquet and LaTeX tables, SVG and PDF figures, and a manifest.
+    """Export results for a paper: CSV, Parquet and LaTeX tables, SVG and PDF figures with captions, and a manifest.
 
     Exit status 2 if there are no results, if runs failed, or if the experiment or its protocol has changed since.
 
@@ -460,7 +465,7 @@ def _form_of(file: str, found: Summary, stacks: Sequence[str], *, quick: bool) -
 
     for experiment, content in forms(file):
         chosen = with_stacks(experiment, stacks, file)
-        runs = grid.runs(chosen, file, quick=quick, seeds=found.seeds) if found.digest else []
+        runs = grid.runs(chosen, file, quick=quick, seeds=found.seeds, are_built=False) if found.digest else []
         if not runs or grid.experiment_digest(runs) == found.digest:
             return _Form(chosen, content, runs)
     return None
@@ -557,6 +562,7 @@ def _run_report(
         "experiment": name,
         "ran": swept.ran,
         "skipped": len(swept.earlier),
+        "reused": outcome.summary.reused,
         "failures": [
             {"parameters": each.run.parameters, "seed": each.run.seed, "reason": each.reason} for each in swept.failures
         ],
@@ -570,6 +576,8 @@ def _run_report(
 def _show_run(
     name: str, outcome: SweepOutcome, repetition: Repetition | None, files: Sequence[str], quick: bool
 ) -> None:
+    from causalcast.lab.model.looks import system_name  # noqa: PLC0415 - see `list_`
+
     line = functools.partial(stdout_console().print, markup=False, highlight=False, soft_wrap=True)
     swept = outcome.swept
     line(f"{name}: {swept.ran} runs done, {len(swept.earlier)} were done before, {len(swept.failures)} failed")
@@ -581,7 +589,12 @@ def _show_run(
         for each in bad[:LISTED]:
             counts = ", ".join(f"{number} {kind}" for kind, number in sorted(each.counts.items()))
             line(f"  run {each.key}: {counts or each.verdict}")
-    if repetition is not None:
+    if outcome.not_reused:
+        line(f"All stacks were run, since the kept summary {outcome.not_reused}.")
+    if outcome.summary.reused:
+        names = ", ".join(map(system_name, outcome.summary.reused))
+        line(f"From the kept summary, of the same code and settings: {names}. --all-stacks runs them.")
+    elif repetition is not None:
         line(f"Repeated: {repetition.same} figures are as in the kept summary, {len(repetition.different)} are not")
         for one in repetition.different[:LISTED]:
             what = f"{one.statistic} of {one.metric}"

@@ -101,6 +101,9 @@ class Probe(Hooks, ABC):
     at: frozenset[int] | None = None
     """The numbers of the processes whose `received`, `handled`, `delivered` and `stable` it wants; `None`: all."""
 
+    reads_state = False
+    """Whether it weighs the state of processes, which then must not share their tables."""
+
     times_the_run: ClassVar[bool] = True
     """Whether its metrics of time, if it has any, are of the simulated processes, which then must share no work."""
 

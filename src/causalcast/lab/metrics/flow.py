@@ -9,7 +9,7 @@ import msgspec
 
 from causalcast.lab.histogram import Histogram
 from causalcast.lab.metrics.base import Measured, Metric, Probe
-from causalcast.model import Delivered, Stable
+from causalcast.model import Delivered, MembershipChanged, Stable
 from causalcast.protocols.wire import FRAME_HEADER_BYTES
 from causalcast.simulation import NS_PER_MS
 
@@ -86,7 +86,10 @@ class Traffic(Probe):
 
 
 class Latency(Probe):
-    """From a broadcast to what comes of it at the applications of the others, and of all, in virtual time."""
+    """From a broadcast to what comes of it at the applications of the others, and of all, in virtual time.
+
+    `since_joining`: leave out what a joiner is given of the time before it joined.
+    """
 
     metrics: ClassVar = (
         Metric("latency_ns", "ns", "from a broadcast until each other application consumes it", distribution=True),
@@ -100,7 +103,9 @@ class Latency(Probe):
     )
     tallies = ("_times", "_latency", "_stability")
 
-    def __init__(self) -> None:
+    def __init__(self, since_joining: bool = False) -> None:
+        self._since_joining = since_joining
+        self._joined_ns: dict[ProcessId, int] = {}
         self._times: dict[tuple[str, ProcessId, int], int] = {}
         self._latency: Counter[float] = Counter()
         self._stability: Counter[float] = Counter()
@@ -122,9 +127,11 @@ class Latency(Probe):
             topic = event.topic
             seen = self._stability
         else:
+            if self._since_joining and isinstance(event, MembershipChanged) and process in event.joined:
+                self._joined_ns.setdefault(process, self._simulator.queue.now)
             return
         sent = self._times.get((topic, tag.origin, tag.counter))
-        if sent is not None:  # not of the warm-up
+        if sent is not None and sent >= self._joined_ns.get(process, 0):  # not of the warm-up
             seen[self._simulator.queue.now - sent] += 1
 
     def result(self) -> Mapping[str, Measured]:

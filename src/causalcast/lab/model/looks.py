@@ -23,6 +23,7 @@ _SYSTEMS: Final = {
     "tcb-plumtree": ("TCB over Plumtree", "#17BECF"),
     "vcube-tree-tcb": ("TCB over VCube", "#3B5B75"),
     "cbcast": ("CBCAST", "#8C564B"),
+    "causalcast.lab.model.broker:BROKER": ("broker", "#4D4D4D"),
     "vv": ("vectors", "#C62828"),
     "vv-stable": ("vectors with stability", "#F07F6E"),
     "vv-classical": ("classical vectors", "#8A7B1E"),

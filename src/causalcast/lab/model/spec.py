@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+import dataclasses
 from typing import Literal
 
 from msgspec.structs import replace
 
 from causalcast.lab.model.roles import DrawnRoles
+from causalcast.model import Roster
 from causalcast.protocols import Stack, parameters, stack
 from causalcast.runtime.limits import DENSE_MEMBERS
-from causalcast.simulation import process_names
+from causalcast.simulation import Churn, ChurnTrace, Crash, Join, Leave, Turnover, process_names
+from causalcast.simulation.model.faults import plan_faults
 from causalcast.simulation.simulator.scenario import Scenario
 
 
@@ -22,16 +25,38 @@ class RunSpec(Scenario, frozen=True, forbid_unknown_fields=True):
     """With `random`, the seed draws the senders, the victims of faults, and the payloads' bytes."""
     deployed: bool = False
     """Whether the stack has the parameters of `causalcast.open`, and an overlay forms through a few seed nodes."""
+    optional_joins: bool = False
+    """Whether a stack with fixed members runs faults with joins: nobody joins, and whoever would leave crashes."""
 
     @property
     def has_faults(self) -> bool:
         """Whether anything goes wrong, or anybody comes or goes."""
         return bool(self.faults or self.network.lossy or self.network.duplication)
 
+    @property
+    def lacks_joins(self) -> bool:
+        """Whether the faults have joins that this run does without."""
+        has_joins = any(isinstance(fault, Join | Churn | Turnover | ChurnTrace) for fault in self.faults)
+        return self.optional_joins and has_joins and not stack(self.stack).dynamic
+
     def simulated_stack(self) -> Stack:
         """Return the stack that the simulator runs."""
         chosen = stack(self.stack)
         return parameters.deployed(chosen, is_sparse=self.nodes > DENSE_MEMBERS) if self.deployed else chosen
+
+    def of_seed(self, seed: int) -> RunSpec:
+        """Return the run `with_roles`, and without `optional_joins` that its stack does not admit.
+
+        The same members then depart at the same times as with a stack that admits joiners.
+        """
+        spec = self.with_roles(seed)
+        if not self.optional_joins or (chosen := stack(self.stack)).dynamic:
+            return spec
+        members = Roster(process_names(self.nodes))
+        planned, joiners = plan_faults(spec.faults, members, dataclasses.replace(chosen, dynamic=True), seed)
+        kept = (fault for fault in planned if getattr(fault, "process", None) not in joiners)
+        faults = (Crash(fault.process, fault.at_ns) if isinstance(fault, Leave) else fault for fault in kept)
+        return replace(spec, faults=tuple(faults))
 
     def with_roles(self, seed: int) -> RunSpec:
         """Return the run with the workload and the faults of one seed. It is for running, and cannot be stored."""

@@ -1,4 +1,4 @@
-"""Tables for LaTeX: a `tabular` with the rules of booktabs, to be put into a `table` with `\\input`."""
+"""LaTeX for a paper: a `tabular` with the rules of booktabs, to be read with `\\input`, and floats with captions."""
 
 from __future__ import annotations
 
@@ -36,6 +36,12 @@ def estimate(mean: float, below: float, above: float | None = None) -> str:
     if above is not None and not math.isclose(above, below, rel_tol=1e-6, abs_tol=abs(mean) * 1e-12):
         return f"${mean:.{decimals}f}^{{+{above:.{decimals}f}}}_{{-{below:.{decimals}f}}}$"
     return f"${mean:.{decimals}f} \\pm {half:.{decimals}f}$" if half else f"${mean:.{decimals}f}$"
+
+
+def floating(kind: str, name: str, content: str, caption: str) -> str:
+    """An environment such as `figure`, with a caption and the label `name`. `content` and `caption` are LaTeX."""
+    lines = ["\\centering", content, f"\\caption{{{caption}}}", f"\\label{{{name}}}"]
+    return "\n".join([f"\\begin{{{kind}}}", *(f"  {line}" for line in lines), f"\\end{{{kind}}}"]) + "\n"
 
 
 def tabular(

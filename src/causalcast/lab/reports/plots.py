@@ -26,6 +26,8 @@ if TYPE_CHECKING:
     from causalcast.lab.experiment import Check, Experiment, ExperimentAnswer, Plot, Scalar
     from causalcast.lab.sweeps.summary import Summary, SummaryCell
 
+NO_JOINER: Final = "§"
+"""The mark of a line whose runs lack the joins that the others had to bear."""
 _STYLE: Final[Any] = {"svg.hashsalt": "causalcast", "pdf.fonttype": 42}
 """Files repeat to the byte, and a PDF has no Type 3 font, which publishers refuse."""
 _POINTS: Final = "os^DvX<"
@@ -160,6 +162,10 @@ def legend_of(plot: Plot, summary: Summary, lines: Collection[str]) -> Legend:
         marks = [f" {delivery.WRONG}" if each.is_broken else "" for each in verdicts]
         by_line = {text and text + mark: each for text, mark, each in zip(texts, marks, verdicts, strict=True)}
         notes = order.sentences(order.by_stack(cells) if plot.x == "stack" else by_line)
+    lacks_joins = [any(cell.lacks_joins for cell in group) for group in groups.values()]
+    if any(lacks_joins):
+        marks = [f"{mark} {NO_JOINER}" if lacks else mark for mark, lacks in zip(marks, lacks_joins, strict=True)]
+        notes.insert(0, f"{NO_JOINER} Admits no joiner in the simulator. Members that would leave crash instead.")
     found = {
         label: looks.Look(text and text + mark, colour, style)
         for label, text, mark, colour, style in zip(groups, texts, marks, colours, looks.styles(colours), strict=True)
@@ -314,8 +320,20 @@ def _label(
     return ", ".join(part(name, parameters[name]) for name in series)
 
 
+def notes_of(lines: dict[str, list[Point]], legend: Legend) -> list[str]:
+    """Return the sentences that belong below a figure, or into its caption."""
+    return [*_coincidences(lines, legend), *legend.notes]
+
+
 def image(
-    plot: Plot, lines: dict[str, list[Point]], marks: Sequence[PlotMark], form: str, legend: Legend, *, paper: bool
+    plot: Plot,
+    lines: dict[str, list[Point]],
+    marks: Sequence[PlotMark],
+    form: str,
+    legend: Legend,
+    *,
+    paper: bool,
+    has_notes: bool = True,
 ) -> bytes:
     """The figure as `svg` or `pdf`: for a `paper` as wide as one column, otherwise for a page on a screen."""
     import matplotlib as mpl  # noqa: PLC0415 - an optional dependency, and slow to import
@@ -343,7 +361,7 @@ def image(
         )
         if any(labels) and plot.legend_at != "none":
             _draw_legend(axes, plot, handles, [label or "measured" for label in labels], inside=inside)
-        _draw_notes(figure, [*_coincidences(lines, legend), *legend.notes])
+        _draw_notes(figure, notes_of(lines, legend) if has_notes else ())
         content = io.BytesIO()
         try:
             figure.savefig(content, format=form, metadata={"Date" if form == "svg" else "CreationDate": None})

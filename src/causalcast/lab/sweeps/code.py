@@ -22,6 +22,7 @@ SIMULATING: Final = (
     "protocols",
     "simulation",
     "lab/histogram.py",
+    "lab/model/broker.py",
     "lab/model/roles.py",
     "lab/model/spec.py",
     "lab/sweeps/judge.py",
@@ -67,7 +68,15 @@ def _meaning(text: bytes) -> bytes:
                 statements[:] = [
                     each for each in statements if not (isinstance(each, ast.Expr) and type(each.value) is ast.Constant)
                 ]
-    return hashlib.sha256(ast.dump(tree).encode()).digest()
+    return hashlib.sha256(repr(_plain(tree)).encode()).digest()
+
+
+def _plain(node: object) -> object:
+    """A syntax tree as tuples and lists, without empty fields: later versions of Python have more of those."""
+    if isinstance(node, ast.AST):
+        fields = [(name, _plain(each)) for name, each in ast.iter_fields(node) if each is not None and each != []]
+        return type(node).__name__, fields
+    return [_plain(each) for each in node] if isinstance(node, list) else node
 
 
 def _parsed(text: bytes) -> ast.Module:

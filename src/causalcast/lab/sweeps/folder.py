@@ -64,6 +64,8 @@ class KeptRun(msgspec.Struct, frozen=True):
     verdict: str = ""
     """See `judge.verdict_of`; empty if the run was not judged."""
     has_faults: bool = False
+    lacks_joins: bool = False
+    """See `RunSpec.lacks_joins`."""
 
 
 class SweepIndex(msgspec.Struct, frozen=True):

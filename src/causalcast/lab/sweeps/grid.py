@@ -92,10 +92,12 @@ def runs(
     quick: bool = False,
     seeds: Sequence[int] | None = None,
     all_probes: bool | None = None,
+    are_built: bool = True,
 ) -> list[LabRun]:
     """All tasks of a sweep. Raises `ExperimentInvalidError`, naming `file`, if one of them cannot be run.
 
     `all_probes`: whether spare probes watch the runs; by default they do in the user's own experiments.
+    `are_built`: whether each cell's group is built once to check it, which takes seconds for a thousand members.
     """
     input_digests(experiment, file)
     made = code.library_digest(code.SIMULATING + code.MEASURING * bool(experiment.calculate))
@@ -107,7 +109,7 @@ def runs(
     spare_mark = functools.cache(lambda name: _mark(name, {}))
     tasks = []
     for cell in cells(experiment, quick=quick):
-        spec, probes = _resolve(experiment, cell, file)
+        spec, probes = _resolve(experiment, cell, file, is_built=are_built)
         marks = {name: _mark(name, options) for name, options in probes.items()}
         protocol = _protocol(spec)
         own = set(protocol if spec is not None and ":" in spec.stack else ())
@@ -195,7 +197,7 @@ def filled_in(experiment: Experiment, cell: Mapping[str, Scalar], file: str) -> 
 
 
 def _resolve(
-    experiment: Experiment, cell: Mapping[str, Scalar], file: str
+    experiment: Experiment, cell: Mapping[str, Scalar], file: str, *, is_built: bool
 ) -> tuple[RunSpec | None, dict[str, dict[str, Any]]]:
     try:
         table, options = filled_in(experiment, cell, file)
@@ -207,8 +209,9 @@ def _resolve(
         spec = msgspec.convert(table, RunSpec, strict=True)
         for mistake in (*lint.of_run(spec, options), *lint.of_senders(experiment, spec)):
             raise ExperimentInvalidError(file, mistake)
-        with watched(experiment.step_limit_s):
-            prepare(spec, 0, probes)
+        if is_built:
+            with watched(experiment.step_limit_s):
+                prepare(spec, 0, probes)
     except ExperimentInvalidError:
         raise
     except MetricOptionsError as error:

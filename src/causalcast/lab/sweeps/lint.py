@@ -40,7 +40,9 @@ def of_experiment(experiment: Experiment) -> Iterator[str]:
 
 def _of_network(network: Mapping[str, Any]) -> Iterator[str]:
     swept = {field for field, value in network.items() if PARAMETER.search(repr(value))}
-    for field in sorted(network.keys() & {"regions", "matrix"}) if "delay" in swept else ():
+    # A table that a parameter stands for may be empty in some cells.
+    fixed = {field for field, value in network.items() if not (isinstance(value, str) and PARAMETER.fullmatch(value))}
+    for field in sorted(fixed & {"regions", "matrix"}) if "delay" in swept else ():
         yield f"run.network.delay has no effect, since `{field}` gives the delay of every link: remove one of them"
     if not (network.get("loss") or network.get("conditions")):
         for field in sorted(swept & {"loss_burst_ns", "retransmit_ns"}):

@@ -44,7 +44,10 @@ def prepare(
     names = process_names(spec.nodes)
     if any(probe.wants(hook) for probe in probes for hook in _AT_PROCESSES):
         chosen = _observed(chosen, names, probes)
-    simulator: ObservedSimulator = spec.with_roles(seed).simulator(seed, ObservedSimulator, chosen, trace=trace)
+    may_share = not any(probe.reads_state for probe in probes)
+    simulator: ObservedSimulator = spec.of_seed(seed).simulator(
+        seed, ObservedSimulator, chosen, trace=trace, may_share=may_share
+    )
     simulator.spec = spec
     simulator.is_deployed = spec.deployed
     for probe in probes if spec.warmup_ns else ():
@@ -69,12 +72,15 @@ class ObservedSimulator(Simulator):
     _published = _sent
     _taken = _sent
 
-    def __init__(self, *arguments: Any, **options: Any) -> None:
+    def __init__(self, *arguments: Any, may_share: bool = True, **options: Any) -> None:
+        self._may_share = may_share
         self._payloads: set[tuple[ProcessId, int, int]] = set()
         """The origin, the counter and the payload's hash of each broadcast of a traced run."""
         super().__init__(*arguments, **options)
 
     def _sharing(self, stack: Stack) -> Stack:
+        if not self._may_share:
+            return stack
         if not isinstance(stack, _ObservedStack):
             return super()._sharing(stack)
         # A probe of CPU time must see each process do all of its work.

@@ -55,6 +55,7 @@ class RunRecord(msgspec.Struct, frozen=True):
     """See `judge.verdict_of`; empty if the run was not judged."""
     has_faults: bool = False
     is_simulated: bool = False
+    lacks_joins: bool = False
 
 
 class Audited(msgspec.Struct, frozen=True):

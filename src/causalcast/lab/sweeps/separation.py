@@ -49,7 +49,7 @@ def shares_state(run: LabRun) -> bool:
     # Decoding may change the size of a message, as that of a 1 in a field of floats. That must change no time.
     network = msgspec.structs.replace(run.spec.network, bits_per_second=None)
     spec = msgspec.structs.replace(run.spec, network=network)
-    scenario = spec.with_roles(run.seed)
+    scenario = spec.of_seed(run.seed)
     with module_copies(run.own) as copies:
         try:
             separated = _SeparatedStack(spec, copies)

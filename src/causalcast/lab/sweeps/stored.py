@@ -41,8 +41,12 @@ def index_of(found: Summary) -> str:
 
 
 def details(spark: SparkSession, path: str, experiment: Experiment, found: Summary) -> RunDetails | None:
-    """Return the details from the folder of a sweep, if an index there has all runs. Raises `ResultsUnusableError`."""
-    wanted = _numbers(found)
+    """Return the details from the folder of a sweep, if an index there has all runs. Raises `ResultsUnusableError`.
+
+    The cells of `found.reused` stay as they are, since the sweep has not run them.
+    """
+    swept = tuple(cell for cell in found.cells if cell.parameters.get("stack") not in found.reused)
+    wanted = _numbers(msgspec.structs.replace(found, cells=swept))
     with folder.using(spark):
         there = folder.SweepFolder(path)
         for index in filter(None, map(there.index, (index_of(found), folder.RESULTS, folder.EVENTS))):
@@ -54,6 +58,8 @@ def details(spark: SparkSession, path: str, experiment: Experiment, found: Summa
             results = there.results(spark, runs)
             cells = gather.cells(results, runs, experiment, found.seeds, everything=True)
             if not summary.repeat(experiment, found, msgspec.structs.replace(found, cells=cells)).different:
+                detailed = {summary.place_of(cell.parameters): cell for cell in cells}
+                cells = tuple(detailed.get(summary.place_of(cell.parameters), cell) for cell in found.cells)
                 return RunDetails(cells, gather.distributions(results, runs))
     return None
 

@@ -55,6 +55,8 @@ class SummaryCell(msgspec.Struct, frozen=True, omit_defaults=True):
     """The audit's verdict on the run of each seed, if the runs were judged. See `judge.verdict_of`."""
     has_faults: bool = False
     """Whether the judged runs have faults."""
+    lacks_joins: bool = False
+    """Whether the runs lack the joins of the experiment, since their stack admits nobody."""
 
 
 class Summary(msgspec.Struct, frozen=True):
@@ -77,6 +79,8 @@ class Summary(msgspec.Struct, frozen=True):
     """What has changed since, if today's code would give other results."""
     inputs: dict[str, str] = {}
     """The SHA-256 of each file that the experiment `needs`."""
+    reused: tuple[str, ...] = ()
+    """The stacks that the sweep has not run: their cells are from a kept summary of the same code and settings."""
 
 
 class Difference(msgspec.Struct, frozen=True):
@@ -134,16 +138,17 @@ def arranged(
 
 
 def with_verdicts(cells: Iterable[SummaryCell], runs: Iterable[KeptRun | RunRecord]) -> tuple[SummaryCell, ...]:
-    """Return the cells with the verdicts on their runs."""
-    judged: dict[bytes, list[KeptRun | RunRecord]] = {}
+    """Return the cells with the verdicts on their runs, and with what those runs lack."""
+    by_place: dict[bytes, list[KeptRun | RunRecord]] = {}
     for run in runs:
-        if run.verdict:
-            judged.setdefault(place_of(run.parameters), []).append(run)
+        by_place.setdefault(place_of(run.parameters), []).append(run)
     found = []
     for cell in cells:
-        own = judged.get(place_of(cell.parameters), [])
-        verdicts = {run.seed: run.verdict for run in own}
-        found.append(SummaryCell(cell.parameters, cell.measured, verdicts, any(run.has_faults for run in own)))
+        own = by_place.get(place_of(cell.parameters), [])
+        verdicts = {run.seed: run.verdict for run in own if run.verdict}
+        has_faults = any(run.has_faults for run in own if run.verdict)
+        lacks_joins = any(run.lacks_joins for run in own)
+        found.append(SummaryCell(cell.parameters, cell.measured, verdicts, has_faults, lacks_joins))
     return tuple(found)
 
 

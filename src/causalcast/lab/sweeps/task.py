@@ -138,7 +138,15 @@ def measure(run: LabRun, trace: TraceSink | None = None, events: TraceSink | Non
     measured = records.chosen(by_probe, run.marks.values())
     seconds = time.process_time() - started
     return records.RunRecord(
-        run.key, run.parameters, run.seed, measured, seconds, by_probe, has_altered, is_simulated=run.spec is not None
+        run.key,
+        run.parameters,
+        run.seed,
+        measured,
+        seconds,
+        by_probe,
+        has_altered,
+        is_simulated=run.spec is not None,
+        lacks_joins=run.spec is not None and run.spec.lacks_joins,
     )
 
 

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
+from causalcast.simulation.model.cities import regions_at
 from causalcast.simulation.model.csv_tables import is_number, parse_time, read_rows, read_square
 from causalcast.simulation.model.distributions import NS_PER_MS, NS_PER_US, Constant, InvalidModelError
 from causalcast.simulation.model.network import Link, Matrix, Regions
@@ -108,12 +109,15 @@ def read_links(
 def with_tables(network: Mapping[str, Any], folder: Path, names: Sequence[ProcessId]) -> dict[str, Any]:
     """A network as TOML or JSON describes it, with the content of the files that it names relative to `folder`.
 
-    `regions`, `matrix` and `links` may each be a path, or a table with `file` and options. Raises `InvalidModelError`.
+    `regions`, `matrix` and `links` may each be a path, or a table with `file` and options. `regions` may have `cities`
+    instead, and an empty table is no regions. Raises `InvalidModelError`.
     """
     found = dict(network)
     for field in ("regions", "matrix", "links"):
         given = network.get(field)
-        if isinstance(given, str | dict):
+        if field == "regions" and given == {}:
+            del found[field]
+        elif isinstance(given, str | dict):
             table = {"file": given} if isinstance(given, str) else dict(given)
             found[field] = _links(table, folder, names) if field == "links" else _baselines(field, table, folder)
     return found
@@ -134,6 +138,8 @@ def _baselines(field: str, table: dict[str, Any], folder: Path) -> dict[str, Any
     elif has_file and table.get("scale"):
         advice = "Call it `jitter`. To halve round trips, give `regions` round_trip = true"
         warnings.warn(f"{field}: `scale` adds jitter, and does not multiply the latencies. {advice}", stacklevel=2)
+    if field == "regions" and "cities" in table:
+        return _of_cities(table)
     if not has_file:
         return table
     path = folder / table.pop("file")
@@ -141,6 +147,16 @@ def _baselines(field: str, table: dict[str, Any], folder: Path) -> dict[str, Any
         return msgspec.structs.asdict(read_matrix(path)) | table
     regions = read_regions(path, unit=table.pop("unit", None), round_trip=table.pop("round_trip", False))
     return msgspec.structs.asdict(regions) | table
+
+
+def _of_cities(table: dict[str, Any]) -> dict[str, Any]:
+    if other := sorted(table.keys() & {"file", "names", "baselines_ns"}):
+        raise InvalidModelError(f"regions: `cities` give all names and latencies; leave out `{other[0]}`")
+    try:
+        cities = msgspec.convert(table.pop("cities"), dict[str, tuple[float, float]])
+    except msgspec.ValidationError as error:
+        raise InvalidModelError(f"regions: give each of the `cities` its [latitude, longitude]: {error}") from None
+    return msgspec.structs.asdict(regions_at(cities)) | table
 
 
 def _off_diagonal(rows: Sequence[Sequence[int]]) -> list[int]:

@@ -1,0 +1,83 @@
+"""The floats of a paper: each figure with its caption, and one table with a row for each line of the figures."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from causalcast.lab.reports import latex, plots
+from causalcast.lab.verdicts import delivery
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Mapping
+
+    from causalcast.lab.experiment import Experiment, Plot
+    from causalcast.lab.sweeps.summary import Summary
+
+_MEANINGS: Final = {
+    delivery.WRONG: "failed the audit in a run without faults",
+    delivery.FRAGILE: "failed it only under faults",
+    plots.NO_JOINER: "admits no joiner in the simulator",
+}
+
+
+def bare_file(stem: str) -> str:
+    """Return the name of the PDF that leaves the figure's notes to its caption."""
+    return f"bare-{stem}.pdf"
+
+
+def figures(stems: Mapping[str, Plot], summary: Summary, made: str) -> str:
+    """Return a `figure` for each plot. Its caption has the title, the setting and the verdicts on the runs."""
+    floats = []
+    for stem, plot in stems.items():
+        lines = plots.lines_of(plot, summary)
+        notes = plots.notes_of(lines, plots.legend_of(plot, summary, lines))
+        seeds = _over_seeds(point for line in lines.values() for point in line)
+        caption = latex.text(" ".join([f"{plot.title.removesuffix('.')}.", seeds, *notes]), math=plot.math)
+        content = f"\\includegraphics[width=\\linewidth]{{{bare_file(stem)}}}"
+        floats.append(latex.floating("figure", f"fig:{stem.removeprefix('figure-')}", content, caption))
+    return "\n".join([f"% {made}", *floats])
+
+
+def table(experiment: Experiment, summary: Summary, made: str) -> str:
+    """Return a `table*` with the `column` of each plot that has one. A row has its line's marks from all of them."""
+    columns: list[dict[str, plots.Point]] = []
+    heads = [""]
+    settings = []
+    names: dict[str, str] = {}
+    marks: dict[str, set[str]] = {}
+    for plot in experiment.plots:
+        if plot.column is None:
+            continue
+        lines = plots.lines_of(plot, summary)
+        wanted = {plot.column.x, str(plot.column.x)}
+        columns.append({label: point for label, line in lines.items() for point in line if point.x in wanted})
+        heads.append(plot.column.head)
+        settings.append(f"{plot.column.head}: {plot.x_label or plot.x} = {plot.column.x}.")
+        for label, look in plots.legend_of(plot, summary, lines).looks.items():
+            names.setdefault(label, " ".join(word for word in look.text.split() if word not in _MEANINGS))
+            marks.setdefault(label, set()).update(look.text.split())
+    rows = [
+        [
+            latex.text(" ".join([name, *(mark for mark in _MEANINGS if mark in marks[label])])),
+            *(_entry(column.get(label)) for column in columns),
+        ]
+        for label, name in names.items()
+    ]
+    used = set().union(*marks.values())
+    meanings = [f"{mark} {meaning}." for mark, meaning in _MEANINGS.items() if mark in used]
+    seeds = _over_seeds(point for column in columns for point in column.values())
+    caption = latex.text(" ".join([f"{experiment.title.removesuffix('.')}.", seeds, *settings, *meanings]))
+    content = latex.tabular(made, heads, rows).rstrip()
+    return latex.floating("table*", f"tab:{summary.experiment}", f"\\small\n{content}", caption)
+
+
+def _entry(point: plots.Point | None) -> str:
+    return "--" if point is None else latex.estimate(point.y, point.below, point.above)
+
+
+def _over_seeds(points: Iterable[plots.Point]) -> str:
+    counts = sorted({point.seeds for point in points}) or [1]
+    if counts == [1]:
+        return "Each value is of one run."
+    span = f"{counts[0]} to {counts[-1]}" if len(counts) > 1 else str(counts[0])
+    return f"Means and 95 % intervals over {span} seeds."

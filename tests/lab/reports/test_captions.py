@@ -1,0 +1,41 @@
+"""An export has each figure with a caption, and one table of all lines."""
+
+import pytest
+
+from causalcast.lab import export
+from causalcast.lab.errors import ExperimentInvalidError
+from causalcast.lab.experiment import Column, Experiment, Plot, load
+from causalcast.lab.reports import plots
+from causalcast.lab.sweeps.summary import Summary, SummaryCell
+from tests.lab.made_results import MACHINE
+from tests.lab.tiny import write_tiny
+
+PLOT = Plot("cost", "Cost & size", "sends", "nodes", series=("stack",), note="A setting.", column=Column(8, "Sends"))
+CELLS = tuple(
+    SummaryCell({"stack": stack, "nodes": nodes}, {"sends": {"value": (sends, sends)}}, {1: "pass", 2: verdict})
+    for stack, nodes, sends, verdict in [("pc", 4, 1, "pass"), ("pc", 8, 2, "pass"), ("my_own", 4, 3, "shared")]
+)
+FOUND = Summary("made", "", "", MACHINE, (1, 2), 0, CELLS)
+
+
+def test_the_verdicts_move_from_the_figure_into_its_caption_and_mark_the_table(tmp_path):
+    written = export.export(Experiment("All", "", "", plots=(PLOT,)), None, FOUND, (), (), tmp_path)
+    figures = (tmp_path / "figures.tex").read_text(encoding="utf-8")
+    assert "{bare-figure-cost.pdf}" in figures
+    assert "bare-figure-cost.pdf" in written
+    assert r"\caption{Cost \& size. Means and 95 \% intervals over 2 seeds. A setting. my\_own † failed 1" in figures
+    table = (tmp_path / "table.tex").read_text(encoding="utf-8")
+    assert "PC-broadcast & $2$ \\\\\nmy\\_own † & -- \\\\\n" in table
+    assert "Sends: nodes = 8. † failed the audit" in table
+
+
+def test_a_figure_without_its_notes_keeps_the_marks():
+    lines = plots.lines_of(PLOT, FOUND)
+    svg = plots.image(PLOT, lines, (), "svg", plots.legend_of(PLOT, FOUND, lines), paper=True, has_notes=False).decode()
+    assert "my_own †" in svg
+    assert "failed" not in svg
+
+
+def test_a_column_without_a_point_is_refused(tmp_path):
+    with pytest.raises(ExperimentInvalidError, match=r"column\.x: 5 is no value"):
+        load(write_tiny(tmp_path, ("log_x = true", 'column = { x = 5, head = "Entries" }')))
