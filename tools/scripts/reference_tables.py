@@ -193,10 +193,12 @@ def account(compared: PaperComparison, summaries: dict[str, summary.Summary]) ->
             each.verdict,
             f"{each.agreeing} of {len(each.judged)}",
             each.measurements,
+            each.cause,
         )
         for each in claims(compared)
     ]
-    yield "the claims", table(("Work", "Claim", "Where", "Verdict", "Values that agree", "Measured values"), judged)
+    heads = ("Work", "Claim", "Where", "Verdict", "Values that agree", "Measured values", "Cause")
+    yield "the claims", table(heads, judged)
     printed = [each for each in figures(compared) if each.is_measured]
     answered = [(each.work.cited_as, f"{each.name}: {each.shows}", *map(str, each.answers)) for each in printed]
     yield "the figures", f"{count(printed)}\n\n" + table(("Work", "Figure", *QUESTIONS), answered)

@@ -63,6 +63,15 @@ def test_the_bundled_results_decide_every_claim_and_every_difference_has_a_reaso
     assert [row.id for row in compared.rows if row.verdict in {"missed", "unanswered"}] == []
 
 
+def test_a_claim_has_a_cause_exactly_if_it_does_not_simply_hold(compared) -> None:
+    assert [claim.says for claim in claims(compared) if bool(claim.cause) == (claim.verdict == "holds")] == []
+
+
+def test_cpu_times_decide_no_claim(compared) -> None:
+    timed = [claim for claim in claims(compared) if all(row.timed for row in claim.rows)]
+    assert [claim.verdict for claim in timed] == ["not comparable"] * 3
+
+
 @pytest.mark.parametrize(
     ("limits", "verdict"), [("<2 <2", "holds"), ("<2 <1", "holds in part"), ("<1 <1", "does not hold")]
 )

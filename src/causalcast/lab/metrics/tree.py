@@ -3,6 +3,7 @@
 Messages are charged the sizes of that work, not those of our encoding: see `metadata_bytes`. A run is short. It warms
 up for half of its messages, and the other half shows how long a round of one message from each publisher takes:
 as long as the publishers need, or as the busiest node needs to send its share, whichever is longer.
+That is the calculated throughput. `measured_throughput` takes the time of deliveries instead, in a run of any length.
 """
 
 from __future__ import annotations
@@ -40,6 +41,8 @@ NUMBER_BYTES: Final = 4
 ENTRY_BYTES: Final = 8
 """The size of one entry of metadata: a number, and the node that it belongs to."""
 NS_PER_S: Final = 1_000 * NS_PER_MS
+MOST_ROUNDS: Final = 256
+"""A payload has its round in one byte."""
 _DELIVERED_NS: Final = 100 * NS_PER_MS
 """By then messages have crossed any tree with links of 1 ms, and no node has begun to forget."""
 _ORDERING_TABLES: Final = {"rows": DOT_BYTES, "past": NUMBER_BYTES, "counters": NUMBER_BYTES, "barriers": ENTRY_BYTES}
@@ -63,7 +66,9 @@ def metadata_bytes(message: WireMessage) -> int:
 class _Publishers:
     """The workload, and the application of every node. The first byte of a payload is its round."""
 
-    def __init__(self, names: tuple[ProcessId, ...], publishers: int, rate: int, *, subtrees: bool) -> None:
+    def __init__(
+        self, names: tuple[ProcessId, ...], publishers: int, rate: int, rounds: int, *, subtrees: bool
+    ) -> None:
         self._random = random.Random(1)
         self._paths = layout(names, 2).paths
         self._scopes = {parent(path) for path in self._paths.values() if path.count(".") > 1} if subtrees else set()
@@ -72,8 +77,12 @@ class _Publishers:
         self._publishers = frozenset(drawn[:publishers] if publishers > 1 else names[-1:])
         self._interval_ns = NS_PER_S // rate if rate else 0
         # Few publishers, and publishers with many topics, need more rounds to show their mean.
-        self.warm_up = max(8 if subtrees else 2, 16 // publishers)
+        self.warm_up = rounds // 2 or max(8 if subtrees else 2, 16 // publishers)
         self.deliveries = 0
+        """Those after the warm-up."""
+        self._delivered = 0
+        self._first_ns: int | None = None
+        self._last_ns = 0
 
     def application(self, name: ProcessId, roster: Roster, seed: int) -> _Publishers:
         return self
@@ -93,10 +102,20 @@ class _Publishers:
                 host.call_after(int((offset + number) * self._interval_ns), partial(self._publish, host, number, topic))
 
     def _publish(self, host: SimulatedHost, number: int, topic: str) -> None:
+        if self._first_ns is None:
+            self._first_ns = host.now_ns()
         host.broadcast(bytes([number]) * PAYLOAD_BYTES, topic)
 
     def receive(self, host: SimulatedHost, event: Event) -> None:
-        self.deliveries += isinstance(event, Delivered) and event.message.payload[0] >= self.warm_up
+        if isinstance(event, Delivered):
+            self.deliveries += event.message.payload[0] >= self.warm_up
+            self._delivered += 1
+            self._last_ns = host.now_ns()
+
+    def measured_rate(self) -> float | None:
+        """All deliveries, over the seconds from the first publication to the last delivery; `None` if that is none."""
+        span_ns = self._last_ns - (self._first_ns or 0)
+        return self._delivered * NS_PER_S / span_ns if span_ns > 0 else None
 
 
 class Load(NamedTuple):
@@ -106,6 +125,7 @@ class Load(NamedTuple):
     metadata_bytes: float
     """The mean metadata of a copy, with the copy's share of reports and confirmations."""
     busiest: ProcessId
+    measured_per_second: float | None
 
 
 class _Metered(Simulator):
@@ -125,7 +145,9 @@ class _Metered(Simulator):
         spans = [times[2 * self._warm_up - 1] - times[self._warm_up - 1] for times in self._published.values()]
         seconds = max(sum(spans) / len(spans) / NS_PER_S, *sending.values())
         metadata = (self._sent.total() + reporting.total() * seconds) / self._copies - PAYLOAD_BYTES
-        return Load(publishers.deliveries / seconds, metadata, max(sending, key=sending.__getitem__))
+        return Load(
+            publishers.deliveries / seconds, metadata, max(sending, key=sending.__getitem__), publishers.measured_rate()
+        )
 
     def send(self, sender: ProcessId, destinations: Sequence[ProcessId], message: WireMessage) -> None:
         size = metadata_bytes(message)
@@ -147,14 +169,28 @@ class _Metered(Simulator):
 
 
 @lru_cache(1)
-def tree_load(
-    system: str, nodes: int, groups: str, publishers: int, rate: int, mbps: int, f: int, link_ms: int
+def tree_load(  # noqa: PLR0913 - each is a parameter of the experiment
+    system: str,
+    nodes: int,
+    groups: str,
+    publishers: int,
+    rate: int,
+    mbps: int,
+    f: int,
+    link_ms: int,
+    *,
+    rounds: int = 0,
 ) -> Load:
-    """One run. `groups` is `one` or `subtrees`; `rate` is each publisher's messages a second, 0 as fast as it can."""
+    """One run. `groups` is `one` or `subtrees`; `rate` is each publisher's messages a second, 0 as fast as it can.
+
+    Each publisher sends `rounds` messages. With 0, it sends as few as a calculation needs.
+    """
+    if rounds % 2 or not 0 <= rounds <= MOST_ROUNDS:
+        raise ValueError(f"rounds: {rounds} must be an even number up to {MOST_ROUNDS}")
     if system not in SYSTEMS or groups not in {"one", "subtrees"}:
         raise ValueError(f"{system!r} must be one of {', '.join(SYSTEMS)}, and {groups!r} one or subtrees")
     names = tuple(process_names(nodes))
-    workload = _Publishers(names, publishers, rate, subtrees=groups == "subtrees")
+    workload = _Publishers(names, publishers, rate, rounds, subtrees=groups == "subtrees")
     network = Network(Constant(link_ms * NS_PER_MS), bits_per_second=mbps * 10**6)
     return _Metered(stack(SYSTEMS[system], f=f), names, workload, network=network).load(workload, mbps * 10**6 / 8)
 
@@ -164,6 +200,20 @@ def aggregated_throughput(
 ) -> float:
     """Deliveries a second, at all nodes together."""
     return tree_load(system, nodes, groups, publishers, rate, mbps, f, link_ms).deliveries_per_second
+
+
+def measured_throughput(  # noqa: PLR0913, PLR0917 - each is a parameter of the experiment
+    system: str, nodes: int, groups: str, publishers: int, rate: int, mbps: int, f: int, link_ms: int, rounds: int
+) -> float | None:
+    """Deliveries a second at all nodes together, from the first publication to the last delivery in virtual time."""
+    return tree_load(system, nodes, groups, publishers, rate, mbps, f, link_ms, rounds=rounds).measured_per_second
+
+
+def calculated_throughput(  # noqa: PLR0913, PLR0917 - each is a parameter of the experiment
+    system: str, nodes: int, groups: str, publishers: int, rate: int, mbps: int, f: int, link_ms: int, rounds: int
+) -> float:
+    """What `aggregated_throughput` calculates from the sizes in the run of `measured_throughput`."""
+    return tree_load(system, nodes, groups, publishers, rate, mbps, f, link_ms, rounds=rounds).deliveries_per_second
 
 
 def individual_throughput(

@@ -30,8 +30,10 @@ NO_JOINER: Final = "§"
 """The mark of a line whose runs lack the joins that the others had to bear."""
 _STYLE: Final[Any] = {"svg.hashsalt": "causalcast", "pdf.fonttype": 42}
 """Files repeat to the byte, and a PDF has no Type 3 font, which publishers refuse."""
-_POINTS: Final = "os^DvX<"
-_DASHES: Final = ("-", "--", ":", "-.", (0, (5, 4)), (0, (3, 1, 1, 1, 1, 1)), (0, (1, 3)))
+_POINTS: Final = "os^DvX<>ph"
+_DASHES: Final = (
+    "-", "--", ":", "-.", (0, (5, 4)), (0, (3, 1, 1, 1, 1, 1)), (0, (1, 3)), (0, (2, 5)), (0, (8, 3)), (0, (3, 3)),
+)  # fmt: skip
 """Only the first is solid, so that a line shows through those drawn over it."""
 _HATCHES: Final = ("", "////", "....", "xxxx")
 _COLUMN_INCHES: Final = (3.4, 2.4)
@@ -46,6 +48,8 @@ _NOTE_POINTS: Final = 7
 _ROW_INCHES: Final = 0.13
 _BARS_WIDTH: Final = 0.8
 """The share of a bin that its bars fill."""
+_APART_INCHES: Final = 0.06
+"""How far the points of neighbouring lines stand apart above a name, where they would hide each other."""
 _MOST_INSIDE: Final = 6
 """Entries of a legend that fit inside a figure of one column."""
 _VALUE: Final = "published"
@@ -351,6 +355,8 @@ def image(
             handles = _draw_lines(axes, plot, lines, legend)
             named = any(isinstance(points[0].x, str) for points in lines.values())
             placed = [mark._replace(x=str(mark.x)) if named else mark for mark in marks]
+            if named and not marks:
+                _set_apart(axes, handles)
         handles += _draw_marks(axes, placed, {} if plot.bins else legend.looks)
         points = [point for line in lines.values() for point in line]
         _draw_axes(
@@ -423,6 +429,16 @@ def _draw_lines(axes: Any, plot: Plot, lines: dict[str, list[Point]], legend: Le
                 axes.errorbar(xs, ys, yerr=errors, marker=marker, markersize=4, fillstyle="none", capsize=2, **look)
             )
     return handles
+
+
+def _set_apart(axes: Any, handles: Sequence[Any]) -> None:
+    from matplotlib.transforms import ScaledTranslation  # noqa: PLC0415 - see `image`
+
+    axes.set_xlim(axes.dataLim.x0 - 0.5, axes.dataLim.x1 + 0.5)
+    for number, handle in enumerate(handles):
+        inches = (number - (len(handles) - 1) / 2) * _APART_INCHES
+        for part in handle.get_children():
+            part.set_transform(axes.transData + ScaledTranslation(inches, 0, axes.figure.dpi_scale_trans))
 
 
 def _draw_bars(

@@ -24,11 +24,13 @@ class PublishedClaim(NamedTuple):
     where: str
     """The figure, table or section of the work."""
     rows: tuple[ComparedRow, ...]
+    cause: str = ""
+    """Why it does not simply hold in the bundled results, as far as we know."""
 
     @property
     def judged(self) -> tuple[ComparedRow, ...]:
-        """The rows of this claim that compare like with like."""
-        return tuple(row for row in self.rows if row.is_judged)
+        """The rows of this claim that compare like with like, which CPU times of Python and Erlang do not."""
+        return tuple(row for row in self.rows if row.is_judged and not row.timed)
 
     @property
     def agreeing(self) -> int:
@@ -58,7 +60,9 @@ def claims(comparison: PaperComparison) -> list[PublishedClaim]:
     for row in list(rows.values()):
         rows |= {f"{row.id}#{n}": replace(row, checks=(check,)) for n, check in enumerate(row.checks, 1)}
     return [
-        PublishedClaim(work, each["says"], each["where"], tuple(rows[name] for name in each["rows"]))
+        PublishedClaim(
+            work, each["says"], each["where"], tuple(rows[name] for name in each["rows"]), each.get("cause", "")
+        )
         for work in WORKS
         for each in listed[work.key]
         if rows.keys() >= set(each["rows"])
