@@ -15,6 +15,7 @@ STARTED_FROM_OUTSIDE = {
     "causalcast.__main__",
     "causalcast.spark.daemon",  # Spark starts its workers with it
     "causalcast.pytest_plugin",
+    "causalcast.lab.model.broker",  # the experiment benchmark-v1 names its stack
     # The command loads a sub-command only when it is used, and the audit does so with its public names.
     *(f"causalcast.cli.{target.partition(':')[0]}" for target in _COMMANDS.values()),
     *(f"causalcast.audit.{module}" for module in ("pipeline", *_MODULES.values())),

@@ -51,14 +51,10 @@ def test_the_cells_are_those_that_the_runs_would_give_or_there_are_none(kept, tm
 
 
 def test_a_field_that_a_later_python_adds_to_its_syntax_changes_no_digest(monkeypatch):
-    def digest():
-        code._meaning.cache_clear()  # noqa: SLF001 - the same text is parsed anew
-        return code.digest_of([b"def f(): return []"])
-
-    before = digest()
+    before = code.digest_of([b"def f(): return []"])
     monkeypatch.setattr(ast.FunctionDef, "_fields", (*ast.FunctionDef._fields, "later"))
     monkeypatch.setattr(ast.FunctionDef, "later", [], raising=False)
-    assert digest() == before != code.digest_of([b"def f(): return ()"])
+    assert code.digest_of([b"def f(): return []  # parsed anew"]) == before != code.digest_of([b"def f(): return ()"])
 
 
 @pytest.mark.usefixtures("spark", "empty_folder")
