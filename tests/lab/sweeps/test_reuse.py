@@ -52,8 +52,8 @@ def test_the_cells_are_those_that_the_runs_would_give_or_there_are_none(kept, tm
 
 def test_a_field_that_a_later_python_adds_to_its_syntax_changes_no_digest(monkeypatch):
     before = code.digest_of([b"def f(): return []"])
-    monkeypatch.setattr(ast.FunctionDef, "_fields", (*ast.FunctionDef._fields, "later"))
-    monkeypatch.setattr(ast.FunctionDef, "later", [], raising=False)
+    fields = ast.iter_fields
+    monkeypatch.setattr(ast, "iter_fields", lambda node: (*fields(node), ("later", []), ("optional", None)))
     assert code.digest_of([b"def f(): return []  # parsed anew"]) == before != code.digest_of([b"def f(): return ()"])
 
 
