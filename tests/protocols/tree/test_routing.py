@@ -20,7 +20,16 @@ RESUBSCRIBED = ("root", 487)
 
 
 class ChecksRecipients(RoutedLoCaMu):
-    """Fails if a remembered decision on who gets a row is not the one that it would make now."""
+    """Fails if a remembered decision on who gets a row is not the one that it would make now.
+
+    It also fails if a timer would pass over a route that needs it.
+    """
+
+    def timer(self, timer):
+        if (below := set(self._around.descendants)) == self._review.below:
+            assert not self._unwanted(below)
+            assert not any(route.named for route in self.routes.topics.values())
+        super().timer(timer)
 
     def _take(self, copy):
         for row, remembered in self._recipients.items():

@@ -64,6 +64,11 @@ class Members:
     async def burst(self, name, count, topic="t"):
         return [await self.cluster[name].broadcast(b"%d" % number, topic) for number in range(count)]
 
+    async def steady(self, name):
+        for _ in range(10):
+            await self.cluster[name].broadcast(b"", "t")
+            await asyncio.sleep(1)
+
     def count(self, kind, work):
         """Return how many calls or lines of the protocols and the runtime there are during `work`."""
         count = 0
@@ -202,6 +207,18 @@ def test_a_healthy_tree_keeps_a_bounded_number_of_bytes_at_any_rate(cluster, mem
     assert max(kept) * len(payload) <= 3 * COLLECT_BYTES
 
 
+def test_a_message_of_a_routed_tree_costs_the_same_beside_many_quiet_topics(cluster, members):
+    tree = members(TREES[1], STAR[:3])
+
+    def lines_beside(topics):
+        cluster.run(tree.subscribe(["hub.a"], topics))
+        cluster.run(tree.steady("hub.b"))
+        return tree.count("line", tree.steady("hub.b"))
+
+    alone = lines_beside(["t"])
+    assert lines_beside([f"other{number}" for number in range(300)]) < 1.1 * alone
+
+
 def test_a_subscription_to_a_cube_costs_the_same_among_ten_times_the_topics(members):
     cube = members("vcube-ps", ("a", "b"))
     few, many = (
@@ -221,12 +238,7 @@ def test_a_message_of_a_cube_costs_the_same_beside_many_recently_used_topics(clu
             await cluster["a"].broadcast(b"", topic)
         await asyncio.sleep(11)
 
-    async def steady():
-        for _ in range(10):
-            await cluster["a"].broadcast(b"", "t")
-            await asyncio.sleep(1)
-
     cluster.run(use(["t"]))
-    alone = cube.count("line", steady())
+    alone = cube.count("line", cube.steady("a"))
     cluster.run(use([f"other{number}" for number in range(200)]))
-    assert cube.count("line", steady()) < 1.05 * alone
+    assert cube.count("line", cube.steady("a")) < 1.05 * alone
