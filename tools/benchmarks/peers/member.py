@@ -128,7 +128,10 @@ class Members:
         if self._system == "vcube-ps":
             way = {"peers": {name: at for name, at in zip(names, addresses, strict=True) if name != names[place]}}
         stack, _, option = self._system.partition(", ")
-        way |= {"": {}, "journal": {"journal": f"{names[place]}.journal"}, "stable=False": {"stable": False}}[option]
+        if option == "journal":
+            way["journal"] = f"{names[place]}.journal"
+        elif option == "stable=False":
+            way["stable"] = False
         group = causalcast.open(names[place], listen=addresses[place], stack=stack, compression="never", **way)
         self._groups[place] = await group.__aenter__()
         self._readers.append(asyncio.create_task(self._read(place, group)))

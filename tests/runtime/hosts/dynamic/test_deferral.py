@@ -8,6 +8,7 @@ import pytest
 import causalcast
 from causalcast import Delivered, Stable
 from causalcast.runtime.hosts.dynamic.fork_detector import ForkDetector
+from causalcast.runtime.limits import PROMPT_PHANTOMS
 from causalcast.testing import Cluster
 from tests.runtime.takers import Takers
 
@@ -28,6 +29,8 @@ def cluster():
 
 def start(cluster, names="abc", **options):
     takers = Takers(cluster, names, **{"journal": False, **(options or {"stable": False})})
+    if options.get("stable", bool(options)):
+        takers.send(names[:2], PROMPT_PHANTOMS, every_s=USUAL_S)
     cluster.advance(12)
     return takers
 
@@ -97,6 +100,7 @@ def test_one_member_that_sees_stable_events_keeps_the_timing_until_it_leaves(clu
         cluster.advance(0.7)
     cluster.run(cluster["z"].leave())
     cluster.kill("z")
+    takers.send("ab", PROMPT_PHANTOMS, every_s=USUAL_S)
     cluster.advance(12)
     assert not is_prompt(cluster)
 
@@ -120,6 +124,18 @@ def test_a_program_that_polls_acknowledgements_gets_the_usual_timing(cluster, op
         cluster.restart(name)
         cluster.advance(10)
         assert is_prompt(cluster)
+
+
+@pytest.mark.parametrize("options", IMPLIED.values(), ids=IMPLIED)
+@pytest.mark.parametrize("names", [names for names, _ in SIZES])
+def test_a_short_program_that_asks_once_gets_a_current_count(cluster, names, options):
+    start(cluster, names, **options)
+    script = cluster.group("z", journal=False, **options)
+    cluster.advance(12)
+    for _ in range(3):
+        tag = cluster.run(script.broadcast(b"x"))
+        cluster.advance(2 * USUAL_S)
+    assert script.holders(tag) == len(names) + 1
 
 
 @pytest.mark.parametrize("options", [{"stable": False}, IMPLIED["apply"]], ids=["stable", "apply"])

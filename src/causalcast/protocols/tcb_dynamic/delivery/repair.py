@@ -69,7 +69,7 @@ def batch_of(dots: Iterable[Dotted], weight: int | None = None) -> tuple[tuple[D
 
 def _parts_of(dots: Iterator[Dotted]) -> list[tuple[Dotted, ...]]:
     """The first of `dots`, in at least one part and at most `READ_AHEAD_PARTS`. A single part has all of `dots`."""
-    parts = []
+    parts: list[tuple[Dotted, ...]] = []
     while len(parts) < READ_AHEAD_PARTS:
         part, following = _split_off(dots, SUPPLY_WEIGHT // 4)
         parts.append(part)

@@ -9,6 +9,8 @@ Phantoms also free memory, reveal lost messages and complete changes of members.
 * to one phantom, whenever a link has brought enough for an acknowledgement of its own;
 * while members change, or a link is down or has missed its heartbeats;
 * once the group multicasts, since holders wait for each other's acknowledgements;
+* without `stable=False`, to the first `PROMPT_PHANTOMS` after a peer has connected. So a program that sends, pauses and
+  then calls `holders` gets a current count, unless it has sent for long without ever asking;
 * for good, once an application calls `holders` or `disks` without `stable=False`. Its member sends `PROMPT`.
 
 `replicated`, `stored` and a sender without room do not wait for a deferred phantom, see `ack_requests`. To the protocol
@@ -19,7 +21,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from causalcast.runtime.limits import COLLECTED_DEFERRAL_BEATS, DEFERRAL_BEATS, HEARTBEAT_S
+from causalcast.runtime.limits import COLLECTED_DEFERRAL_BEATS, DEFERRAL_BEATS, HEARTBEAT_S, PROMPT_PHANTOMS
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -34,7 +36,10 @@ class Deferral:
     Invariant: a phantom waits here only while `is_on`, and then the host has no timer for it.
     """
 
-    __slots__ = ("_beats_left", "_delay_ns", "_fire", "_host", "_is_pressed", "_last_heard", "_set_timer", "is_on")
+    __slots__ = (
+        "_beats_left", "_delay_ns", "_fire", "_host", "_is_pressed", "_last_heard", "_prompt_left",
+        "_set_timer", "is_on",
+    )  # fmt: skip
 
     def __init__(
         self, host: MemberCore, last_heard: LastHeard, *, set_timer: Callable[[int], None], fire: Callable[[], None]
@@ -52,6 +57,8 @@ class Deferral:
         """The delay for which the protocol has asked."""
         self._is_pressed = False
         """Whether the next phantom gets the usual delay."""
+        self._prompt_left = 0
+        """How many more phantoms must be sent before any is deferred."""
 
     @property
     def longest_s(self) -> float:
@@ -67,6 +74,7 @@ class Deferral:
             self._beats_left = COLLECTED_DEFERRAL_BEATS if self._host.protocol.spared else DEFERRAL_BEATS
         else:
             self._is_pressed = False
+            self._prompt_left = max(self._prompt_left - 1, 0)
             self._set_timer(delay_ns)
 
     def cancel(self) -> None:
@@ -84,6 +92,12 @@ class Deferral:
         """Defer nothing until a heartbeat finds the group in order."""
         self.is_on = False
         self.press()
+
+    def met(self) -> None:
+        """React to a peer that has connected. Its program may be about to call `holders`."""
+        self.interrupt()
+        if self._host.settings.stable:
+            self._prompt_left = PROMPT_PHANTOMS
 
     def send_now(self) -> None:
         """Send the waiting phantom, if there is one."""
@@ -107,7 +121,7 @@ class Deferral:
     def _may_defer(self) -> bool:
         host = self._host
         protocol = host.protocol
-        if not (host.mesh.all_defer() and host.is_member and protocol.gauges.is_steady):
+        if self._prompt_left or not (host.mesh.all_defer() and host.is_member and protocol.gauges.is_steady):
             return False
         return not (protocol.parked or protocol.multicast.is_on) and all(
             map(self._last_heard.is_heard, protocol.gauges.neighbours)
