@@ -17,6 +17,7 @@ import typer
 from causalcast.cli.app import app
 from causalcast.lab import experiment, metrics
 from causalcast.protocols import stack
+from causalcast.store import compiled
 from harness.ports import free_ports
 from harness.store_sites import SiteProcess
 from tests.compat.pairs import store_surface
@@ -110,7 +111,10 @@ def test_the_store_has_every_released_command_setting_and_field(release):
         assert arity == then or -abs(then) <= arity < 0, name  # a negative arity is a minimum
         assert today[f"store command {name}"]["categories"] == entry["categories"], name  # users' ACLs name them
     for kind in ("store setting ", "store field "):
-        assert {name: today.get(kind + name) for name in released(kind)} == released(kind)
+        expected = released(kind)
+        if "script-time-limit" in expected and compiled.core() == "python":
+            expected["script-time-limit"] = "10000"  # see Upgrading
+        assert {name: today.get(kind + name) for name in expected} == expected
 
 
 @pytest.mark.parametrize(
