@@ -10,9 +10,9 @@ Payloads have 100 bytes, and come in bursts, at 20 a second, or at one a second.
 In bursts the systems take turns. At the low rates they run at once and send at different moments, so that all meet the
 same machine. The last release runs beside TCB, VCube-PS and LoCaMu.
 
-The overlays get the loads twice: right after their start, and once they have *settled*. For two minutes after a member
-has come or gone, Spray exchanges neighbours and the former links linger. A member of `pc` then floods over about 15
-links instead of 7.
+The overlays get the low rates right after their start, and all loads once they have *settled*. For two minutes after a
+member has come or gone, Spray exchanges neighbours and the former links linger. A member of `pc` then floods over twice
+as many links.
 
 CPU time is that of all processes of a system, servers included: all that they spend during the load, and what they
 spend above idling until their acknowledgements have ended. Bytes are counted in the same way, with the headers of
@@ -64,8 +64,7 @@ class PacedLoad(NamedTuple):
     pause_s: float
 
 
-STEADY: Final = PacedLoad(1, 120, 0.05)
-SLOW: Final = PacedLoad(1, 6, 1)
+LOW_RATES: Final = {"20 a second": PacedLoad(1, 120, 0.05), "1 a second": PacedLoad(1, 6, 1)}
 
 
 class Comparison(NamedTuple):
@@ -83,7 +82,7 @@ class Comparison(NamedTuple):
     """Whether the last member only relays. A peer's server then takes its place."""
     in_one_process: bool = False
     mixing_s: float = 0
-    """How long the members exchange neighbours after their start. If they do, the loads are repeated afterwards."""
+    """How long the members exchange neighbours after their start. If they do, loads are given before and after."""
 
 
 COMPARISONS: Final = {
@@ -252,22 +251,24 @@ async def compare(comparison: Comparison, systems: list[MeasuredSystem], rounds:
             except UnavailableError as error:
                 _skip(system.name, error)
         settled_at = time.monotonic() + comparison.mixing_s
-        cases = await _give_loads(comparison, running, rounds)
-        if comparison.mixing_s:
-            await asyncio.sleep(settled_at - time.monotonic())
-            settled = await _give_loads(comparison, running, rounds)
-            cases += [Case(f"settled, {case.name}", case.figures) for case in settled]
-        return cases
+        loads = {"bursts": comparison.bursts, **LOW_RATES}
+        if not comparison.mixing_s:
+            return await _give_loads(running, comparison.systems[0], loads, rounds)
+        # The bursts would outlast the mixing, because memberlist's driver waits for the messages that it loses.
+        cases = await _give_loads(running, comparison.systems[0], LOW_RATES, rounds)
+        await asyncio.sleep(settled_at - time.monotonic())
+        settled = await _give_loads(running, comparison.systems[0], loads, rounds)
+        return cases + [Case(f"settled, {case.name}", case.figures) for case in settled]
 
 
-async def _give_loads(comparison: Comparison, systems: list[MeasuredSystem], rounds: int) -> list[Case]:
+async def _give_loads(systems: list[MeasuredSystem], peer: str, loads: dict[str, PacedLoad], rounds: int) -> list[Case]:
     # The first messages shape the tree of CPTCast, and warm all caches.
     await asyncio.gather(*(system.measure(PacedLoad(1, 4, 0.6)) for system in systems))
     await asyncio.gather(*(system.rest() for system in systems))
     cases = []
-    for label, load in (("bursts", comparison.bursts), ("20 a second", STEADY), ("1 a second", SLOW)):
+    for label, load in loads.items():
         runs = [await _round(systems, load) for _ in range(rounds)]
-        cases += [Case(f"{label}: {name}", _summary(name, comparison.systems[0], runs)) for name in runs[0]]
+        cases += [Case(f"{label}: {name}", _summary(name, peer, runs)) for name in runs[0]]
     return cases
 
 

@@ -238,9 +238,11 @@ def beside_nats() -> str:
     """The README's sentence with the best and the worst measured case of TCB against NATS."""
     best = Figure("peers_mesh", "times_the_peer", "bursts: tcb-dynamic")
     worst = Figure("quiet", "ratio_to_nats", "one sends")
+    without = Figure("quiet", "ratio_to_nats", "one sends, stable=False")
     return (
         f"Against a NATS broker with Python clients, TCB takes {best.text()} times the CPU time when four members send "
-        f"in bursts, and {worst.text()} times when one of fifty sends once a second."
+        f"in bursts, and {worst.text()} times when one of fifty sends once a second, or {without.text()} times "
+        "without `Stable` events, as on a bus."
     )
 
 
