@@ -11,6 +11,7 @@ from causalcast import Delivered, GroupClosedError, PayloadTooLargeError, Stable
 from causalcast.runtime.hosts.dynamic.host import DynamicHost
 from causalcast.runtime.links.member_link import MemberLink
 from causalcast.testing import Cluster
+from tests.runtime.internals import host_of
 
 BURST = 100
 
@@ -298,3 +299,22 @@ def test_a_member_that_has_taken_or_skipped_spans_of_stable_events_replays_its_j
             cluster.kill(name)
             status = cluster.restart(name).status()
             assert status.tables["graph"] == 0
+
+
+@pytest.mark.parametrize("connected", ["", "b", "bc"])
+def test_a_burst_is_in_all_links_after_a_turn_whoever_is_connected(connected):
+    """A leaver takes the links' numbers for all that it has sent."""
+
+    async def main():
+        links = host_of(a).mesh.links
+        before = {name: links[name].next_number for name in "bc"}
+        await burst(a)
+        await asyncio.sleep(0.0001)
+        assert [links[name].next_number - before[name] for name in "bc"] == [BURST, BURST]
+
+    with Cluster(seed=1) as cluster:
+        a, _, _ = three(cluster, journal=False)
+        cluster.partition({"a", *connected}, set("bc") - set(connected))
+        cluster.advance(12)
+        assert a.connected() == list(connected)
+        cluster.run(main())

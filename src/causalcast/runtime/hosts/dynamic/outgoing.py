@@ -102,13 +102,15 @@ class OutgoingSpan:
         return True
 
     def _begin(self, last: DottedMessage) -> bool:
-        """Begin a span after `last`, if every destination takes one now; return whether that is so."""
+        """Begin a span after `last` and return true, if all destinations have room and one is connected."""
         self._links = []
         for name in self._destinations:
             link = self._members.get(name)
             if link is None or not link.has_room_for_span(SPAN_MOST):
                 return False
             self._links.append(link)
+        if not any(link.connected for link in self._links):
+            return False  # no output would follow, and so no `push`
         self._base = last.digest
         self._room = SPAN_BYTES - len(last.topic.encode())
         return True
