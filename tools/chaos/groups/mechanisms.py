@@ -193,7 +193,7 @@ PLANTED: Final = (
         "runtime/hosts/overlay/failure_detector.py",
         "if lost_seeds and not mesh.watch.stuck:",
         "if False:",
-        "lose-the-seeds on pc",
+        "lose-the-seeds on cptcast",
         size=24,
     ),
     Planted(
