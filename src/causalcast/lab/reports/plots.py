@@ -18,7 +18,7 @@ from causalcast.lab.model import looks
 from causalcast.lab.model.references import references
 from causalcast.lab.model.tolerance import band, needs_expected
 from causalcast.lab.verdicts import delivery, order
-from causalcast.lab.verdicts.estimate import NotMeasuredError, base_of, estimate, interval_of, values_of
+from causalcast.lab.verdicts.estimate import NotMeasuredError, base_of, estimate, interval, interval_of, values_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
@@ -212,11 +212,7 @@ def lines_of(plot: Plot, summary: Summary) -> dict[str, list[Point]]:
                 continue
             numbers = [value for value in values if isinstance(value, int | float)]
             if numbers and x is not None:
-                y = statistics.fmean(number * plot.scale for number in numbers)
-                mean = statistics.fmean(numbers)
-                ends = interval_of(plot.metric, statistic, numbers) or (mean, mean)
-                below, above = sorted((end - mean) * plot.scale for end in ends)
-                point = Point(x, y, abs(below), abs(above), len(numbers))
+                point = _point(plot, statistic, x, numbers)
                 lines.setdefault(_label(plot, series, cell.parameters), []).append(point)
     if any(isinstance(point.x, str | bool) for points in lines.values() for point in points):
         return {label: [point._replace(x=str(point.x)) for point in points] for label, points in lines.items()}
@@ -322,6 +318,20 @@ def _label(
         return texts.replace("{}", str(value)) if isinstance(texts, str) else texts.get(str(value), usual)
 
     return ", ".join(part(name, parameters[name]) for name in series)
+
+
+def _point(plot: Plot, statistic: str, x: float | str, numbers: Sequence[float]) -> Point:
+    """Return the point of `numbers`. Unless its interval is cut off, it has every digit of an earlier export."""
+    scaled = [number * plot.scale for number in numbers]
+    ends = interval_of(plot.metric, statistic, numbers)
+    if ends is None or ends == interval(numbers):
+        low, high = interval(scaled) or (0.0, 0.0)
+        below = (high - low) / 2
+        above = below
+    else:
+        mean = statistics.fmean(numbers)
+        below, above = map(abs, sorted((end - mean) * plot.scale for end in ends))
+    return Point(x, statistics.fmean(scaled), below, above, len(scaled))
 
 
 def notes_of(lines: dict[str, list[Point]], legend: Legend) -> list[str]:
