@@ -11,7 +11,7 @@ Snapshots, pages and repairs have single messages. Making them leaves the graph'
 a page or a repair become spans again when they enter a graph.
 
 The tags of a span are all made at once, not when they are read. A receiver makes them at delivery, and a sender
-without a journal makes them before the messages, so that a broadcast in a burst only notes its payload. `Tag` and
+makes them before the messages, so that a broadcast in a burst only notes or stores its payload. `Tag` and
 `Message` are frozen structs that programs compare, match and encode by their fields, and a lazy field would change
 their type. Each message's tag is also needed for two events.
 """
