@@ -94,6 +94,15 @@ def test_pairs_are_received_later_and_wait_less_than_alone() -> None:
     assert found["pair_pending_alone_ns"].counts.keys() <= without["pending_ns"].counts.keys()
 
 
+def test_the_arriving_packet_counts_as_pending() -> None:
+    quiet = measured("causal-aggregation-off", nodes=4, interval="constant:1000", delay="constant:10000")
+    assert quiet["delayed"] == 0
+    assert quiet["most_pending"].counts == {1: 4}
+    busy = measured("causal-aggregation", messages=3, interval="uniform:0:100", delay="uniform:20:200")
+    assert busy["most_pending"].count == 16
+    assert busy["most_pending"].max >= busy["packet_messages"].max > 1
+
+
 def test_a_source_queues_a_copy_for_each_child() -> None:
     found = measured("causal-aggregation-off", nodes=4, interval="constant:1000", delay="constant:10000")
     # All four broadcast at once, to the child of cluster 1 and behind it to that of cluster 2, which sends on.

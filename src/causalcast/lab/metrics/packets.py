@@ -140,7 +140,7 @@ class Waits(_OfTrees):
         Metric(
             "most_pending",
             "messages",
-            "the most messages pending at once at a process, of each process",
+            "the most messages pending at once at a process, with those of the arriving packet, of each process",
             distribution=True,
         ),
         Metric("delayed", "messages", "receptions that could not be delivered at once"),
@@ -156,6 +156,8 @@ class Waits(_OfTrees):
         self._pairs = pairs
         self._times: dict[Key, int] = {}
         self._arrived: dict[ProcessId, dict[Key, int]] = {}
+        self._most_pending: dict[ProcessId, int] = {}
+        """Algorithm 2 of the thesis adds a packet's messages to `pending` before it delivers any, so they count."""
         self._free: dict[ProcessId, int] = {}
         """When a process's send queue has sent what is in it, as `simulation.links` has it."""
         self._paired: dict[ProcessId, set[Key]] = {}
@@ -174,8 +176,8 @@ class Waits(_OfTrees):
     def reset(self) -> None:
         for seen in self._seen.values():
             seen.clear()
+        self._most_pending.clear()
         for tally in self._layers("ordering"):
-            tally.most_waiting = 0
             tally.waited = 0
 
     def broadcast(self, process: ProcessId, tag: Tag) -> None:
@@ -205,6 +207,7 @@ class Waits(_OfTrees):
             if each.origin != process and key not in arrived:
                 arrived[key] = now
                 seen[now - times[key]] += 1
+        self._most_pending[process] = max(self._most_pending.get(process, 0), len(arrived))
 
     def taken(self, process: ProcessId, event: Event) -> None:
         if not isinstance(event, Delivered):
@@ -227,11 +230,10 @@ class Waits(_OfTrees):
             cast("Repeatable", self._simulator).repeat(unaggregated, [alone])
             self._seen["pair_reception_alone_ns"] = alone.seen("pair_reception_ns")
             self._seen["pair_pending_alone_ns"] = alone.seen("pair_pending_ns")
-        tallies = list(self._layers("ordering"))
         return {
             **{name: Histogram(seen) for name, seen in self._seen.items()},
-            "most_pending": Histogram(Counter(tally.most_waiting for tally in tallies)),
-            "delayed": float(sum(tally.waited for tally in tallies)),
+            "most_pending": Histogram(Counter(self._most_pending.get(name, 0) for name in self._simulator.roster)),
+            "delayed": float(sum(tally.waited for tally in self._layers("ordering"))),
         }
 
 

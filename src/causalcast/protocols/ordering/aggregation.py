@@ -69,13 +69,11 @@ def check_message(message: BroadcastMessage, roster: Roster) -> int:
 class WaitTally:
     """What waiting cost a process so far. No part of the protocol's state: pickles as empty."""
 
-    __slots__ = ("most_waiting", "operations", "waited")
+    __slots__ = ("operations", "waited")
 
     def __init__(self) -> None:
         self.waited = 0
         """Messages that had to wait at all (de Araujo 2019, figure 4.9)."""
-        self.most_waiting = 0
-        """The most that ever waited at once (figure 4.6)."""
         self.operations = 0
         """Entries that decisions about delivery have looked at."""
 
@@ -99,7 +97,6 @@ class Listed(ABC):
         "_membership",
         "_port",
         "_waiting",
-        "_waits",
         "tally",
     )
 
@@ -113,7 +110,6 @@ class Listed(ABC):
         """By slot: the counters of messages that wait."""
         self._waiting: dict[tuple[int, int], list[CausalMessage]] = {}
         """By a message that is missing: those filed under it."""
-        self._waits = 0
         self.tally = WaitTally()
 
     def start(self) -> None:  # noqa: B027
@@ -157,9 +153,7 @@ class Listed(ABC):
         if missing is not None:
             self._here.setdefault(slot, set()).add(counter)
             self._waiting.setdefault(missing, []).append(message)
-            self._waits += 1
             self.tally.waited += 1
-            self.tally.most_waiting = max(self.tally.most_waiting, self._waits)
             return
         self._deliver(message, slot)
         if not self._waiting:
@@ -171,7 +165,6 @@ class Listed(ABC):
             if missing is not None:
                 self._waiting.setdefault(missing, []).append(waiting)
                 continue
-            self._waits -= 1
             mine = self._here[slot]
             mine.remove(waiting.counter)
             if not mine:
