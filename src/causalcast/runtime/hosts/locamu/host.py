@@ -231,7 +231,8 @@ class TreeHost(DurableHost):
             raise LinkError(f"a new root needs {', '.join(absent)} to answer: start or evict each such node", EARLY)
         # A node that has replaced another does not know which names that one admitted.
         if joiner in self._dynamic.gone or (joiner == name and self.name != member_name(self.name)):
-            raise LinkError(f"the name {joiner!r} may have been another node's", OUTDATED)
+            reason = f"{joiner!r} may have run before, so it will call again under a new identity; no action is needed"
+            raise LinkError(reason, OUTDATED)
         return unheard if holder is None else [*unheard, holder]
 
     def _still_expected(self, unheard: list[ProcessId], path: str) -> list[ProcessId]:

@@ -91,9 +91,8 @@ class TreeSearch:
         """Warn if no ancestor is reached any more, and begin to search if a node is missing."""
         waiting = self.waiting
         if waiting and not self._has_warned:
-            self._host.log(
-                logging.WARNING, f"waits for {waiting}; if they have moved, give the parent's address to join"
-            )
+            advice = "a restart there needs no action; if the parent has moved, give its address to join"
+            self._host.log(logging.WARNING, f"waits for {waiting}; {advice}")
         missed = {peer for peer in self._above() if not self._is_reached(peer)}
         has_lost_more = not missed <= self._missed_above or (waiting and not self._has_warned)
         self._missed_above = missed
