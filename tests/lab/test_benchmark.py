@@ -8,8 +8,9 @@ import pytest
 
 from causalcast.lab.experiment import SUITE, load, matches, parse
 from causalcast.lab.reports import plots
-from causalcast.lab.sweeps import grid, summary, task
+from causalcast.lab.sweeps import grid, observe, summary, task
 from causalcast.lab.sweeps.observe import prepare
+from causalcast.runtime import limits
 from causalcast.simulation import Crash, Leave
 from causalcast.simulation.model.faults import plan_faults
 from tests.lab.single_runs import run_of
@@ -64,6 +65,15 @@ def memory_of(stack, minutes):
 def test_a_protocol_that_keeps_every_message_pays_for_it_in_memory():
     assert memory_of(HOARDER, 4) > 100_000 > 3 * memory_of(HOARDER, 1)
     assert memory_of("tcb-dynamic", 4) < 1.5 * memory_of("tcb-dynamic", 1)
+
+
+@pytest.mark.parametrize("stack", ["tcb-dynamic", "pc", "cptcast", "vcube-ps", "locamu"])
+def test_no_system_keeps_more_than_five_minutes_of_messages(stack):
+    assert memory_of(stack, 16) < 1.5 * 5 * 30 * 1000  # 30 payloads of 1 kB a minute, and their records
+
+
+def test_simulated_publications_expire_by_the_limits_of_the_host():
+    assert (observe.PERIOD_NS, observe.RETAINED_BYTES) == (limits.SUSPECT_S * 10**9, limits.RETAINED_BYTES)
 
 
 def test_fixed_members_bear_the_same_departures_and_are_marked_in_the_figures_of_churn():

@@ -17,6 +17,7 @@ from causalcast.lab.metrics.base import Probe, is_timed
 from causalcast.model import Delivered
 from causalcast.protocols import Stack
 from causalcast.protocols.link_rows import LinkRows
+from causalcast.protocols.pubsub.vcube_ps import VCubePS
 from causalcast.protocols.wire import FRAME_HEADER_BYTES
 from causalcast.simulation import Simulator, process_names
 
@@ -34,6 +35,12 @@ SEED_NODES: Final = 3
 """The members of a deployed overlay join through its first so many, as the guide advises."""
 ENTERING_NS: Final = 1_000_000_000
 """They do so within this time. Hosts that start together are spread out like that by their pauses between dials."""
+PERIOD_NS: Final = 5_000_000_000
+RETAINED_BYTES: Final = 32 * 2**20
+"""The period and the budget by which a host of VCube-PS expires publications, see `pubsub.expiry`.
+
+They equal `SUSPECT_S` and `RETAINED_BYTES` of `runtime.limits`, and stand here so that they count in a run's key.
+"""
 
 
 def prepare(
@@ -64,7 +71,7 @@ class ObservedSimulator(Simulator):
 
     spec: RunSpec
     is_deployed = False
-    """Whether members join as on sockets. `causalcast simulate` has no `spec` to say that."""
+    """Whether members join, and expire messages, as on sockets. `causalcast simulate` has no `spec` to say that."""
     has_altered = False
     """Whether a delivery of a traced run had other bytes than its broadcast. The trace itself has only their number."""
     _sent: Sequence[Callable[..., None]] = ()
@@ -74,6 +81,8 @@ class ObservedSimulator(Simulator):
 
     def __init__(self, *arguments: Any, may_share: bool = True, **options: Any) -> None:
         self._may_share = may_share
+        self._periods = 0
+        """How many periods of `PERIOD_NS` the processes have ended."""
         self._payloads: set[tuple[ProcessId, int, int]] = set()
         """The origin, the counter and the payload's hash of each broadcast of a traced run."""
         super().__init__(*arguments, **options)
@@ -118,6 +127,24 @@ class ObservedSimulator(Simulator):
         for tell in self._sent:
             tell(sender, destinations, message)
         Simulator.send(self, sender, destinations, message)
+
+    def begin_broadcast(self) -> None:
+        super().begin_broadcast()
+        if self.is_deployed:
+            self._end_periods()
+
+    def _end_periods(self) -> None:
+        """End the periods that have passed at each process of VCube-PS, as its host would have done.
+
+        That waits for a broadcast, since a timer would keep a run from coming to rest.
+        """
+        passed = self.queue.now // PERIOD_NS - self._periods
+        self._periods += passed
+        for host in self.hosts.values() if passed else ():
+            layer = getattr(getattr(host, "process", None), "dissemination", None)
+            if isinstance(layer, VCubePS):
+                for _ in range(passed):
+                    layer.age(RETAINED_BYTES)
 
     def log_broadcast(self, host: SimulatedHost, tag: Tag, payload: bytes, topic: str) -> None:
         super().log_broadcast(host, tag, payload, topic)
