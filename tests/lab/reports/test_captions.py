@@ -1,11 +1,12 @@
 """An export has each figure with a caption, and one table of all lines."""
 
+import msgspec
 import pytest
 
 from causalcast.lab import export
 from causalcast.lab.errors import ExperimentInvalidError
 from causalcast.lab.experiment import Column, Experiment, Plot, load
-from causalcast.lab.reports import plots
+from causalcast.lab.reports import captions, plots
 from causalcast.lab.sweeps.summary import Summary, SummaryCell
 from tests.lab.made_results import MACHINE
 from tests.lab.tiny import write_tiny
@@ -26,7 +27,22 @@ def test_the_verdicts_move_from_the_figure_into_its_caption_and_mark_the_table(t
     assert r"\caption{Cost \& size. Means and 95 \% intervals over 2 seeds. A setting. my\_own † failed 1" in figures
     table = (tmp_path / "table.tex").read_text(encoding="utf-8")
     assert "PC-broadcast & $2$ \\\\\nmy\\_own † & -- \\\\\n" in table
+    assert table.index("\\resizebox{") < table.index("\\begin{tabular}") < table.index("\\end{tabular}}\n")
     assert "Sends: nodes = 8. † failed the audit" in table
+
+
+def test_the_table_marks_a_failure_that_only_a_figure_without_a_column_shows():
+    cells = tuple(
+        SummaryCell(
+            {"stack": "pc", "nodes": 8, "crashes": crashes}, {"sends": {"value": (1,)}}, {1: verdict}, crashes > 0
+        )
+        for crashes, verdict in [(0, "pass"), (1, "lost")]
+    )
+    calm = msgspec.structs.replace(PLOT, where={"crashes": 0})
+    faulty = Plot("crashes", "Crashes", "sends", "crashes", series=("stack",))
+    found = Summary("made", "", "", MACHINE, (1,), 0, cells)
+    assert "‡" not in captions.table(Experiment("All", "", "", plots=(calm,)), found, "")
+    assert "PC-broadcast ‡ & $1$" in captions.table(Experiment("All", "", "", plots=(calm, faulty)), found, "")
 
 
 def test_a_figure_without_its_notes_keeps_the_marks():

@@ -39,23 +39,25 @@ def figures(stems: Mapping[str, Plot], summary: Summary, made: str) -> str:
 
 
 def table(experiment: Experiment, summary: Summary, made: str) -> str:
-    """Return a `table*` with the `column` of each plot that has one. A row has its line's marks from all of them."""
+    """Return a `table*` with the `column` of each plot that has one. A row has its marks from all plots."""
     columns: list[dict[str, plots.Point]] = []
     heads = [""]
     settings = []
     names: dict[str, str] = {}
     marks: dict[str, set[str]] = {}
     for plot in experiment.plots:
+        lines = plots.lines_of(plot, summary)
+        looks = plots.legend_of(plot, summary, lines).looks
+        for label, look in looks.items():
+            marks.setdefault(label, set()).update(look.text.split())
         if plot.column is None:
             continue
-        lines = plots.lines_of(plot, summary)
         wanted = {plot.column.x, str(plot.column.x)}
         columns.append({label: point for label, line in lines.items() for point in line if point.x in wanted})
         heads.append(plot.column.head)
         settings.append(f"{plot.column.head}: {plot.x_label or plot.x} = {plot.column.x}.")
-        for label, look in plots.legend_of(plot, summary, lines).looks.items():
+        for label, look in looks.items():
             names.setdefault(label, " ".join(word for word in look.text.split() if word not in _MEANINGS))
-            marks.setdefault(label, set()).update(look.text.split())
     rows = [
         [
             latex.text(" ".join([name, *(mark for mark in _MEANINGS if mark in marks[label])])),
@@ -63,12 +65,12 @@ def table(experiment: Experiment, summary: Summary, made: str) -> str:
         ]
         for label, name in names.items()
     ]
-    used = set().union(*marks.values())
+    used = set().union(*(marks[label] for label in names))
     meanings = [f"{mark} {meaning}." for mark, meaning in _MEANINGS.items() if mark in used]
     seeds = _over_seeds(point for column in columns for point in column.values())
     caption = latex.text(" ".join([f"{experiment.title.removesuffix('.')}.", seeds, *settings, *meanings]))
     content = latex.tabular(made, heads, rows).rstrip()
-    return latex.floating("table*", f"tab:{summary.experiment}", f"\\small\n{content}", caption)
+    return latex.floating("table*", f"tab:{summary.experiment}", f"\\small\n{latex.fitted(content)}", caption)
 
 
 def _entry(point: plots.Point | None) -> str:

@@ -44,6 +44,12 @@ def floating(kind: str, name: str, content: str, caption: str) -> str:
     return "\n".join([f"\\begin{{{kind}}}", *(f"  {line}" for line in lines), f"\\end{{{kind}}}"]) + "\n"
 
 
+def fitted(content: str) -> str:
+    """`content`, scaled down if it is wider than the line. It needs the package graphicx."""
+    width = "\\ifdim\\width>\\linewidth\\linewidth\\else\\width\\fi"
+    return f"\\resizebox{{{width}}}{{!}}{{%\n{content}}}"
+
+
 def tabular(
     comment: str, heads: Sequence[str], rows: Iterable[Sequence[str]], left: int = 1, *, math: bool = False
 ) -> str:
