@@ -25,7 +25,6 @@ from harness.releases import COMMITS, unpack
 from scripts.compile_store import obstacle
 from scripts.package_metadata import REPOSITORY_VARIABLE, VERSION, repository, version
 from tests.compat.distribution import EXTRAS, install_command, ways_in
-from tests.lab.miniatures import UNMEASURED
 
 ROOT = Path(__file__).resolve().parents[2]
 BY_DEFAULT = {"CAUSALCAST_MUST_COMPILE": "", "CAUSALCAST_PURE": ""}
@@ -114,7 +113,7 @@ def test_a_wheel_built_from_the_source_distribution_is_complete(clone, tmp_path)
 
     assert installed("--version") == f"causalcast {version(clone)} (store core: python)\n"
     experiments = json.loads(installed("lab", "list", "--json"))["experiments"]
-    assert {each["name"] for each in experiments if not each["results"]} == set(UNMEASURED)
+    assert [each["name"] for each in experiments if not each["results"]] == []
     assert json.loads(installed("lab", "show", "choosing", "--json"))["cells"]
     assert json.loads(installed("lab", "compare", "--all", "--json"))["summary"]["met"] > 0
 

@@ -30,9 +30,6 @@ BUNDLED: Final = RESULTS[-1]
 SUPPLIED: Final = Path(__file__).with_name("supplied")
 """Made-up files in place of those that an experiment `needs`."""
 
-UNMEASURED: Final = frozenset({"benchmark-v1", "vcube-ps-churn-long"})
-"""The bundled experiments that come without results. A test fails when one of them gets results and is still here."""
-
 _NODES: Final = 16
 _MOST: Final = {
     "nodes": _NODES, "members": _NODES, "subscribers": 8, "senders": 8, "publishers": 8, "first": 4, "spared": 1,

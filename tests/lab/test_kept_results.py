@@ -4,17 +4,22 @@ from __future__ import annotations
 
 import pytest
 
+from causalcast import __version__
 from causalcast.lab.experiment import current_names, load
-from causalcast.lab.sweeps import summary
+from causalcast.lab.sweeps import reuse, summary
 from causalcast.protocols.pubsub import srpt
-from tests.lab.miniatures import BUNDLED, UNMEASURED, observed, recorded
+from tests.lab.miniatures import BUNDLED, observed, recorded
 
 
-def test_the_experiments_without_results_are_named() -> None:
-    assert {name for name in current_names() if summary.read(BUNDLED, name) is None} == UNMEASURED
+@pytest.mark.skipif(".dev" in __version__, reason="between releases, a change to a protocol need not renew them")
+@pytest.mark.parametrize("name", ["five-systems", "benchmark-v1"])
+def test_a_release_has_results_that_spare_a_newcomer_the_other_stacks(name: str) -> None:
+    kept = summary.read(BUNDLED, name)
+    assert kept is not None
+    assert reuse.objection(kept, name) == "", f"run `causalcast lab run {name} --save {BUNDLED}`"
 
 
-@pytest.mark.parametrize("name", sorted(set(current_names()) - UNMEASURED))
+@pytest.mark.parametrize("name", sorted(current_names()))
 def test_a_bundled_result_is_of_todays_code_or_marked(name: str) -> None:
     kept = summary.read(BUNDLED, name)
     assert kept is not None

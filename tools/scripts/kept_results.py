@@ -20,7 +20,7 @@ sys.path.insert(0, str(Path(__file__).parents[2]))
 
 from causalcast.lab.experiment import Experiment, current_names, load
 from causalcast.lab.sweeps import grid, summary, task
-from tests.lab.miniatures import BUNDLED, RECORD, UNMEASURED, observed, recorded
+from tests.lab.miniatures import BUNDLED, RECORD, observed, recorded
 
 
 def objection(name: str, experiment: Experiment, kept: summary.Summary) -> str | None:
@@ -49,8 +49,7 @@ def main() -> int:
     arguments = parser.parse_args()
     record = {name: noted for name, noted in recorded().items() if name in current_names()}
     failed = False
-    measured = sorted(set(current_names()) - UNMEASURED)
-    for name in arguments.older[:1] if arguments.older else arguments.names or measured:
+    for name in arguments.older[:1] if arguments.older else arguments.names or sorted(current_names()):
         kept = summary.read(BUNDLED, name)
         if kept is None:
             parser.error(f"{BUNDLED} has no result of {name}")

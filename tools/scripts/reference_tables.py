@@ -16,9 +16,10 @@ import option_reference
 import performance
 from causalcast.cli.research.lab import RESULTS
 from causalcast.cli.research.stacks import SYSTEMS, StackRow, stack_rows
-from causalcast.lab.experiment import current_names, load
+from causalcast.lab.experiment import SUITE, current_names, load
 from causalcast.lab.metrics import PROBES
 from causalcast.lab.model.references import FORMULA, MEASUREMENT
+from causalcast.lab.reports import plots
 from causalcast.lab.sweeps import summary
 from causalcast.lab.verdicts.claims import claims
 from causalcast.lab.verdicts.compare import OUTCOMES, PaperComparison, compare
@@ -57,6 +58,15 @@ USERS_LIMITS = (
 """The limits of the runtime that a user can meet as a wait or an error. The others only tune the runtime."""
 FIVE_SYSTEMS = {system.title: system.stack for system in SYSTEMS}
 """The stack to deploy for each of the five systems."""
+BENCHMARK_COLUMNS: dict[str, tuple[str, int | str]] = {
+    "Latency, 25 members (ms)": ("members-latency", 25),
+    "Latency, 1,000 members (ms)": ("members-latency", 1000),
+    "Bytes for a delivery, 1,000 members": ("members-bytes", 1000),
+    "Latency, 100 kB (ms)": ("payload-latency", 100_000),
+    "Latency, cities at random (ms)": ("cities-latency", "random"),
+    "Memory after an hour (kB)": ("long-memory", 64),
+}
+"""For each column of the manual's table, the figure of the suite and the point on its horizontal axis."""
 
 
 def properties() -> str:
@@ -178,9 +188,22 @@ def readme_figures(compared: PaperComparison) -> str:
         f"{speed}\n{performance.beside_nats()}\n\n"
         "We [repeat the papers' experiments](docs/research/reproduction.md). "
         f"Of {verdicts.total()} claims that a language model drew from them, {verdicts['holds']} hold in our "
-        f"simulator or by calculation, {verdicts['holds in part']} hold in part, {verdicts['does not hold']} do not, "
+        f"simulator or by calculation, {verdicts['holds in part']} hold in part, "
+        f"{verdicts['does not hold']} {'does' if verdicts['does not hold'] == 1 else 'do'} not, "
         f"and {verdicts['not comparable']} could not be compared.\n"
     )
+
+
+def benchmark(kept: summary.Summary) -> str:
+    """The means of `BENCHMARK_COLUMNS`, with a row for each stack of the suite."""
+    by_figure = {plot.figure: plot for plot in load(SUITE).plots}
+    rows: dict[str, list[str]] = {}
+    for figure, x in BENCHMARK_COLUMNS.values():
+        lines = plots.lines_of(by_figure[figure], kept)
+        for label, look in plots.legend_of(by_figure[figure], kept, lines).looks.items():
+            mean = next(point.y for point in lines[label] if point.x == x)
+            rows.setdefault(label, [look.text]).append(f"{mean:,.0f}")
+    return table(("Stack", *BENCHMARK_COLUMNS), rows.values())
 
 
 def account(compared: PaperComparison, summaries: dict[str, summary.Summary]) -> Iterator[tuple[str, str]]:
@@ -234,6 +257,7 @@ def sections() -> Iterator[tuple[str, str, str]]:
     summaries = {name: found for name in experiments if (found := summary.read(RESULTS[-1], name))}
     compared = compare(experiments, summaries, everything=True)
     yield from (("research/reproduction.md", *each) for each in account(compared, summaries))
+    yield "research/benchmark.md", "the results", benchmark(summaries[SUITE])
     yield "../README.md", "the results", readme_figures(compared)
     yield from performance.sections()
 

@@ -7,13 +7,13 @@ from causalcast.lab.experiment import Plot, current_names, load
 from causalcast.lab.model import looks
 from causalcast.lab.reports import plots
 from causalcast.lab.sweeps import summary
-from tests.lab.miniatures import BUNDLED, UNMEASURED
+from tests.lab.miniatures import BUNDLED
 
 
 def test_a_system_has_one_name_and_one_colour_in_all_bundled_figures_and_the_demonstration():
     titles = [system.title for system in SYSTEMS]
     colours = dict(zip(titles, looks.colours([{"run": title} for title in titles]), strict=True))
-    for name in sorted(set(current_names()) - UNMEASURED):
+    for name in sorted(current_names()):
         kept = summary.read(BUNDLED, name)
         for plot in load(name).plots:
             found = plots.legend_of(plot, kept, plots.lines_of(plot, kept)).looks
