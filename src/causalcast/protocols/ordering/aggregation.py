@@ -97,6 +97,7 @@ class Listed(ABC):
         "_membership",
         "_port",
         "_waiting",
+        "_waits",
         "tally",
     )
 
@@ -110,6 +111,8 @@ class Listed(ABC):
         """By slot: the counters of messages that wait."""
         self._waiting: dict[tuple[int, int], list[CausalMessage]] = {}
         """By a message that is missing: those filed under it."""
+        self._waits = 0
+        """How many messages wait. It is a field of the stored `hypercube_state.VectorState`."""
         self.tally = WaitTally()
 
     def start(self) -> None:  # noqa: B027
@@ -153,6 +156,7 @@ class Listed(ABC):
         if missing is not None:
             self._here.setdefault(slot, set()).add(counter)
             self._waiting.setdefault(missing, []).append(message)
+            self._waits += 1
             self.tally.waited += 1
             return
         self._deliver(message, slot)
@@ -165,6 +169,7 @@ class Listed(ABC):
             if missing is not None:
                 self._waiting.setdefault(missing, []).append(waiting)
                 continue
+            self._waits -= 1
             mine = self._here[slot]
             mine.remove(waiting.counter)
             if not mine:
