@@ -231,7 +231,7 @@ class TreeHost(DurableHost):
             raise LinkError(f"a new root needs {', '.join(absent)} to answer: start or evict each such node", EARLY)
         # A node that has replaced another does not know which names that one admitted.
         if joiner in self._dynamic.gone or (joiner == name and self.name != member_name(self.name)):
-            reason = f"{joiner!r} may have run before, so it will call again under a new identity; no action is needed"
+            reason = f"{joiner!r} may have run before, so it needs a new identity, which a joiner tries by itself"
             raise LinkError(reason, OUTDATED)
         return unheard if holder is None else [*unheard, holder]
 
