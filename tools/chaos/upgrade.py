@@ -68,6 +68,8 @@ class Upgrade:
             paris.causal("HOME", "queue", ",".join(NAMES))
             paris.causal("PLACE", "eu:*", "paris,tokyo")
             lima.client.mset(PLACED)
+            # In 0.7.0, every later WAIT of a connection that has written to a place counts only the place's sites.
+            lima.client.connection_pool.disconnect()
         self._step("all sites are old", lambda: None)
         self._step("a new site joins the old ones, and leaves them", self._join_and_leave)
         self._step("paris is killed and upgraded", partial(_upgrade, paris, gently=False))
