@@ -78,8 +78,8 @@ class SmallMachine:
 @pytest.mark.parametrize(
     ("size", "slowness", "is_collector_saturated"),
     [
-        (25, 70, False),
-        pytest.param(50, 50, False, marks=pytest.mark.thorough),
+        (50, 50, False),
+        pytest.param(25, 70, False, marks=pytest.mark.thorough),
         pytest.param(50, 70, True, marks=pytest.mark.thorough),
     ],
 )
