@@ -80,7 +80,9 @@ class Node:
         """Until the events so far satisfy the condition."""
         deadline = time.monotonic() + seconds
         while not condition(self.events):
-            assert self.process.poll() is None, f"the node ended with {self.process.returncode}"
+            assert self.process.poll() is None, (
+                f"the node ended with {self.process.returncode}: {self.process.stderr.read().decode()}"
+            )
             assert time.monotonic() < deadline, f"not within {seconds} s; events: {self.events}"
             time.sleep(0.02)
 

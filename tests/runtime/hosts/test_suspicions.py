@@ -53,6 +53,8 @@ def test_four_go_on_when_one_is_killed_and_one_is_stopped_for_a_while(stack: str
                 node.wait_for(lambda events: {"event": "subscribed", "topic": "t"} in events)
         for name, node in nodes.items():
             node.say(topic + b"hello from " + name.encode())
+        for node in nodes.values():
+            node.wait_for(bool)  # so that a node that fails to start says why
         for name in nodes:
             until_delivered(name, 4)
         # The one that is killed has written its trace.
