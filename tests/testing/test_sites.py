@@ -111,11 +111,13 @@ def test_the_first_call_after_a_loss_of_power_meets_no_dead_connection(monkeypat
         assert tokyo.incr("eu:visits") == 2
 
 
-@pytest.mark.sampled(4)
 @pytest.mark.parametrize("holder_has_dialled", [False, True])
 @pytest.mark.parametrize("has_line", [False, True])
 @pytest.mark.parametrize("down_s", [0.02, 0.1, 0.3])
-def test_a_call_after_a_quick_restart_does_not_fail_with_an_earlier_call(down_s, has_line, holder_has_dialled):
+@pytest.mark.parametrize("seed", [1, 19])
+def test_a_call_after_a_quick_restart_does_not_fail_with_an_earlier_call(seed, down_s, has_line, holder_has_dialled):
+    """With some of these delays, a line to the earlier run opens after the restart: dialled by either end."""
+
     async def restart_under_a_call():
         early, late = (redis.asyncio.Redis(host=caller.host, port=caller.port) for _ in range(2))
         await early.ping()
@@ -130,7 +132,7 @@ def test_a_call_after_a_quick_restart_does_not_fail_with_an_earlier_call(down_s,
         await early.aclose()
         return count
 
-    with Cluster(seed=1) as cluster:
+    with Cluster(seed=seed) as cluster:
         holder = cluster.site("paris", "--place", "eu:*=paris")
         caller = cluster.site("tokyo")
         if holder_has_dialled:  # then the caller also asks the holder to dial back, and waits for that

@@ -276,6 +276,8 @@ class CallLines:
     async def _use(self, line: _CallLine, lane: Lane | None) -> None:
         """Answer requests and pass on replies until the line breaks. With a `lane`, this member may call on it."""
         rpc = line.rpc
+        if self._mesh.predates_restart(rpc):  # the last bytes of the earlier run were late
+            raise LinkError(f"{rpc.peer} was started again")
         rpc.acknowledges_at_once = False
         if lane is not None:
             self._lines.setdefault(lane, []).append(line)
