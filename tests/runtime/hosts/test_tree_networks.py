@@ -236,17 +236,33 @@ def test_a_root_whose_caller_ends_too_founds_a_tree_with_the_usual_paths(tmp_pat
     play(scene, "locamu", tmp_path)
 
 
-def test_a_sensor_of_a_former_tree_is_told_so_and_evicts_nobody(tmp_path):
-    async def scene(plant):
-        await plant.start(*LINE)
-        await plant.kill("r.h.g.s")
-        for name in LINE[:3]:
-            await plant.lose(name)
-        await plant.start(*LINE)
-        await asyncio.sleep(10)
-        assert [*plant.errors] == ["r.h.g.s"]
+@pytest.mark.parametrize("has_met", [True, False], ids=["met", "only heard of"])
+@pytest.mark.parametrize("runs_on", [False, True], ids=["returns", "runs on"])
+@pytest.mark.parametrize("depth", [2, 3])
+@pytest.mark.parametrize("stack", STACKS)
+def test_a_node_of_a_former_tree_is_told_so_and_evicts_nobody(stack, depth, runs_on, has_met, tmp_path):
+    """The node dials its grandparent, whose name another process has by now. It may never have reached the first."""
+    *renewed, former = LINE[: depth + 1]
 
-    play(scene, "locamu", tmp_path)
+    async def scene(plant):
+        if not has_met:
+            plant.cut(renewed[-2], former)
+        await plant.start(*renewed, former)
+        if not runs_on:
+            await plant.kill(former)
+        for name in reversed(renewed):
+            await plant.lose(name)
+        # A root that is dialled before it has founded its tree would wait for the former one.
+        for name in renewed:
+            plant.cut(name, former)
+        await plant.start(*renewed)
+        plant.network.mend_all()
+        if not runs_on:
+            await plant.start(former)
+        await asyncio.sleep(30)
+        assert [*plant.errors] == [former]
+
+    play(scene, stack, tmp_path)
 
 
 @pytest.mark.parametrize("children", [("r.a", "r.b"), ("a", "b")], ids=["paths", "smaller names"])

@@ -61,12 +61,14 @@ class TreeMeshHost(DynamicMeshHost, Protocol):
 class RestingLink(MemberLink):
     """A link that needs no heartbeats."""
 
-    __slots__ = ("join_list",)
+    __slots__ = ("expected_incarnation", "join_list")
 
     def __init__(self, me: Identity, peer: ProcessId, meet: Callable[[Hello], None]) -> None:
         super().__init__(me, peer, meet)
         self.join_list = 0
         """See `Hello.join_list`."""
+        self.expected_incarnation: Callable[[], int] = lambda: 0
+        """Returns the peer's incarnation in the address book. An introduction enters it before any connection."""
 
     @property
     def rests(self) -> bool:
@@ -74,7 +76,9 @@ class RestingLink(MemberLink):
         return self.connected and self.hello is not None and self.hello.rests
 
     def _hello(self) -> Hello:
-        return replace(super()._hello(), rests=True, lean=True, upward=True, join_list=self.join_list)
+        # A namesake in a later tree must be able to refuse this node. Refused itself, it would leave its own tree.
+        knows = self.incarnation or self.expected_incarnation()
+        return replace(super()._hello(), knows=knows, rests=True, lean=True, upward=True, join_list=self.join_list)
 
     def _open(self, hello: Hello) -> None:
         # Release 0.5.0 would count the delay as silence, and wait for it when it leaves.
@@ -131,6 +135,11 @@ class TreeMesh(DynamicMesh):
         link = super().introduced(connection, hello)
         for name in displaced:
             host.evict(name)
+        return link
+
+    def _new(self, name: ProcessId) -> MemberLink:
+        link = cast("RestingLink", super()._new(name))
+        link.expected_incarnation = lambda: self.book.incarnation(name)
         return link
 
     def _check_deployment(self, hello: Hello) -> None:
