@@ -32,15 +32,16 @@ def test_what_a_lone_client_was_told_survives_a_loss_of_power(at_once, seed, fai
         paris = cluster.site("paris")
         cluster.settle()
         client = paris.client()
-        for _ in range(WRITES):
-            client.incr("n")
-        assert at_once[-1]
+        # The disk must first prove to be quick. A later write may wait behind a commit that no client has caused.
+        while not any(at_once):
+            assert client.incr("n") < WRITES
         paris.disk.failing_syncs = failing_syncs
-        client.incr("n")
+        told = client.incr("n")
+        assert at_once[-1] == (not failing_syncs)
         paris.lose_power()
         paris.start()
         cluster.settle()
-        assert int(paris.client().get("n")) == WRITES + 1
+        assert int(paris.client().get("n")) == told
 
 
 def test_the_loop_does_not_wait_for_the_disk_while_another_client_reads(at_once):
