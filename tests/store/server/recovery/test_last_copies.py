@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import errno
 import shutil
+from itertools import permutations
 from pathlib import Path
 
 import pytest
@@ -13,6 +14,7 @@ from causalcast.cli.store.migration import open_file, read_state
 from causalcast.daemon.health import why_not_ready
 from causalcast.store.data.operations import Place
 from causalcast.store.engine.places import custody, moving
+from causalcast.store.engine.places.claims import best_of
 from causalcast.store.migration.sources import KeySelection
 from causalcast.store.rdb.reading import read_file
 from causalcast.store.server.recovery import kept_copies
@@ -159,6 +161,54 @@ def test_of_two_copies_that_differ_the_later_is_given_back_and_the_other_is_left
         await clock.until(lambda: not sites.servers["paris"].figures()["places_in_conflict"])
 
     placed(tmp_path, scenario)
+
+
+@pytest.mark.parametrize(("stale", "fresh"), [("paris", "london"), ("london", "paris")])
+def test_a_copy_does_not_win_because_its_site_ended_an_epoch_first(tmp_path, stale, fresh):
+    def epoch(sites, name):
+        return sites.engine(name).replica.timeline.epoch
+
+    async def scenario(sites, *_):
+        stale_line, fresh_line = await sites.dial(stale), await sites.dial(fresh)
+        await stale_line.pipeline("SET eu:a old", "WAIT 1 0")
+        while epoch(sites, stale) <= max(epoch(sites, fresh), epoch(sites, "tokyo")):
+            await stale_line("INCR all")
+            await asyncio.sleep(0.007)
+        with sites.apart(stale):
+            await stale_line("SET all 0")  # the journal then has the epoch
+            await sites.kill(stale)
+            await fresh_line.pipeline(*["SET eu:a new", "SET all 1"] * 40)
+            await sites.kill(fresh)
+        await evict(sites, "tokyo", "paris", "london")
+        await asyncio.gather(sites.start("paris"), sites.start("london"))
+        await rejoined(sites, "paris", "london")
+        assert await (await sites.dial("tokyo"))("GET eu:a") == "new"
+
+    placed(tmp_path, scenario)
+
+
+def test_a_copy_does_not_win_by_the_writes_of_a_site_that_the_store_went_on_without(tmp_path):
+    async def scenario(sites, paris, london, tokyo):
+        with sites.apart("paris"):
+            await paris.pipeline(*["SET eu:a apart", "SET all 1"] * 200)
+            await sites.kill("paris")
+        await evict(sites, "tokyo", "paris")
+        await london("SET eu:a new")
+        await asyncio.sleep(3)
+        await sites.kill("london")
+        await evict(sites, "tokyo", "london")
+        await asyncio.gather(sites.start("paris"), sites.start("london"))
+        await rejoined(sites, "paris", "london")
+        assert await tokyo("GET eu:a") == "new"
+
+    placed(tmp_path, scenario)
+
+
+def test_all_sites_choose_the_same_copy_although_pairs_of_copies_form_a_cycle():
+    ages = {"a": (10, 100), "b": (11, 50), "c": (12, 10)}
+    assert [best_of({name: ages[name] for name in pair}) for pair in ("ab", "bc", "ca")] == ["a", "b", "c"]
+    assert {best_of(dict(order)) for order in permutations(ages.items())} == {"b"}
+    assert {best_of(dict.fromkeys(order, (3, 7))) for order in permutations(ages)} == {"c"}
 
 
 @pytest.mark.sampled(1)

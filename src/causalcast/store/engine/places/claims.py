@@ -15,7 +15,7 @@ from causalcast.store.data.operations import Beginning, LostId, Name, Place, Pla
 from causalcast.store.engine.places.table import PlaceTable
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
+    from collections.abc import Iterator, Mapping, Sequence
 
     from causalcast.store.data.replication.replica import SiteReplica
     from causalcast.store.rdb.model import RdbKey
@@ -45,7 +45,7 @@ class KeyClaim(msgspec.Struct, array_like=True, dict=True):
     beginnings: list[str]
     """The IDs of the beginnings that were known then."""
     age: tuple[int, int]
-    """The site's epoch and its number of batches. Of two copies, that with the greater age has seen more."""
+    """The site's epoch and its number of batches, by which `best_of` chooses among copies."""
 
     @property
     def pattern(self) -> bytes:
@@ -114,6 +114,26 @@ def claim_on(pattern: bytes, table: PlaceTable, stored: StoredPlaces, replica: S
         [each.id for each in stored.beginnings.values()],
         (replica.timeline.epoch, sum(replica.timeline.seen.values())),
     )
+
+
+def best_of(ages: Mapping[str, tuple[int, int]]) -> str:
+    """Return the name of the copy to give back, given the `KeyClaim.age` of at least one. Costs O(copies).
+
+    The epochs of two members differ by at most one. A copy that is further behind the latest is of a site that the
+    store went on without, and it loses however much that site wrote alone. Of the others, the copy with the most
+    batches wins, and then the greatest name.
+
+    For example, of the ages (11, 39), (10, 79) and (6, 500), the second wins. The first site only learnt sooner that
+    epoch 10 had ended.
+
+    Comparisons in pairs could form a cycle, in which each site waits for another. So pass all copies at once.
+
+    A site of 0.7.0 always prefers the later epoch. In the example, the first two sites would wait for each other if
+    only the second ran 0.7.0. Its upgrade ends that, and so does `CAUSAL PLACE`.
+    """
+    latest = max(epoch for epoch, _ in ages.values())
+    batches = {name: count for name, (epoch, count) in ages.items() if epoch >= latest - 1}
+    return max(batches, key=lambda name: (batches[name], name))
 
 
 def all_claims(replica: SiteReplica) -> list[KeyClaim]:

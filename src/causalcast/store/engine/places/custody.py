@@ -26,7 +26,7 @@ cannot ask first whether another holder will remain, since that holder may be ab
 its old journal, as a holder of a topic does, would also take its vote and its ordinary keys out of service. The file
 has values without timestamps, because these would name dots of a history that the group lacks.
 
-Of several kept copies, the copy that has seen the most writes wins.
+Of several kept copies, the copy that has seen the most writes of the store wins: see `claims.best_of`.
 
 Returned keys contain all writes that their holder had applied. The list of lost writes may name those writes too, and
 a replay skips them. Until that list is replayed, a returned key can show a write whose causes in other keys are
@@ -57,7 +57,7 @@ import msgspec
 from causalcast import CallError
 from causalcast.store.data.exchange import copies
 from causalcast.store.data.operations import Beginning, Name, Place, PlaceChange
-from causalcast.store.engine.places.claims import DEBTS_ROW, KeyClaim, Label, claim_on, load_debts
+from causalcast.store.engine.places.claims import DEBTS_ROW, KeyClaim, Label, best_of, claim_on, load_debts
 from causalcast.store.engine.remote.calls import Confirm, Result, SiteCalls
 from causalcast.store.errors import ReplyError, StoreError, shown
 from causalcast.waiting import SLOW_POLL_S, poll_until
@@ -267,8 +267,11 @@ class Custody:
 
     def _best_copy(self, pattern: bytes) -> tuple[str, Label] | None:
         """Return the file and label of the copy that has seen most of a pattern's keys."""
-        usable = [(file, label) for file, label in self._usable().items() if label.claim.has_pattern(pattern)]
-        return max(usable, key=lambda each: each[1].claim.age, default=None)
+        usable = {file: label for file, label in self._usable().items() if label.claim.has_pattern(pattern)}
+        if not usable:
+            return None
+        best = best_of({file: label.claim.age for file, label in usable.items()})
+        return best, usable[best]
 
     def age_of_copy(self, pattern: bytes) -> tuple[int, int] | None:
         """Return the `KeyClaim.age` of this site's best kept copy of a pattern's keys, if it has one."""
@@ -291,15 +294,15 @@ class Custody:
     async def _has_best_copy(self, pattern: bytes) -> bool:
         """Whether every other site answers, and none has a kept copy of a pattern that has seen more."""
         me = self._replica.identity
+        ages = {}
         for site in self._sites.others():
             reply = await self._ask(site, Confirm(kept=pattern))
-            own_age = self.age_of_copy(pattern)
-            if not reply.run or own_age is None:
+            if not reply.run:
                 return False
-            has_better_copy = reply.kept_age is not None and (reply.kept_age, site) > (own_age, me)
-            if has_better_copy:
-                return False
-        return True
+            if reply.kept_age is not None:
+                ages[site] = reply.kept_age
+        own_age = self.age_of_copy(pattern)
+        return own_age is not None and best_of({**ages, me: own_age}) == me
 
     async def begin(self, source: Place, before: PlaceTable, after: PlaceTable) -> Beginning:
         """Load what this site has kept of the keys that a change takes from a place without holders.
