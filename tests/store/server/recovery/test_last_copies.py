@@ -192,7 +192,7 @@ def test_a_copy_does_not_win_by_the_writes_of_a_site_that_the_store_went_on_with
         with sites.apart("paris"):
             await paris.pipeline(*["SET eu:a apart", "SET all 1"] * 200)
             await sites.kill("paris")
-        await evict(sites, "tokyo", "paris")
+            await evict(sites, "tokyo", "paris")  # before the link heals, which would deliver those writes
         await london("SET eu:a new")
         await asyncio.sleep(3)
         await sites.kill("london")
