@@ -22,6 +22,7 @@ from unittest import mock
 from causalcast.model import CausalcastError, Roster
 from causalcast.protocols import stack
 from causalcast.runtime.hosts.durable import DurableHost
+from causalcast.runtime.hosts.dynamic import bootstrap
 from causalcast.runtime.hosts.dynamic.host import DynamicHost
 from causalcast.runtime.hosts.overlay.host import SessionHost
 from causalcast.runtime.hosts.settings import Settings
@@ -73,7 +74,10 @@ def in_memory(run: Callable[[MemoryLoop], Coroutine[None, None, None]]) -> None:
     asyncio.set_event_loop(loop)
     try:
         # A hello names the group's id, which must therefore be the same in every run.
-        with mock.patch("secrets.token_hex", lambda size: "00" * size):
+        same_id = mock.patch("secrets.token_hex", lambda size: "00" * size)
+        # The loop runs in real time, and each input starts a founder, which would listen for a former group.
+        no_wait = mock.patch.object(bootstrap, "SEED_LISTENING_S", 0)
+        with same_id, no_wait:
             loop.run_until_complete(run(loop))
     finally:
         for task in asyncio.all_tasks(loop):
