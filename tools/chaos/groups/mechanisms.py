@@ -101,7 +101,7 @@ PLANTED: Final = (
         "runtime/hosts/dynamic/rivals.py",
         "return not self._holds_a_seed()",
         "return False",
-        "restart-beside-a-journal on tcb-dynamic",
+        "the_first_member_of_tcb_has_no_list_and_restarts",
     ),
     Planted(
         "tcb-founder-ignores-its-callers",
@@ -162,8 +162,8 @@ PLANTED: Final = (
     Planted(
         "tcb-takes-any-list-for-related",
         "runtime/hosts/dynamic/rivals.py",
-        "if is_vouched_for or not set(self._join_list).isdisjoint(standing.join_list):",
-        "if self._join_list:",
+        "return not set(self._join_list).isdisjoint(other.join_list)",
+        "return True",
         "strangers_listen_at_the_address_of_a_seed",
     ),
     Planted(
@@ -317,21 +317,14 @@ PLANTED: Final = (
         "protocols/pubsub/claim.py",
         "answering = self._saying(Testimony.NOTHING)",
         "answering: list[ProcessId] = []",
-        "restart-all-without-journals on vcube-ps",
+        "the_witnesses_of_a_replacement_on_a_cube_are_replaced_too",
     ),
     Planted(
         "cube-start-names-no-wait",
         "runtime/hosts/vcube/host.py",
         "return replace(status, waiting=waiting)",
         "return status",
-        "13",
-    ),
-    Planted(
-        "cube-waits-for-each-unsure-member",
-        "protocols/pubsub/claim.py",
-        " if self._answers[peer].second > self._vacant_second]",
-        "]",
-        "a_member_of_a_cube_keeps_restarting_beside_a_replacement",
+        "a_replacement_on_a_cube_reaches_only_another_replacement",
     ),
     Planted(
         "cube-successor-calls-a-name-new",
