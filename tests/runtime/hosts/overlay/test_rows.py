@@ -112,6 +112,27 @@ def test_a_joiner_whose_contact_dies_amid_the_state_takes_it_from_the_next():
     play(story, "cptcast")
 
 
+def test_a_joiner_outlasts_three_seeds_that_end_in_turn_amid_the_state():
+    async def story(fleet):
+        running = list(await fleet.begin("a", "b", "c", with_options=counting, compression="never"))
+        for number in range(100):
+            running[0].send(b"k%d %s" % (number, bytes(50_000)))
+        await sleep(2)
+        hosts = tuple(each.host for each in running)
+        fleet.network.latency_s |= {(host, "joiner"): 0.02 for host in hosts}
+        joining = asyncio.create_task(fleet.start("joiner", hosts, with_options=counting, compression="never"))
+        while len(running) > 1 and not joining.done():
+            await sleep(0.001)
+            for giver in [each for each in running if fleet.network.carried[each.host, "joiner"] > 500_000]:
+                fleet.kill(giver)
+                running.remove(giver)
+        joiner = await joining
+        (survivor,) = running
+        assert dict(joiner.group.state) == dict(survivor.group.state)
+
+    play(story, "pc")
+
+
 def test_the_state_refuses_to_lose_a_row_and_flush_runs_before_it_is_given():
     async def story(fleet):
         batch = []
