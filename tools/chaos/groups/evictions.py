@@ -11,6 +11,7 @@
 | vcube-ps, Two groups | A name has had two founders, and another side has at least as many running members. |
 | locamu, Replacing a node | Its parent was replaced before the node that admits the new parent had heard of it. |
 | the same | More than f nodes directly above it were lost at the same time. |
+| the same | It is off while the root is replaced, and has never reached the sibling through which the root joins. |
 
 Add a reason only together with its sentence in the manual.
 
@@ -58,6 +59,8 @@ class EvictionReasons:
         """Each identity that may be evicted, with the members that its evictor knew at that time."""
         self._orphans: set[str] = set()
         """The nodes of a tree that have lost all their near ancestors."""
+        self._in_reach: set[tuple[str, str]] = set()
+        """For a child of a tree's root, by name, the identities of the siblings that it could ever hear."""
         self._lone_founders: set[Life] = set()
         """The lives that have entered alone beside a running group, and have not been seen with another member."""
         self._outweighed: set[Life] = set()
@@ -153,6 +156,7 @@ class EvictionReasons:
             self._note_majorities(views)
         if world.plan.system == "locamu":
             self._note_orphans()
+            self._note_unmet_siblings(views)
         for judge, known in views.items():
             for identity in known:
                 if self._is_claimed_at(judge, identity) or (has_votes and self._is_outvoted(identity, judge, known)):
@@ -210,6 +214,20 @@ class EvictionReasons:
                 above.append(parent(above[-1]))
             if member.life is not None and all(each in members and members[each].life is None for each in above):
                 self._orphans.add(member.life.identity)
+
+    def _note_unmet_siblings(self, views: dict[Member, tuple[str, ...]]) -> None:
+        """Record the children of the root that a sibling may evict, so that a new root can join."""
+        members = self._world.members
+        for judge, known in views.items():
+            root = members.get(parent(judge.name))
+            if root is None or parent(root.name):
+                continue
+            is_joining = root.run is not None and root.life is None
+            for sibling in (each for each in known if parent(member_name(each)) == root.name):
+                if self._can_hear(judge, sibling):
+                    self._in_reach.add((judge.name, sibling))
+                elif is_joining and (judge.name, sibling) not in self._in_reach and not self._can_hear(root, sibling):
+                    self.allow(sibling, known)
 
     def _views(self) -> Iterator[tuple[Member, tuple[str, ...]]]:
         for member in self._world.members.values():
