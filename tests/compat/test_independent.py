@@ -35,19 +35,6 @@ del sys.argv[0]
 runpy.run_path(sys.argv[0], run_name="__main__")
 """
 
-# A home of 0.8.0's data starts with the new prefix roma/. Since 0.9.0 it also exports its retained value there,
-# which the suite does not expect. All that the suite does expect at the hub must still be there.
-ALLOW_THE_EXPORT = f"""
-import stored_{COMMITS["0.5.0"]} as comparison
-
-def same(what, found, wanted, same=comparison.same):
-    if what.endswith(" at the hub"):
-        found = [each for each in found if each != ("roma/door", "of rome", 1, 1)]
-    same(what, found, wanted)
-
-comparison.same = same
-"""
-
 pytestmark = pytest.mark.outside
 
 
@@ -77,10 +64,10 @@ def test_the_independent_suite_misses_nothing_of_a_released_surface():
         ("0.6.0", "stored_{commit}.py open stored/{commit}", range(24_951, 24_957)),
         ("0.7.0", "stored_{commit}.py open stored/{commit}", range(24_961, 24_967)),
         ("0.8.0", "stored_{commit}.py open stored/{commit}", range(24_971, 24_977)),
+        ("0.9.0", "stored_{commit}.py open stored/{commit}", range(24_981, 24_987)),
     ],
-    ids=["0.1.0", "0.1.1", "0.1.2", "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0"],
+    ids=["0.1.0", "0.1.1", "0.1.2", "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0", "0.9.0"],
 )
 def test_the_independent_suite_opens_what_a_release_stored(release, command, ports):
-    script = ALLOW_THE_EXPORT + RUN_SCRIPT if release == "0.8.0" else RUN_SCRIPT
     with reserved(ports):
-        assert_silent("-c", script, *command.format(commit=COMMITS[release]).split())
+        assert_silent("-c", RUN_SCRIPT, *command.format(commit=COMMITS[release]).split())
