@@ -2,7 +2,9 @@
 
 import pytest
 
+from causalcast.protocols.releases import CURRENT
 from causalcast.protocols.tcb_dynamic.evictions import REPORT_TIMER
+from causalcast.protocols.tcb_dynamic.protocol import DynamicProtocol
 from causalcast.protocols.tcb_dynamic.wire.messages import EvictDot
 from causalcast.simulation.world.steps import Restart, Suspect
 from tests.protocols.tcb_dynamic.worlds import crash_having_told, judged, through, world
@@ -34,6 +36,19 @@ def test_the_answer_to_a_second_eviction_waits_for_a_timer_that_survives_a_resta
     if restarts:
         run.do(Restart("bob"))
     assert REPORT_TIMER in run.ports["bob"].timers
+    judged(run)
+    assert [evicted_at(run, name) for name in ("ann", "bob", "cat")] == [["dan", "eve"]] * 3
+
+
+@pytest.mark.parametrize(("rules", "at_once"), [(CURRENT, ["dan"]), ((0, 9, 0), ["dan", "eve"])])
+def test_the_report_on_a_second_goodbye_waits_except_in_the_replay_of_0_9_0(rules, at_once):
+    run = world(NAMES)
+    bob = DynamicProtocol(run.processes["bob"], None, {})
+    bob.follow_rules_of(rules)
+    for name in ("dan", "eve"):
+        crash_having_told(run, name, {})
+        bob.said_goodbye(name)
+    assert [each.member for each in reports(run, "bob", "cat")] == at_once
     judged(run)
     assert [evicted_at(run, name) for name in ("ann", "bob", "cat")] == [["dan", "eve"]] * 3
 
