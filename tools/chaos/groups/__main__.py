@@ -3,105 +3,11 @@
 The status is 1 if a run fails. The plan and the whole log of each failure are kept in build/simulate.
 """
 
-from __future__ import annotations
-
-import argparse
-import itertools
-import os
-import secrets
-import signal
 import sys
-import time
-from collections import Counter
-from pathlib import Path
-from typing import TYPE_CHECKING, Final
 
-import msgspec
-
-from chaos.forking import fix_hash_seed
-from chaos.groups.plan import FAULTS, SYSTEMS, Plan, draw, named
-from chaos.groups.run import run_each, shrink
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from chaos.groups.run import Result
-
-FOLDER: Final = Path("build/simulate")
-
-
-def _parser() -> argparse.ArgumentParser:
-    parser = argparse.ArgumentParser(prog="python -m chaos.groups", description=__doc__)
-    add = parser.add_argument
-    add("runs", nargs="*", metavar="RUN", help="a seed, a range such as 100-199, or the file of a plan")
-    add("--stdin", action="store_true", help="read each RUN from a line of the standard input")
-    add("--seconds", type=float, default=60, help="without RUN: begin fresh seeds for so long")
-    add("--workers", type=int, default=os.cpu_count(), help="runs at a time")
-    add("--system", action="append", default=[], choices=SYSTEMS, help="skip the seeds of other systems; repeatable")
-    add("--fault", action="append", default=[], choices=FAULTS, help="draw only these; repeatable")
-    add("--until-failure", action="store_true", help="stop after the first run that fails")
-    add("--shrink", action="store_true", help="cut each failing plan down to few faults and members")
-    add("--json", action="store_true", help="print only one object for each run: its failures and counts")
-    return parser
-
-
-def _plans(options: argparse.Namespace) -> Iterator[Plan]:
-    kinds = tuple(options.fault)
-    if not (options.runs or options.stdin):
-        deadline = time.monotonic() + options.seconds
-        seeds = itertools.count(secrets.randbelow(10**9))
-        yield from (draw(seed, kinds) for seed in itertools.takewhile(lambda _: time.monotonic() < deadline, seeds))
-    for run in map(str.strip, sys.stdin) if options.stdin else options.runs:
-        yield from named(run, kinds)
-
-
-def _report(result: Result, name: str) -> None:
-    """Print one line for a run. For a failure, also keep its plan and its log."""
-    plan = result.plan
-    counts = Counter(result.counts)
-    print(
-        f"seed {name}: {'FAILED' if result.failures else 'ok'}, {plan.stack}, {len(plan.names)} members, "
-        f"{len(plan.faults)} faults, {counts['deliveries']:,} deliveries, {counts['seconds']:,} s, "
-        f"{result.cpu_s:.1f} s of CPU",
-        flush=True,
-    )
-    if result.failures:
-        FOLDER.mkdir(parents=True, exist_ok=True)
-        file = FOLDER / f"group-{name}.json"
-        file.write_bytes(msgspec.json.format(msgspec.json.encode(plan), indent=1) + b"\n")
-        result.write_log(file.with_suffix(".log"))
-        for kind, text in result.failures.items():
-            print(f"  {kind}: {text}")
-        print(f"  log: {file.with_suffix('.log')}; again: python -m chaos.groups {file}", flush=True)
-
-
-def main() -> int:
-    """Run the command, and return its exit status."""
-    options = _parser().parse_args()
-    fix_hash_seed("chaos.groups")
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))  # so that the runs under way end too
-    totals = Counter[str]()
-    kinds = Counter[str]()
-    plans = (plan for plan in _plans(options) if plan.system in (options.system or SYSTEMS))
-    for result in run_each(plans, options.workers):
-        plan = result.plan
-        totals.update(result.counts, runs=1, failed=int(bool(result.failures)))
-        kinds.update(f"{plan.system}: {kind}" for kind in result.kinds)
-        if options.json:
-            outcome = {"seed": plan.seed, "failures": result.failures, "counts": result.counts}
-            print(msgspec.json.encode(outcome).decode(), flush=True)
-        else:
-            _report(result, str(plan.seed))
-        if result.failures and options.shrink:
-            _report(shrink(result, next(iter(result.failures)), options.workers), f"{plan.seed}-shrunk")
-        if result.failures and options.until_failure:
-            break
-    if not options.json:
-        print("in all:", ", ".join(f"{count:,} {name}" for name, count in totals.items()))
-        for kind, count in sorted(kinds.items()):
-            print(f"{count:6} {kind}")
-    return int(bool(kinds))
-
+from chaos.groups.command import Command
+from chaos.groups.plan import FAULTS, draw
+from chaos.groups.run import simulate
 
 if __name__ == "__main__":
-    sys.exit(main())
+    sys.exit(Command("chaos.groups", __doc__, "group", FAULTS, draw, simulate).main())

@@ -14,6 +14,7 @@ from causalcast.testing.disk import MEAN_SYNC_S, Disk
 from causalcast.testing.network import Wire
 from causalcast.testing.process import VirtualMachine
 from chaos.groups import catching_up
+from chaos.groups.cuts import Cuts
 from chaos.groups.members import PORT, Member, Run, links_between
 from chaos.groups.plan import CUTS, DEPARTURES, DISK_FAULTS, FAST_LINE, SPELLINGS
 
@@ -44,18 +45,17 @@ class Faults:
         self._world = world
         self._workload = workload
         self._network = world.loop.network
-        self._partitions: list[Fault] = []
+        self._cuts = Cuts(self._network, lambda: {name: each.hosts for name, each in world.members.items()})
         self._jobs = itertools.count()
         self._cut_off: dict[Member, list[tuple[str, str]]] = {}
         """The leavers that reach nobody, each with the links that were cut for that."""
         self._causes: dict[str, Callable[[Fault], Awaitable[None]]] = {
             **dict.fromkeys(("kill", "crash", "wipe", "move"), self._take_down),
-            **dict.fromkeys(("blackhole", "one-way", "reset"), self._cut),
+            **dict.fromkeys(CUTS, self._cuts.cut),
             **dict.fromkeys(("slow-line", "catch-up"), self._limit_line),
             **dict.fromkeys(DISK_FAULTS, self._trouble_disk),
             **dict.fromkeys(DEPARTURES, self._depart),
             "deploy": self._deploy,
-            "partition": self._partition,
             "freeze": self._freeze,
             "stuck": self._stop_reading,
             "jobs": self._run_jobs,
@@ -86,7 +86,7 @@ class Faults:
             self._hang_resolver(fault)
         await self._causes[fault.kind](fault)
         if fault.healing_s:
-            await self._heal_slowly(fault)
+            await self._cuts.heal_slowly(fault, world.plan.seed, self._note_healing)
         world.evictions.look()
         world.oracle.gaps.ended(fault)
         world.oracle.note(f"end of {what}")
@@ -109,21 +109,9 @@ class Faults:
         """Return the source of a fault's details, which stay the same when other faults are shrunk away."""
         return random.Random(f"fault {self._world.plan.seed} {fault.at}")
 
-    async def _heal_slowly(self, fault: Fault) -> None:
-        """Keep the links across `fault` cut beyond its end, and mend them one at a time."""
-        world = self._world
-        inside = [world.members[name] for name in fault.names]
-        pairs = list(itertools.product(inside, (each for each in world.members.values() if each not in inside)))
-        random.Random(f"healing {world.plan.seed}").shuffle(pairs)
-        for one, other in pairs:
-            for link in links_between(one, other):
-                self._network.cut(*link)
-        for one, other in pairs:
-            world.oracle.note(f"the link between {one.name} and {other.name} heals")
-            for link in links_between(one, other):
-                self._network.mend(*link)
-            world.evictions.look()
-            await asyncio.sleep(fault.healing_s / len(pairs))
+    def _note_healing(self, one: str, other: str) -> None:
+        self._world.oracle.note(f"the link between {one} and {other} heals")
+        self._world.evictions.look()
 
     async def _take_down(self, fault: Fault) -> None:
         struck = [self._world.members[name] for name in fault.names]
@@ -185,32 +173,11 @@ class Faults:
             await _wait_until_in(member)
             await asyncio.sleep(fault.seconds / len(fault.names))
 
-    async def _partition(self, fault: Fault) -> None:
-        """Divide the network. Partitions that overlap cut it into more than two sides."""
-        self._partitions.append(fault)
-        self._divide()
-        await asyncio.sleep(fault.seconds)
-        self._partitions.remove(fault)
-        self._divide()
-
-    def _divide(self) -> None:
-        sides: dict[str, int] = {}
-        for name, member in self._world.members.items():
-            if side := sum(1 << at for at, fault in enumerate(self._partitions) if name in fault.names):
-                sides |= dict.fromkeys(member.hosts, side)
-        self._network.divide(sides)
-
-    def _sides(self, fault: Fault) -> tuple[list[str], list[str]]:
-        """Return the hosts of the members that `fault` names, and those of the others."""
-        members = self._world.members
-        inside = [host for name in fault.names for host in members[name].hosts]
-        return inside, [host for name, member in members.items() if name not in fault.names for host in member.hosts]
-
     async def _limit_line(self, fault: Fault) -> None:
         """Lead all links between two sides over one line. A link that is on a slow line already stays there."""
         bottlenecks = self._network.bottlenecks
         limited: dict[tuple[str, str], Bottleneck] = {}
-        for senders, receivers in itertools.permutations(self._sides(fault)):
+        for senders, receivers in itertools.permutations(self._cuts.sides(fault)):
             links = (link for link in itertools.product(senders, receivers) if link not in bottlenecks)
             limited |= dict.fromkeys(links, Bottleneck(self._world.loop, fault.size))
         bottlenecks.update(limited)
@@ -220,21 +187,6 @@ class Faults:
         for link, line in limited.items():
             line.bytes_per_s = FAST_LINE  # for what still waits in it
             del bottlenecks[link]
-
-    async def _cut(self, fault: Fault) -> None:
-        inside, outside = self._sides(fault)
-        links = list(itertools.product(inside, outside))
-        if fault.kind == "reset":
-            for link in links:
-                self._network.reset(*link)
-            return
-        if fault.kind == "blackhole":
-            links += itertools.product(outside, inside)
-        for link in links:
-            self._network.cut(*link)
-        await asyncio.sleep(fault.seconds)
-        for link in links:
-            self._network.mend(*link)
 
     async def _freeze(self, fault: Fault) -> None:
         member = self._member(fault)
@@ -388,7 +340,7 @@ class Faults:
         """Have members that are cut off try to leave with their messages. Those that have left then join again."""
         world = self._world
         leavers = [world.members[name] for name in fault.names]
-        inside, outside = self._sides(fault)
+        inside, outside = self._cuts.sides(fault)
         links = [*itertools.product(inside, outside), *itertools.product(outside, inside)]
         unheard = self._workload.send(leavers[0], world.topics[0])
         for link in links:

@@ -329,10 +329,10 @@ def run_each(
     return run_forked(plans, how, workers, lambda plan, why: Result(plan, {"no result": why}, [], [], {}, 0))
 
 
-def shrink(failed: Result, kind: str, workers: int) -> Result:
+def shrink(failed: Result, kind: str, workers: int, how: Callable[[Plan], Result] = simulate) -> Result:
     """Return the result of the smallest plan found that fails with `kind`."""
     simplifications = _without_faults, _without_a_member, _without_options, _with_shorter_faults
-    return shrunk(failed, kind, simplifications, lambda plans: run_each(plans, workers))
+    return shrunk(failed, kind, simplifications, lambda plans: run_each(plans, workers, how))
 
 
 def _without_faults(plan: Plan) -> Iterator[Plan]:
