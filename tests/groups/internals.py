@@ -1,34 +1,128 @@
-"""Faults that are planted in private parts of the bus. Each returns words of the failure that it must cause."""
+"""This program plants faults in private parts of the bus, one in each run, and prints what the oracle finds of each."""
 
+import asyncio
+import json
+from collections.abc import Callable
+from typing import NamedTuple
+from unittest.mock import patch
+
+from causalcast import Bus, LastHolderError
 from causalcast.runtime.bus.history import History
 from causalcast.runtime.bus.subscription import Subscription
 from causalcast.runtime.bus.topics import TopicTable
+from chaos.buses.run import simulate
+from chaos.forking import run_forked
+from chaos.groups.plan import Fault, Plan
+
+NAMES = ("m0", "m1", "m2")
+HEALTHY = Plan(2, "tcb-dynamic", NAMES, (Fault("burst", 9, 0, ("m0",), count=9),), seeds=NAMES)
 
 
-def no_notice_of_lost_publications(patch):
-    patch.setattr(History, "lost_topics", lambda *_: set())
-    return "lacks message"
+def with_faults(*faults):
+    return Plan(HEALTHY.seed, HEALTHY.stack, NAMES, faults, seeds=NAMES)
 
 
-def no_gap_after_an_eviction(patch):
-    put_gap = Subscription._put_gap
-    patch.setattr(Subscription, "_put_gap", lambda it, gaps, why: "joined again" in why or put_gap(it, gaps, why))
-    return "lacks message"
+def bursts(at):
+    return (Fault("burst", at, 0, (name,), count=4) for name in NAMES)
 
 
-def a_span_in_reverse(patch):
-    hand_out = TopicTable.hand_out
-    patch.setattr(TopicTable, "hand_out", lambda table, key, messages: hand_out(table, key, messages[::-1]))
-    return "after one that depends on it"
+LONG_CUT = with_faults(Fault("partition", 9, 75, ("m2",)), *bursts(20))
+CLOSE_IN_A_CUT = with_faults(
+    *bursts(5), Fault("partition", 9, 40, ("m2",)), *bursts(20), Fault("stop", 30, 30, ("m2",))
+)
+RESTART = with_faults(*bursts(5), Fault("stop", 9, 1, ("m2",)), *bursts(20))
+
+hand_out = TopicTable.hand_out
+publish = Bus.publish
+close = Bus.close
+handed_out = {}
 
 
-def a_message_twice(patch):
-    hand_out = TopicTable.hand_out
-    patch.setattr(TopicTable, "hand_out", lambda table, key, messages: hand_out(table, key, messages + messages[1:2]))
-    return "twice"
+class Planted(NamedTuple):
+    kind: str
+    plan: Plan
+    plant: Callable
+
+
+def in_place_of(owner, name, function):
+    return patch.object(owner, name, function).start
+
+
+def changing_spans(change):
+    return in_place_of(TopicTable, "hand_out", lambda table, key, span: hand_out(table, key, change(span)))
+
+
+def hand_out_with_a_gap(table, key, span):
+    hand_out(table, key, span)
+    if len(span) > 1:
+        table._announce(key, (), "for no reason")
+
+
+def hand_out_all_again(table, key, span):
+    """A new table is first given all that any other has had."""
+    tables, messages = handed_out.setdefault(key, (set(), {}))
+    if span and table not in tables:
+        tables.add(table)
+        hand_out(table, key, [each for payload, each in messages.items() if payload != span[0].payload])
+    messages.update({each.payload: each for each in span})
+    hand_out(table, key, span)
+
+
+async def publish_and_evict(bus, topic, payload):
+    await publish(bus, topic, payload)
+    if payload == b"m0#1 8\n":
+        bus._group.evict("m2.example.com")
+
+
+async def never_join_again(*_):
+    await asyncio.Future()
+
+
+async def close_with_an_error(bus, timeout=None):
+    await close(bus, timeout)
+    if timeout is None:
+        raise LastHolderError("for no reason")
+
+
+async def close_with_a_warning(bus, timeout=None):
+    bus._warn("its publications may be lost")
+    await close(bus, timeout)
+
+
+async def close_late(bus, timeout=None):
+    await asyncio.sleep(5 if timeout is None else 0)
+    await close(bus, timeout)
+
+
+async def close_in_silence(bus, timeout=None):
+    with patch("logging.Logger.warning"):
+        await close(bus, 0 if timeout is None else timeout)
 
 
 BUS_FAULTS = {
-    each.__name__: each
-    for each in (no_notice_of_lost_publications, no_gap_after_an_eviction, a_span_in_reverse, a_message_twice)
+    "no notice of lost publications": Planted(
+        "answer first", LONG_CUT, in_place_of(History, "lost_topics", lambda *_: set())
+    ),
+    "no gap at all": Planted("lost", LONG_CUT, in_place_of(Subscription, "_put_gap", lambda *_: None)),
+    "a span in reverse": Planted("order", HEALTHY, changing_spans(lambda span: span[::-1])),
+    "a message twice": Planted("twice", HEALTHY, changing_spans(lambda span: span + span[1:2])),
+    "a gap without a loss": Planted("needless gap", HEALTHY, in_place_of(TopicTable, "hand_out", hand_out_with_a_gap)),
+    "a span is cut short": Planted("majority", HEALTHY, changing_spans(lambda span: span[:1])),
+    "an eviction without a reason": Planted("evicted", HEALTHY, in_place_of(Bus, "publish", publish_and_evict)),
+    "old messages": Planted("old message", RESTART, in_place_of(TopicTable, "hand_out", hand_out_all_again)),
+    "a bus never joins again": Planted("apart", LONG_CUT, in_place_of(Bus, "_join_again", never_join_again)),
+    "close always raises": Planted("false error", HEALTHY, in_place_of(Bus, "close", close_with_an_error)),
+    "close always warns": Planted("false warning", HEALTHY, in_place_of(Bus, "close", close_with_a_warning)),
+    "close always waits": Planted("needless wait", RESTART, in_place_of(Bus, "close", close_late)),
+    "close never raises": Planted("false success", CLOSE_IN_A_CUT, in_place_of(Bus, "close", close_in_silence)),
+    "close hides a loss": Planted("silent close", CLOSE_IN_A_CUT, in_place_of(Bus, "close", close_in_silence)),
 }
+
+
+def run(name):
+    BUS_FAULTS[name].plant()
+    return name, sorted(simulate(BUS_FAULTS[name].plan).kinds)
+
+
+if __name__ == "__main__":
+    print(json.dumps(dict(run_forked(BUS_FAULTS, run, 1, lambda name, why: (name, [why])))))

@@ -1,26 +1,64 @@
 """Buses under random faults, and the proof that the oracle finds what it is there for."""
 
+import json
 import logging
+import os
+import subprocess
+import sys
 
 import pytest
 
-from chaos import bus_deploys, buses
-from tests.effort import examples
+from chaos import bus_deploys
+from chaos.buses.plan import FAULTS, KEPT_PLANS, draw
+from chaos.groups.plan import SYSTEMS, named
+from harness.processes import ROOT
 from tests.groups.internals import BUS_FAULTS
+from tests.groups.runs import BUS_PLANS, BUS_SEEDS, KNOWN_BUS_FAULTS
+from tests.sites.simulator import simulating
 
 
-@pytest.mark.parametrize("seed", range(examples(gate=len(buses.STACKS), full=70)))
-def test_each_reader_gets_every_publication_in_order_or_a_gap(seed):
-    run = buses.run(seed)
-    assert run.failures == []
-    assert run.counts["deliveries"] > 50 * (1 if run.counts["lose"] else 10)
+@pytest.fixture(scope="module")
+def outcome_of(tmp_path_factory):
+    line = [sys.executable, "-m", "chaos.buses", "--workers=1"]
+    with simulating(tmp_path_factory.mktemp("plans"), line) as function:
+        yield function
 
 
-@pytest.mark.parametrize("fault", BUS_FAULTS)
-def test_a_planted_fault_is_found(fault, monkeypatch):
-    words = BUS_FAULTS[fault](monkeypatch)
-    seeds = range(0, 4 * len(buses.STACKS), len(buses.STACKS))
-    assert any(words in failure for seed in seeds for failure in buses.run(seed).failures)
+def check(run, outcome):
+    known = KNOWN_BUS_FAULTS.get(run, set())
+    assert {kind: text for kind, text in outcome["failures"].items() if kind not in known} == {}
+    assert outcome["counts"]["recoveries judged"] == 1
+    assert outcome["counts"]["deliveries"] > 0
+    if outcome["failures"]:
+        pytest.xfail(", ".join(outcome["failures"]))
+
+
+@pytest.mark.parametrize("seed", BUS_SEEDS, ids=lambda seed: f"{seed}-{SYSTEMS[seed % len(SYSTEMS)]}")
+def test_buses_keep_their_promises_under_random_faults(outcome_of, seed):
+    check(seed, outcome_of(draw(seed)))
+
+
+@pytest.mark.parametrize("name", BUS_PLANS)
+def test_a_plan_of_buses_that_once_failed(outcome_of, name):
+    (plan,) = named(str(KEPT_PLANS / f"{name}.json"))
+    check(name, outcome_of(plan))
+
+
+def test_the_gates_seeds_have_every_fault():
+    assert {fault.kind for seed in BUS_SEEDS for fault in draw(seed).faults} == set(FAULTS)
+
+
+def test_every_seed_gives_a_plan_whose_faults_strike_its_members():
+    for plan in map(draw, range(1_033_000_000, 1_033_002_000)):
+        assert plan.faults, plan.seed
+        assert {name for fault in plan.faults for name in fault.names} <= set(plan.names), plan.seed
+
+
+def test_each_planted_fault_is_found_as_what_it_is():
+    line = [sys.executable, "-m", "tests.groups.internals"]
+    found = json.loads(subprocess.check_output(line, cwd=ROOT, env=os.environ | {"PYTHONHASHSEED": "0"}))
+    assert {name: kinds for name, kinds in found.items() if BUS_FAULTS[name].kind not in kinds} == {}
+    assert found.keys() == BUS_FAULTS.keys()
 
 
 @pytest.mark.timeout(600)

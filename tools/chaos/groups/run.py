@@ -120,7 +120,7 @@ def run_world(
         logger.setLevel(logging.INFO)
         logger.handlers = [log]
         logger.propagate = False
-        loop.set_exception_handler(lambda _, context: _uncaught(loop, oracle, context))
+        loop.set_exception_handler(lambda _, context: note_uncaught(loop, oracle.fail, context))
         try:
             worlds = [kind(plan, loop, oracle, Path(folder))]
             if plan.neighbour is not None:
@@ -139,13 +139,13 @@ async def _together(*plays: Coroutine[Any, Any, None]) -> None:
     await asyncio.gather(*plays)
 
 
-def _uncaught(loop: VirtualLoop, oracle: Oracle, context: dict[str, object]) -> None:
+def note_uncaught(loop: VirtualLoop, fail: Callable[[str, str], None], context: dict[str, object]) -> None:
     """Record an exception that a task or callback has left, unless its process was killed before."""
     process = getattr(context.get("task") or context.get("future"), "process", loop.process)
     if process is None or process.alive:
         error = context.get("exception")
         lines = traceback.format_exception(error, limit=-6) if isinstance(error, Exception) else []
-        oracle.fail("exception", f"{context['message']}\n{''.join(lines)}")
+        fail("exception", f"{context['message']}\n{''.join(lines)}")
 
 
 async def _play(world: World) -> None:

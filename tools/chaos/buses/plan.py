@@ -1,0 +1,215 @@
+"""`draw` makes the plan of a run of buses from a seed. It uses few of the fields of `chaos.groups.plan.Plan`."""
+
+from __future__ import annotations
+
+import random
+from typing import TYPE_CHECKING, Final
+
+from msgspec.structs import replace
+
+from chaos.groups import plan as groups
+from chaos.groups.plan import BRIEF_S, CUTS, SYSTEMS, Fault, Plan
+from harness.processes import ROOT
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+KEPT_PLANS: Final = ROOT / "tests/groups/bus_plans"
+"""The folder of the plans that once showed a fault."""
+
+FAULTS: Final = {
+    **{kind: groups.FAULTS[kind] for kind in (*CUTS, "freeze", "loss", "burst")},
+    "kill": "kill -9, and a start under the same name",
+    "crash": groups.FAULTS["crash"],
+    "deploy": groups.FAULTS["deploy"],
+    "stop": "members are closed one after another, and stay down",
+    "stop-together": "as stop, but all call `close` at the same moment",
+    "rolling": "`count` deploys, each of which closes one member after another and starts it under a new name",
+    "blue-green": "`count` deploys, each of which starts all members under new names, and then closes the former ones",
+    "jobs": "`count` processes in turn join beside a member, publish, and close",
+    "late": "a member's first start comes so much later",
+    "brief": "a member's first process publishes `count` messages and closes, and the next starts so much later",
+    "stuck": "a member's readers take nothing",
+    "quiet": "some members publish nothing",
+}
+NEW_NAMES: Final = ("rolling", "blue-green", "jobs")
+"""The kinds that start processes under new names. They need a `join` list."""
+OF_THE_START: Final = ("late", "brief")
+"""The kinds that begin with the run."""
+_SILENCES: Final = ("partition", "partition", "blackhole", "one-way")
+
+OUTAGE_S: Final = (20, 45, 62, 75, 75, 90, 130)
+"""How long an outage lasts: below, at and above the grace period."""
+BEYOND_ALL_BOUNDS_S: Final = 330
+"""After so long, cubes and overlays keep nothing for an absent member."""
+STEP_S: Final = (5, 8, 15, 30, 45)
+"""The time between two changes of the sides."""
+
+SMALL_BYTES: Final = 2**19
+SMALL_BOUNDS: Final[dict[str, float]] = {
+    "runtime.limits.BUS_BACKLOG_BYTES": SMALL_BYTES,
+    "runtime.limits.UNCONFIRMED_BYTES": SMALL_BYTES,
+    "runtime.limits.RESEND_BYTES": SMALL_BYTES,
+    "runtime.limits.RETAINED_BYTES": SMALL_BYTES,
+    "protocols.tree.locamu.KEPT_BYTES": SMALL_BYTES,
+    "runtime.hosts.locamu.host.OWN_BYTES": 2 * SMALL_BYTES,
+    "protocols.tcb_dynamic.state.backlog.PAGE_WEIGHT": SMALL_BYTES // 8,
+}
+"""A quarter of the plans have these bounds on what is kept for an absent member, and payloads that reach them."""
+
+
+def draw(seed: int, kinds: tuple[str, ...] = ()) -> Plan:
+    """Return the plan of a seed. Its system is that at `seed % 5`, and its family the next of `FAMILIES` in turn.
+
+    With `kinds`, it has only these faults, which overlap freely.
+    """
+    chance = random.Random(f"buses {seed}")
+    turn, index = divmod(seed, len(SYSTEMS))
+    family = _mixed if kinds else FAMILIES[turn % len(FAMILIES)]
+    plan = _healthy(seed, SYSTEMS[index], chance, is_service=family is _deploys)
+    faults = _mixed(plan, chance, kinds) if kinds else family(plan, chance)
+    return replace(plan, faults=tuple(sorted(faults, key=lambda fault: fault.at)))
+
+
+def _healthy(seed: int, system: str, chance: random.Random, *, is_service: bool) -> Plan:
+    """Return a plan without faults. Its members have one of the ways in that the manual offers for their system."""
+    names = tuple(f"m{number}" for number in range(chance.choice((2, 3, 3, 4, 5, 5))))
+    stack = "locamu(routed=true)" if system == "locamu" and chance.random() < 0.3 else system
+    plan = Plan(
+        seed,
+        stack,
+        names,
+        limits=SMALL_BOUNDS if chance.random() < 0.25 else {},
+        distance_s=chance.choice((0, 0, 0.02, 0.1)),
+    )
+    way = "service" if is_service else chance.choice(("peers", "all", "all", "seeds", "founder", "service"))
+    if system == "vcube-ps" or way == "peers":
+        return replace(plan, has_peers=True)
+    if way == "founder":  # as in the quickstart
+        return replace(plan, seeds=names[:1], lists={names[0]: ()})
+    return replace(plan, seeds=names[: chance.randint(1, 2)] if way == "seeds" else names, one_name=way == "service")
+
+
+def _some(chance: random.Random, names: tuple[str, ...], most: int) -> tuple[str, ...]:
+    return tuple(chance.sample(names, chance.randint(1, max(most, 1))))
+
+
+def _fault(plan: Plan, chance: random.Random, kind: str, at: float) -> Fault:
+    """Return a fault that strikes some of the plan's members."""
+    names = plan.names
+    seconds = chance.choice(BRIEF_S)
+    at = round(at, 2)
+    if kind in ("deploy", "rolling", "blue-green"):
+        return Fault(kind, at, seconds, tuple(chance.sample(names, len(names))), count=int(kind != "deploy"))
+    if kind in (*CUTS, "stop", "stop-together", "quiet"):
+        return Fault(kind, at, seconds, _some(chance, names, len(names) - (kind in CUTS)))
+    # The only address of a list must not go for good.
+    one = chance.choice(names[1:] if kind == "loss" else names)
+    count = {"burst": chance.choice((9, 40, 250)), "jobs": chance.randint(1, 3), "brief": 10}.get(kind, 0)
+    return Fault(
+        kind, 0 if kind in OF_THE_START else at, 0 if kind in ("loss", "burst") else seconds, (one,), count=count
+    )
+
+
+def _offered(plan: Plan, kinds: tuple[str, ...]) -> list[str]:
+    """Return those of `kinds` that the plan's way in allows."""
+    impossible = NEW_NAMES if plan.has_peers else () if plan.one_name else ("rolling", "blue-green")
+    return [kind for kind in kinds if kind not in impossible]
+
+
+def _mixed(plan: Plan, chance: random.Random, kinds: tuple[str, ...] = tuple(FAULTS)) -> list[Fault]:
+    """Return faults that overlap freely. Some plans have few kinds, which then meet each other more often."""
+    offered = _offered(plan, kinds)
+    offered = chance.sample(offered, min(len(offered), chance.choice((3, 6, len(FAULTS)))))
+    drawn = chance.choices(offered, k=chance.randint(2, 7)) if offered else []
+    return [_fault(plan, chance, kind, chance.uniform(8, 60)) for kind in drawn]
+
+
+def _inside(plan: Plan, chance: random.Random, outage: Fault, kinds: tuple[str, ...], count: int) -> list[Fault]:
+    """Return `count` faults that begin during `outage`."""
+    drawn = chance.choices(_offered(plan, kinds), k=count)
+    return [_fault(plan, chance, kind, outage.at + chance.random() * outage.seconds) for kind in drawn]
+
+
+def _overlapping(plan: Plan, chance: random.Random) -> list[Fault]:
+    """Return cuts that begin at different times, and that one repair ends."""
+    seconds = chance.choice((*OUTAGE_S, BEYOND_ALL_BOUNDS_S))
+    first = Fault(chance.choice(_SILENCES), 12, seconds, _some(chance, plan.names, len(plan.names) // 2))
+    cuts = [replace(first, healing_s=chance.choice((0, 0, 0, 12)))]
+    for _ in range(chance.randint(0, 2)):
+        later_s = round(chance.random() * seconds, 2)
+        cuts.append(
+            Fault(chance.choice(_SILENCES), first.at + later_s, seconds - later_s, (chance.choice(plan.names),))
+        )
+    return cuts + _inside(
+        plan, chance, first, ("burst", "burst", "kill", "deploy", "jobs"), chance.choice((0, 0, 1, 2))
+    )
+
+
+def _shifting(plan: Plan, chance: random.Random) -> list[Fault]:
+    """Return a partition during which members change sides, one at a time and in the order in which they went."""
+    order = chance.sample(plan.names, chance.randint(1, len(plan.names) - 1))
+    side: list[str] = []
+    faults: list[Fault] = []
+    at = 12.0
+    most_at_the_end = chance.choice((1, len(order)))
+    while order or len(side) > most_at_the_end:
+        if order and (len(side) < 2 or chance.random() < 0.4):
+            side.append(order.pop())
+        else:
+            del side[0]
+        faults.append(Fault("partition", at, chance.choice(STEP_S), tuple(side)))
+        at += faults[-1].seconds
+    return faults
+
+
+def _closing_in_a_cut(plan: Plan, chance: random.Random) -> list[Fault]:
+    """Return a cut during which one side ends, or a part of it."""
+    side = _some(chance, plan.names, len(plan.names) - 1)
+    cut = Fault(chance.choice(_SILENCES), 12, chance.choice(OUTAGE_S), side)
+    at = round(cut.at + chance.choice((0.01, 0.3, 0.6, 0.9)) * cut.seconds, 2)
+    kind = chance.choice(("stop", "stop", "stop-together", "deploy", "kill"))
+    struck = side if chance.random() < 0.7 else _some(chance, side, len(side))
+    return [cut, Fault(kind, at, chance.choice((0.5, 7, cut.seconds)), struck)]
+
+
+def _deploys(plan: Plan, chance: random.Random) -> list[Fault]:
+    """Return a series of deploys on a healthy network. Only a cube keeps its names."""
+    if plan.has_peers:
+        return [_fault(plan, chance, "deploy", 12 + 40 * turn) for turn in range(chance.randint(1, 3))]
+    count = chance.randint(1, 6)
+    return [
+        Fault(chance.choice(("rolling", "blue-green")), 12, count * chance.choice((5, 25)), plan.names, count=count)
+    ]
+
+
+def _starts(plan: Plan, chance: random.Random) -> list[Fault]:
+    """Return a start in any order, perhaps before the network is up, and with a member that does not stay."""
+    order = chance.sample(plan.names, len(plan.names))
+    faults = [Fault("late", 0, chance.choice((0.3, 2, 4, 4, 8, 20)), (name,)) for name in order[1:]]
+    if chance.random() < 0.5:
+        faults.append(_fault(replace(plan, names=(order[0],)), chance, "brief", 0))
+    if chance.random() < 0.3:
+        faults.append(replace(_fault(plan, chance, chance.choice(_SILENCES), 0), seconds=chance.choice((3, 15, 40))))
+    return faults
+
+
+def _restarts(plan: Plan, chance: random.Random) -> list[Fault]:
+    """Return restarts and jobs on a healthy network, one at a time."""
+    faults: list[Fault] = []
+    for kind in chance.choices(_offered(plan, ("stop", "stop", "kill", "crash", "jobs")), k=chance.randint(2, 4)):
+        at = max((each.at + each.seconds for each in faults), default=0) + chance.uniform(15, 30)
+        fault = _fault(plan, chance, kind, at)
+        faults.append(replace(fault, names=fault.names[:1], seconds=chance.choice((0.5, 1, 3, 8))))
+    return faults
+
+
+FAMILIES: Final[tuple[Callable[[Plan, random.Random], list[Fault]], ...]] = (
+    _mixed,
+    _overlapping,
+    _shifting,
+    _closing_in_a_cut,
+    _deploys,
+    _starts,
+    _restarts,
+)

@@ -1,0 +1,206 @@
+"""Who could reach whom, and who may therefore have been given up. It knows the faults, and never asks a bus.
+
+These are the only reasons for an eviction, from "Absent members" in docs/systems/bus.md:
+
+1. The process was outside every connected majority, during a separation that passed a bound on what is kept for it.
+2. It has started without finding the others, or outside their majority, so it may be in a second group.
+3. There was no majority while such a second group may have existed.
+4. Its tree has lost the root, and a process of another name has started. That one founds a new tree.
+
+Such a process is *in doubt* until the network has been whole for `MEETING_S`. Except by the last reason, a member of a
+connected majority is never in doubt, whatever happens to the others.
+"""
+
+from __future__ import annotations
+
+import itertools
+import math
+from collections import defaultdict
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Final
+
+from chaos.buses.plan import SMALL_BYTES
+
+if TYPE_CHECKING:
+    from collections.abc import Collection
+
+    from causalcast.testing.network import VirtualNetwork
+    from chaos.buses.record import Life, Record
+
+MEETING_S: Final = 60.0
+"""So long after the last fault, all running members must be one group."""
+RECONNECTING_S: Final = 5.0
+"""An absence may seem so much longer than its cut: a member was last heard before it, and is dialled after it."""
+SETTLING_S: Final = 15.0
+"""Two processes that could reach each other for so long have their links, and have caught up."""
+GRACE_S: Final = 60.0
+KEPT_S: Final = {"pc": 150.0, "cptcast": 150.0, "vcube-ps": 300.0}
+"""How long these systems keep a message at least. The others give up a member of `join` after `GRACE_S`."""
+ENDS: Final = 8
+"""TCB gives an absent member up sooner when so many others have ended."""
+
+
+@dataclass
+class _Separation:
+    """A time in which a process does not reach another, or no majority."""
+
+    began: float
+    published_bytes: int
+    ends: int
+    """The counts of the run at its beginning."""
+    ended: float = math.inf
+    was_outside: bool = False
+    """Whether the process was outside every majority at some moment of it."""
+
+
+class Reach:
+    """The connections that the network has allowed. Call `look` after each change of it, or of the processes."""
+
+    def __init__(self, record: Record, network: VirtualNetwork) -> None:
+        self._record = record
+        self._network = network
+        plan = record.plan
+        self.kept_s = KEPT_S.get(plan.system, math.inf if plan.has_peers else GRACE_S)
+        self._spans: defaultdict[frozenset[Life], list[list[float]]] = defaultdict(list)
+        """For each pair, from when to when both have run and could reach each other."""
+        self._outside: set[Life] = set()
+        self._separations: dict[tuple[Life, Life | None], _Separation] = {}
+        """By a process, and the other process or `None` for the majority."""
+        self._roots: set[str] = set()
+        """The names that may be the root of a tree."""
+        self._strangers: set[Life] = set()
+        """The processes that may be in a group of their own."""
+        self._in_doubt: set[Life] = set()
+        self._whole_since = 0.0
+        self.ever_in_doubt: set[Life] = set()
+        self.ever_outside: set[Life] = set()
+
+    @property
+    def running(self) -> list[Life]:
+        """The processes that have started and not ended."""
+        return [life for life in self._record.lives if not life.end]
+
+    def stayed_together(self, one: Life, other: Life, since: float, until: float) -> bool:
+        """Return whether two processes could reach each other during all of a time."""
+        return any(began <= since and until <= ended for began, ended in self._spans[frozenset((one, other))])
+
+    def have_met(self, one: Life, other: Life, since: float, until: float) -> bool:
+        """Return whether two processes could reach each other at any moment of a time."""
+        return any(began <= until and since <= ended for began, ended in self._spans[frozenset((one, other))])
+
+    def is_heard_by_all(self, life: Life) -> bool:
+        """Return whether `life` has been connected with each running process for long enough to have a link."""
+        now = self._record.now()
+        since = max(now - SETTLING_S, life.started_at)
+        others = (each for each in self.running if each is not life)
+        return all(self.stayed_together(life, each, max(since, each.started_at), now) for each in others)
+
+    def in_doubt(self) -> set[Life]:
+        """Return the processes that may have been given up, and may not have joined again. Some may have ended."""
+        self._pass_time()
+        return self._in_doubt
+
+    def look(self, reset: Collection[str] = ()) -> None:
+        """Record the present connections. Those between the hosts in `reset` and all others have just broken."""
+        self._pass_time()
+        now = self._record.now()
+        running = self.running
+        pairs = {frozenset(pair) for pair in itertools.combinations(running, 2) if self._connects(*pair)}
+        for pair, spans in self._spans.items():
+            is_broken = pair not in pairs or sum(life.host in reset for life in pair) == 1
+            if is_broken and spans and spans[-1][1] == math.inf:
+                spans[-1][1] = now
+        for pair in pairs:
+            if not (spans := self._spans[pair]) or spans[-1][1] != math.inf:
+                spans.append([now, math.inf])
+        is_whole = len(pairs) == math.comb(len(running), 2) and not any(life.is_frozen for life in running)
+        self._whole_since = min(self._whole_since, now) if is_whole else math.inf
+        self._find_majorities([life for life in running if life.entered_at <= now], pairs)
+
+    def entered(self, life: Life) -> None:
+        """Record that `life` has entered its bus, and decide whether it must have found the others."""
+        now = self._record.now()
+        others = [each for each in self.running if each is not life and each.entered_at <= now]
+        listed = [each for each in others if each.host in life.contacts]
+        found = [
+            each
+            for each in listed
+            if self.stayed_together(life, each, max(life.started_at, each.started_at), now) and each.closing_at > now
+        ]
+        if others and (not found or self._strangers.intersection(listed)):
+            self._strangers.add(life)
+        self.look()
+        if self._record.plan.system == "locamu":
+            self._follow_root(life, others)
+        if life in self._outside or self._in_doubt.intersection(listed):
+            self._doubt(life)
+            self._whole_since = max(self._whole_since, now)
+
+    def _follow_root(self, life: Life, others: list[Life]) -> None:
+        now = self._record.now()
+        present = {
+            each.name
+            for each in others
+            if each.closing_at > now and self.stayed_together(life, each, max(life.started_at, each.started_at), now)
+        }
+        is_root_absent = bool(self._roots - present - {life.name})
+        if not others or is_root_absent or life in self._strangers:
+            self._roots = self._roots.intersection(each.name for each in others) | {life.name}
+        if others and is_root_absent:
+            for each in life, *others:
+                self._doubt(each)
+            self._whole_since = max(self._whole_since, now)
+
+    def _connects(self, one: Life, other: Life) -> bool:
+        return not (one.is_frozen or other.is_frozen) and self._network.reaches(one.host, other.host)
+
+    def _find_majorities(self, members: list[Life], pairs: set[frozenset[Life]]) -> None:
+        now = self._record.now()
+        candidates = [life for life in members if life not in self._strangers]
+        inside: set[Life] = set()
+        for group in itertools.combinations(candidates, len(members) // 2 + 1):
+            if not inside.issuperset(group) and all(
+                frozenset(two) in pairs for two in itertools.combinations(group, 2)
+            ):
+                inside.update(group)
+        self._outside = set(members) - inside
+        self.ever_outside |= self._outside
+        separated: set[tuple[Life, Life | None]] = {(life, None) for life in self._outside}
+        separated.update(two for two in itertools.permutations(members, 2) if frozenset(two) not in pairs)
+        for key in separated:
+            new = _Separation(now, self._record.published_bytes, self._ends())
+            separation = self._separations.setdefault(key, new)
+            separation.ended = math.inf
+            separation.was_outside |= key[0] in self._outside
+        for key in self._separations.keys() - separated:
+            self._separations[key].ended = min(self._separations[key].ended, now)
+        self._pass_time()
+
+    def _pass_time(self) -> None:
+        now = self._record.now()
+        for key, separation in list(self._separations.items()):
+            if separation.was_outside and (self._strangers or self._is_beyond_a_bound(separation)):
+                self._doubt(key[0])
+            if now > separation.ended + RECONNECTING_S:
+                del self._separations[key]
+        if now > self._whole_since + MEETING_S:
+            self._in_doubt.clear()
+            self._strangers.clear()
+            self._outside.clear()
+            self._separations.clear()
+
+    def _is_beyond_a_bound(self, separation: _Separation) -> bool:
+        record = self._record
+        seconds = min(record.now(), separation.ended) - separation.began
+        is_full = bool(record.plan.limits) and record.published_bytes - separation.published_bytes > SMALL_BYTES / 4
+        has_many_ends = record.plan.system == "tcb-dynamic" and self._ends() - separation.ends >= ENDS
+        return is_full or has_many_ends or seconds + RECONNECTING_S > self.kept_s
+
+    def _ends(self) -> int:
+        return len(self._record.lives) - len(self.running)
+
+    def _doubt(self, life: Life) -> None:
+        if life not in self._in_doubt:
+            self._record.note(f"{life.label} may be given up from now on")
+        self._in_doubt.add(life)
+        self.ever_in_doubt.add(life)

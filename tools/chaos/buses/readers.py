@@ -1,0 +1,136 @@
+"""This module judges what the subscriptions get, by promises 1 to 4 of docs/systems/bus.md.
+
+A gap announces the loss of what was published before it, and of nothing later.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+from chaos.buses.record import READ_TOPICS
+from chaos.groups.plan import OVERLAYS
+
+if TYPE_CHECKING:
+    from chaos.buses.reach import Reach
+    from chaos.buses.record import Life, Record
+
+
+@dataclass(eq=False)
+class Reader:
+    """What one subscription has got."""
+
+    life: Life
+    topics: tuple[str, ...]
+    entered_at: float
+    earlier: int
+    """What was published before it was entered. It is not owed these, but may get them."""
+    got: int = 0
+    known: int = 0
+    """The past of all that it has got."""
+    announced: int = 0
+    """What was published before its last gap."""
+    repeatable: int = 0
+    """What it has got before its last gap, and not since."""
+
+    def __str__(self) -> str:
+        return f"a reader of {' and '.join(self.topics)} at {self.life.label}"
+
+
+class Readers:
+    """The subscriptions of a run."""
+
+    def __init__(self, record: Record, reach: Reach) -> None:
+        self._record = record
+        self._reach = reach
+        self.lasting: list[Reader] = []
+        """For each process, the subscription that it keeps until its end."""
+
+    def begin(self, life: Life, topics: tuple[str, ...], *, is_lasting: bool) -> Reader:
+        """Record that a subscription was entered."""
+        reader = Reader(life, topics, self._record.now(), self._record.everything)
+        if is_lasting:
+            self.lasting.append(reader)
+        return reader
+
+    def took(self, reader: Reader, number: int, topic: str) -> None:
+        """Judge a message that `reader` has got."""
+        record = self._record
+        life = reader.life
+        publication = record.publications[number]
+        bit = 1 << number
+        record.counts["deliveries"] += 1
+        if topic != publication.topic or topic not in reader.topics:
+            record.fail("topic", f"{reader} got {record.describe(bit)} as a message of {topic}")
+        if bit & reader.got & ~reader.repeatable:
+            record.fail("twice", f"{reader} got {record.describe(bit)} again")
+        elif bit & reader.known & ~reader.announced:
+            record.fail("order", f"{reader} got {record.describe(bit)} after a message that depends on it")
+        if bit & life.handled_before & ~reader.announced:
+            record.fail("old message", f"{reader} got {record.describe(bit)}, which a former process has handled")
+        if causes := publication.past & self._lacking(reader) & ~reader.announced:
+            what = f"{record.describe(bit)}, and before it neither a gap nor {record.describe(causes)}"
+            record.fail("answer first", f"{reader} got {what}")
+        reader.got |= bit
+        reader.repeatable &= ~bit
+        reader.known |= publication.past
+        life.got |= bit
+        order = record.order_of(topic)
+        life.seen[order] = life.seen.get(order, 0) | publication.past | bit
+
+    def took_gap(self, reader: Reader, reason: str, *, has_overflowed: bool) -> None:
+        """Judge a gap. It needs a full queue, or a process in doubt: this one, or one whose messages it may lack."""
+        record = self._record
+        record.counts["gaps"] += 1
+        record.note(f"{reader} got a gap: {reason}")
+        if not (has_overflowed or self._may_lack_something(reader)):
+            record.fail("needless gap", f"{reader} got a gap: {reason}")
+        reader.announced = record.everything
+        reader.repeatable = reader.got
+
+    def joined_again(self, life: Life) -> None:
+        """Judge that the bus of `life` has been out of its group."""
+        self._record.counts["rejoins"] += 1
+        if life not in self._reach.in_doubt():
+            self._record.fail("evicted", f"{life.label} had to join again, although nobody had a reason to give it up")
+
+    def judge_losses(self, overflowed: set[Reader]) -> None:
+        """Judge what the running processes lack, when nothing is on its way any more."""
+        record = self._record
+        doubted = self._reach.ever_in_doubt
+        steady = sum(life.own for life in record.lives if life not in doubted and not life.end)
+        for reader in self.lasting:
+            if reader.life.end:
+                continue
+            lacking = self._lacking(reader)
+            if reader.life not in doubted and reader not in overflowed and lacking & steady:
+                what = record.describe(lacking & steady)
+                record.fail("majority", f"{reader} lacks {what}, although neither could have been given up")
+            for bit, publication in record.each(lacking & ~reader.announced):
+                ends = {life.end for life in record.lives if life is publication.life or life.got & bit}
+                if "" in ends:
+                    record.fail(
+                        "lost", f"{reader} got neither a gap nor {record.describe(bit)}, which a running bus has"
+                    )
+                elif ends == {"quiet"}:
+                    what = f"{record.describe(bit)}, and all that had it have closed quietly"
+                    record.fail("silent close", f"{reader} got neither a gap nor {what}")
+
+    def judge_probes(self, probes: int) -> None:
+        """Judge that every running process has got `probes`. A gap is no excuse."""
+        for reader in self.lasting:
+            if not reader.life.end and (lacking := probes & self._record.in_topics(READ_TOPICS) & ~reader.got):
+                self._record.fail("apart", f"after all faults, {reader} does not get {self._record.describe(lacking)}")
+
+    def _lacking(self, reader: Reader) -> int:
+        return self._record.in_topics(reader.topics) & ~reader.earlier & ~reader.got
+
+    def _may_lack_something(self, reader: Reader) -> bool:
+        record = self._record
+        in_doubt = self._reach.in_doubt()
+        if reader.life in in_doubt or not in_doubt:
+            return bool(in_doubt)
+        # An overlay cannot tell the topic of a message that it lacks.
+        relevant = record.everything if record.plan.system in OVERLAYS else record.in_topics(reader.topics)
+        of_others = sum(life.own for life in record.lives if life.end or life in self._reach.ever_outside)
+        return bool(relevant & of_others & ~reader.got)
