@@ -4,6 +4,8 @@ Each way in gets a new environment outside the clone, from each source: the whee
 example is read from the README. `causalcast demo` runs from the wheel and from the git URL, once the
 command that it prints has installed Spark.
 
+A release is built only if its bundled results are those of its code, so that they spare a newcomer the other stacks.
+
 The store's core is compiled once, when pip builds the wheel from the sdist. auditwheel gives that wheel a tag that an
 index takes. The other installs have no compiler. Each must have the wheel's sources byte for byte, so compiling them
 would give the same core.
@@ -23,12 +25,15 @@ import time
 import zipfile
 from pathlib import Path
 
+from causalcast.lab.sweeps import reuse, summary
 from causalcast.spark.javas import find_java
 from causalcast.store import compiled
 from scripts.compile_store import MUST_COMPILE_VARIABLE
-from scripts.package_metadata import REPOSITORY_VARIABLE, repository, version
+from scripts.package_metadata import REPOSITORY_VARIABLE, VERSION, repository, version
 from tests.cli.reader import INSTALL, ROOT, carry_out
+from tests.lab.miniatures import BUNDLED
 
+REUSED_RESULTS = ("five-systems", "benchmark-v1")
 SOURCES = ("wheel", "sdist", "git")
 SOURCES_OF_DEMO = ("wheel", "git")
 EXTRAS = {
@@ -178,6 +183,16 @@ class Distribution:
         return took
 
 
+def outdated_results():
+    """Return what to do about each bundled result that `lab run --with` would not reuse. A release must have none."""
+    objections = {name: reuse.objection(summary.read(BUNDLED, name), name) for name in REUSED_RESULTS}
+    return [
+        f"the bundled result of {name} {why}; run `causalcast lab run {name} --save {BUNDLED}`"
+        for name, why in objections.items()
+        if why
+    ]
+
+
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--plain", action="store_true", help="compile nothing, and keep no files")
@@ -188,6 +203,9 @@ def main():
     # pip makes a partial clone of a git URL. From a shallow repository, git 2.39 then starts fetches without end.
     if call("git", "rev-parse", "--is-shallow-repository", folder=ROOT).strip() == "true":
         sys.exit("dist: pip cannot install from a shallow clone; run git fetch --unshallow")
+    # Between releases, a change to a protocol need not renew the results.
+    if ".dev" not in VERSION and (outdated := outdated_results()):
+        sys.exit("\n".join(f"dist: {each}" for each in outdated))
     with tempfile.TemporaryDirectory(prefix="causalcast-dist-") as scratch:
         distribution = Distribution(Path(scratch), compiles=not options.plain)
         sections = ways_in((distribution.clone / "README.md").read_text(encoding="utf-8"))

@@ -1,4 +1,4 @@
-"""The faults of `make groups-planted` still fit the product, and the gate plays the runs that find them."""
+"""The faults of `chaos.groups.planted` still fit the product, and the gate plays the runs that find them."""
 
 import pytest
 

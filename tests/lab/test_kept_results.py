@@ -4,19 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from causalcast import __version__
 from causalcast.lab.experiment import current_names, load
-from causalcast.lab.sweeps import reuse, summary
+from causalcast.lab.sweeps import code, summary
 from causalcast.protocols.pubsub import srpt
+from tests.compat import distribution
 from tests.lab.miniatures import BUNDLED, observed, recorded
-
-
-@pytest.mark.skipif(".dev" in __version__, reason="between releases, a change to a protocol need not renew them")
-@pytest.mark.parametrize("name", ["five-systems", "benchmark-v1"])
-def test_a_release_has_results_that_spare_a_newcomer_the_other_stacks(name: str) -> None:
-    kept = summary.read(BUNDLED, name)
-    assert kept is not None
-    assert reuse.objection(kept, name) == "", f"run `causalcast lab run {name} --save {BUNDLED}`"
 
 
 @pytest.mark.parametrize("name", sorted(current_names()))
@@ -33,3 +25,10 @@ def test_a_changed_protocol_is_noticed_in_a_result_that_took_hours(monkeypatch: 
     before = observed(load(name), kept)
     monkeypatch.setattr(srpt, "root_of", lambda _, nodes: nodes - 1)
     assert observed(load(name), kept)["behaviour"] != before["behaviour"]
+
+
+def test_make_dist_names_the_results_that_another_code_has_outdated(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(code, "code_version", lambda: "1.0.0+another")
+    five_systems, benchmark = distribution.outdated_results()
+    assert "run `causalcast lab run five-systems --save" in five_systems
+    assert "run `causalcast lab run benchmark-v1 --save" in benchmark
