@@ -132,8 +132,8 @@ simulate: $(VENV)/.has-dev $(VENV)/.has-redis compile ## The five systems, buses
 		$(BIN)/python -m chaos.buses --seconds $$(( ($(SECONDS) + 9) / 10 )) || failed=1; \
 		$(BIN)/python -m chaos.sites --seconds $$(( (2 * $(SECONDS) + 4) / 5 )) && exit $$failed
 
-compare-releases: $(VENV)/.has-dev ## The kept plans, and fresh ones for SECONDS=600, on the last release and on this code: what has become worse?
-	@$(BIN)/python -m chaos.groups.compare --seconds $(SECONDS)
+compare-releases: $(VENV)/.has-dev ## A web project, the kept plans, and fresh ones for SECONDS=600, on the last release and on this code: what has become worse?
+	@$(BIN)/python -m chaos.compare --seconds $(SECONDS)
 
 fleets: $(VENV)/.has-dev ## A fleet's ordinary days on the five systems, with 24 members; SIZE=large has 100 to 500
 	@$(BIN)/python -m chaos.fleets $(if $(SIZE),--size $(SIZE))

@@ -3,7 +3,7 @@
 A difference is a break, unless `INTENDED` lists it with the words in which the page on upgrading tells users of it.
 Empty that list when `LAST_RELEASE` changes. To compare one plan, or to see one program on the last release, run
 
-    python -m chaos.groups.compare tests/groups/plans/a_cut_off_site_has_a_backlog.json
+    python -m chaos.compare groups:a_cut_off_site_has_a_backlog
     PYTHONPATH=build/releases/COMMIT python -m tests.compat.everyday "leave after a crash"
 """
 
@@ -18,10 +18,10 @@ import pytest
 from msgspec.structs import replace
 
 from causalcast.runtime import limits
-from chaos.groups import compare, outcomes
+from chaos.compare import comparing, outcome
+from chaos.compare.outcome import SLACK_S
+from chaos.compare.runs import trials_of
 from chaos.groups.mechanisms import Planted
-from chaos.groups.outcomes import SLACK_S
-from chaos.groups.plan import KEPT_PLANS, named
 from chaos.planting import environment_with, plant
 from harness.processes import ROOT, SyncChild
 from harness.releases import LAST_RELEASE
@@ -80,31 +80,31 @@ def breaks(old, new, intended):
     return found
 
 
-def plan_of(run):
-    (plan,) = named(run if run.isdecimal() else str(KEPT_PLANS / f"{run}.json"))
-    return plan
+def trial_of(run):
+    ((_, trial),) = trials_of(run)
+    return trial
 
 
 @pytest.fixture(scope="module")
 def old_player():
-    with compare.player(environment_or_skip(LAST_RELEASE)) as player:
+    with comparing.player(environment_or_skip(LAST_RELEASE)) as player:
         assert player.version == LAST_RELEASE
         yield player
 
 
 @pytest.fixture(scope="module")
 def new_player():
-    with compare.player(os.environ) as player:
+    with comparing.player(os.environ) as player:
         yield player
 
 
 @pytest.mark.parametrize("run", COMPARED)
 def test_a_plan_goes_no_worse_than_on_the_last_release(old_player, new_player, run):
-    verdict = compare.compare(plan_of(run), old_player, new_player)
+    verdict = comparing.compare(trial_of(run), old_player, new_player)
     intended = [each.breaks for each in INTENDED if isinstance(each, IntendedInPlan) and each.run == run]
     assert {what: how for what, how in verdict.breaks.items() if not any(re.match(p, what) for p in intended)} == {}
     assert [each for each in intended if not any(re.match(each, what) for what in verdict.breaks)] == []
-    assert verdict.deliveries or verdict.mended or any(fault.kind == "quiet" for fault in plan_of(run).faults)
+    assert verdict.deliveries or verdict.mended or any(fault.kind == "quiet" for fault in trial_of(run).plan.faults)
 
 
 @pytest.mark.parametrize(
@@ -127,20 +127,43 @@ def test_a_plan_goes_no_worse_than_on_the_last_release(old_player, new_player, r
 def test_a_planted_change_of_a_default_is_a_break(old_player, tmp_path, limit, value, expected):
     right = f"\n{limit}: Final = {getattr(limits, limit)}\n"
     plant(Planted(limit, "runtime/limits.py", right, f"\n{limit}: Final = {value}\n", by=""), tmp_path)
-    with compare.player(environment_with(tmp_path)) as planted:
+    with comparing.player(environment_with(tmp_path)) as planted:
         for run, what in expected.items():
             assert run in COMPARED
-            assert what in compare.compare(plan_of(run), old_player, planted).breaks
+            assert what in comparing.compare(trial_of(run), old_player, planted).breaks
 
 
-BEFORE = outcomes.Outcome({}, {1: "one", 2: "two"}, {"a": [1, 2]}, {"a": [2]}, {"a gets E": [10, 50]}, {"a waits": 5})
+@pytest.mark.parametrize(
+    ("added", "run", "expected"),
+    [
+        ("await asyncio.sleep(1)", "buses:30", "waits to get in"),
+        ("self._ballast = [[] for _ in range(9999)]", "web:visitors_leave", "objects"),
+    ],
+    ids=["a slower start", "more objects"],
+)
+def test_a_planted_cost_of_a_bus_is_a_break(old_player, tmp_path, added, run, expected):
+    right = "        await self._enter()\n"
+    plant(Planted(expected, "runtime/bus/bus.py", right, f"{right}        {added}\n", by=""), tmp_path)
+    with comparing.player(environment_with(tmp_path)) as planted:
+        assert any(expected in what for what in comparing.compare(trial_of(run), old_player, planted).breaks)
+
+
+BEFORE = outcome.Outcome(
+    messages={"turn 1": "one", "turn 2": "two"},
+    got={"a": ["turn 1", "turn 2"]},
+    settled={"a": ["turn 2"]},
+    errors={"a gets E": [10, 50]},
+    waits={"a waits": 5, "a starts": 0.03},
+    told={"a is told": "a loss"},
+    costs={"writes": 4},
+)
 
 
 @pytest.mark.parametrize(
     ("changes", "worse"),
     [
-        ({"got": {"a": [1]}}, ["a lacks the message of turn 2"]),
-        ({"got": {"a": [2, 3]}}, []),
+        ({"got": {"a": ["turn 1"]}}, ["a lacks the message of turn 2"]),
+        ({"got": {"a": ["turn 2", "turn 3"]}}, []),
         ({"errors": {"a gets F": [10]}}, ["a gets F"]),
         ({"errors": {"a gets E": [10, 50, 90]}}, ["a gets E"]),
         ({"errors": {"a gets E": [10, 45]}}, ["a gets E"]),
@@ -148,18 +171,24 @@ BEFORE = outcomes.Outcome({}, {1: "one", 2: "two"}, {"a": [1, 2]}, {"a": [2]}, {
         ({"errors": {"a gets E": [50]}}, []),
         ({"waits": {"a waits": 8}}, ["a waits"]),
         ({"waits": {"a waits": 6, "b waits": 9}}, []),
+        ({"waits": {"a starts": 1.05}}, ["a starts"]),
+        ({"waits": {"a starts": 0.4}}, []),
+        ({"told": {}, "untold": ["a is told"]}, ["it has gone that a is told"]),
+        ({"told": {}, "untold": ["b is told"]}, []),
+        ({"costs": {"writes": 8}}, ["writes"]),
+        ({"costs": {"writes": 5, "objects": 100}}, []),
         ({"failures": {"split": ""}}, ["the oracle finds 'split'"]),
     ],
 )
 def test_only_what_is_worse_for_a_program_is_a_break(changes, worse):
-    assert list(compare.worse(BEFORE, replace(BEFORE, **changes))) == worse
+    assert list(comparing.worse(BEFORE, replace(BEFORE, **changes), comparing.PROMPT_SLACK_S)) == worse
 
 
 @pytest.mark.parametrize(("unlucky", "is_break"), [({0}, False), ({0, 1}, False), ({0, 1, 2}, True)])
 def test_a_break_counts_only_under_all_timings(unlucky, is_break):
-    before = compare.Player("old", lambda _: BEFORE)
-    after = compare.Player("new", lambda trial: replace(BEFORE, got={}) if trial.timing in unlucky else BEFORE)
-    assert bool(compare.compare(plan_of("1"), before, after).breaks) == is_break
+    before = comparing.Player("old", lambda _: BEFORE)
+    after = comparing.Player("new", lambda trial: replace(BEFORE, got={}) if trial.timing in unlucky else BEFORE)
+    assert bool(comparing.compare(trial_of("1"), before, after).breaks) == is_break
 
 
 def outcomes_in(environment, folder):

@@ -69,15 +69,20 @@ COSTLY_PLANS = {
     "writers_come_and_go_during_a_long_absence",
 }
 """Only `make compare-releases` plays these on two releases, since they cost more than all the others together."""
-COMPARED = [*(file.stem for file in PLANS if file.stem not in COSTLY_PLANS), *map(str, range(100_050, 100_060))]
-"""The runs that the gate also plays on the last release."""
+COMPARED = [
+    *(file.stem for file in PLANS if file.stem not in COSTLY_PLANS),
+    *map(str, range(100_050, 100_060)),
+    *(f"buses:{seed}" for seed in range(15, 35)),
+    "web:task",
+    "web:visitors_leave",
+]
+"""The runs that the gate also plays on the last release. It leaves out the programs whose outcome is a real time."""
 BUS_SEEDS = sorted({*range(examples(gate=70, full=700)), 108})
 """The further seed has the kind of fault that the first ones lack."""
 BUS_PLANS = sorted(file.stem for file in KEPT_BUS_PLANS.glob("*.json"))
 KNOWN_BUS_FAULTS = {
     **{run: {"old message"} for run in (7, 16, 51, 52, "a_subscriber_of_an_overlay_restarts")},
     "a_member_of_an_overlay_restarts_during_a_cut": {"old message"},
-    "a_member_of_a_cube_restarts_during_a_cut": {"old message"},
     **{run: {"apart", "lost", "silent close"} for run in (24, 59, "a_tree_is_deployed_under_new_names")},
     "a_producer_starts_first": {"false success"},
     "a_side_closes_in_turn_during_a_cut": {"old message", "silent close"},

@@ -146,7 +146,7 @@ class World:
             life.handled_before |= former.got if former.name == name else 0
         self.record.lives.append(life)
         self.record.note(f"{life.label} starts")
-        self.reach.look()
+        self.reach.started(life)
         process = Process(self, member, life, options)
         process.is_job = is_job
         self.processes[process] = member

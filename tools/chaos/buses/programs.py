@@ -32,7 +32,9 @@ PACES_S: Final = (0.5, 2, 2, 10, math.inf, math.inf)
 """The mean pauses between the publications of a member. Some only read."""
 PADDING: Final = bytes(5_000)
 """What each payload ends with in a plan with small bounds."""
-FLUSHED_SHARE: Final = 0.1
+FLUSHED_SHARE: Final = 0.06
+FLUSH_S: Final = 10.0
+"""A program pauses for so long after it has called `flush`, so that the call's length moves no later message."""
 VISIT_S: Final = (0.001, 1, 10)
 VERDICT: Final = re.compile("publications|closes although")
 """The words of a warning by which `close` tells of a possible loss."""
@@ -51,7 +53,7 @@ class Process:
         self._world = world
         self._record = world.record
         self._member = member
-        self._bus = self.process.call(lambda: causalcast.Bus(life.name, **options))
+        self.bus = self.process.call(lambda: causalcast.Bus(life.name, **options))
         self._tasks: list[asyncio.Task[None]] = []
         self._serial_numbers = itertools.count()
 
@@ -76,9 +78,11 @@ class Process:
             at += pace_s * chance.uniform(0.5, 1.5)
             topic = chance.choice(topics)
             is_flushed = chance.random() < FLUSHED_SHARE
-            if at < began:
+            due = at
+            at += FLUSH_S * is_flushed
+            if due < began:
                 continue
-            await asyncio.sleep(at - self._record.now())
+            await asyncio.sleep(due - self._record.now())
             if not (self._member.pauses or self._world.is_at_rest):
                 await self.publish(topic, f"turn {turn} of {self.life.name}")
                 if is_flushed:
@@ -101,7 +105,7 @@ class Process:
         token = f"{self.life.label} {next(self._serial_numbers)}\n".encode()
         payload = token + PADDING * bool(record.plan.limits)
         began = record.now()
-        await self._bus.publish(topic, payload)
+        await self.bus.publish(topic, payload)
         self._world.numbers[token] = record.publish(self.life, topic, len(payload), key)
         record.history.waited(self.life.name, "in publish", max(began, self.life.woke_at))
 
@@ -112,7 +116,7 @@ class Process:
         life = self.life
         record = self._record
         try:
-            await self._bus.__aenter__()
+            await self.bus.__aenter__()
         except causalcast.JoinError as error:
             record.history.raised(life.name, error)
             record.note(f"{life.label} cannot start: {error}")
@@ -133,7 +137,7 @@ class Process:
 
     async def _subscribe(self, topics: tuple[str, ...]) -> causalcast.Subscription | None:
         try:
-            return await self._bus.subscribe(*topics).__aenter__()
+            return await self.bus.subscribe(*topics).__aenter__()
         except causalcast.SubscriptionTimeoutError as error:
             self._record.note(f"{self.life.label} cannot subscribe: {error}")
             return None
@@ -181,7 +185,7 @@ class Process:
 
     def look_for_rejoins(self) -> None:
         """Have it judged if the bus has joined again since the last look."""
-        rejoins = self.process.call(self._bus.status).rejoins
+        rejoins = self.process.call(self.bus.status).rejoins
         if rejoins > self.life.rejoins:
             self.life.rejoins = rejoins
             self._record.history.errors[f"{self.life.name} is evicted"].append(self._record.now())
@@ -191,8 +195,8 @@ class Process:
 
     async def flush(self) -> None:
         """Call `flush`, and have its verdict judged."""
-        if hasattr(self._bus, "flush"):  # 0.8.0 has none
-            await self._call("flush", self._bus.flush)
+        if hasattr(self.bus, "flush"):  # 0.8.0 has none
+            await self._call("flush", self.bus.flush)
 
     async def close(self) -> str:
         """End the program, close the bus, and return the verdict."""
@@ -200,7 +204,7 @@ class Process:
         for task in self._tasks:
             task.cancel()
         await asyncio.wait(self._tasks)
-        return await self._call("close", self._bus.close)
+        return await self._call("close", self.bus.close)
 
     async def _call(self, name: str, method: Callable[[], Coroutine[Any, Any, None]]) -> str:
         life = self.life
@@ -224,6 +228,7 @@ class Process:
                 record.fail("warnings", f"close of {life.label} has logged {warnings}")
         if life.woke_at < began:
             record.history.waited(life.name, f"in {name}", began)
+        life.last_words = text
         self._world.verdicts.judge(Call(life, name, began, record.now(), verdict, own, text))
         return verdict
 
@@ -237,5 +242,5 @@ class Process:
         loop.resume(self.process)
         for task in loop.tasks_of(self.process):
             task.cancel()
-        self.do(self._bus.close(0))
+        self.do(self.bus.close(0))
         self._world.reach.look()

@@ -3,9 +3,11 @@
 These are the only reasons for an eviction, from "Absent members" in docs/systems/bus.md:
 
 1. The process was outside every connected majority, during a separation that passed a bound on what is kept for it.
+   Or it is connected with such a process outside the majority, so that their side may have given the others up.
 2. It has started without finding the others, or outside their majority, so it may be in a second group.
 3. There was no majority while such a second group may have existed.
-4. Its tree has lost the root, and a process of another name has started. That one founds a new tree.
+4. Its tree has lost the root, and another is founded: by a process of another name that starts, or in a routed tree by
+   a node whose subscription waits for the root.
 
 Such a process is *in doubt* until the network has been whole for `MEETING_S`. Except by the last reason, a member of a
 connected majority is never in doubt, whatever happens to the others.
@@ -36,6 +38,8 @@ SETTLING_S: Final = 15.0
 GRACE_S: Final = 60.0
 KEPT_S: Final = {"pc": 150.0, "cptcast": 150.0, "vcube-ps": 300.0}
 """How long these systems keep a message at least. The others give up a member of `join` after `GRACE_S`."""
+ROOTLESS_S: Final = 10.0
+"""A routed tree waits at least so long for a root that has ended."""
 ENDS: Final = 8
 """TCB gives an absent member up sooner when so many others have ended."""
 
@@ -68,6 +72,8 @@ class Reach:
         """By a process, and the other process or `None` for the majority."""
         self._roots: set[str] = set()
         """The names that may be the root of a tree."""
+        self._pairs: set[frozenset[Life]] = set()
+        """The pairs that are connected now."""
         self._strangers: set[Life] = set()
         """The processes that may be in a group of their own."""
         self._in_doubt: set[Life] = set()
@@ -95,6 +101,10 @@ class Reach:
         others = (each for each in self.running if each is not life)
         return all(self.stayed_together(life, each, max(since, each.started_at), now) for each in others)
 
+    def reaches_all(self, life: Life) -> bool:
+        """Return whether `life` is connected with every running process now."""
+        return all(frozenset((life, each)) in self._pairs for each in self.running if each is not life)
+
     def in_doubt(self) -> set[Life]:
         """Return the processes that may have been given up, and may not have joined again. Some may have ended."""
         self._pass_time()
@@ -113,6 +123,7 @@ class Reach:
         for pair in pairs:
             if not (spans := self._spans[pair]) or spans[-1][1] != math.inf:
                 spans.append([now, math.inf])
+        self._pairs = pairs
         is_whole = len(pairs) == math.comb(len(running), 2) and not any(life.is_frozen for life in running)
         self._whole_since = min(self._whole_since, now) if is_whole else math.inf
         self._find_majorities([life for life in running if life.entered_at <= now], pairs)
@@ -136,20 +147,47 @@ class Reach:
             self._doubt(life)
             self._whole_since = max(self._whole_since, now)
 
+    def started(self, life: Life) -> None:
+        """Record that `life` begins to enter its bus."""
+        self.look()
+        if self._lacks_a_root(life):
+            self._doubt_all()
+
+    def joined_again(self) -> None:
+        """Record that a bus has joined again. In a routed tree that has lost its root, any node may be the new one."""
+        if "routed=true" in self._record.plan.stack and any(map(self._is_gone_for_long, self._roots)):
+            self._roots = {life.name for life in self.running}
+
     def _follow_root(self, life: Life, others: list[Life]) -> None:
+        """Note who may be the root, now that `life` has entered. A founder may enter after those that it admits."""
+        lacks_a_root = self._lacks_a_root(life)
+        if not others or lacks_a_root or life in self._strangers:
+            starters = (each for each in self.running if others and each not in others)
+            self._roots.intersection_update(each.name for each in others)
+            self._roots.update(each.name for each in (life, *starters))
+        if others and lacks_a_root:
+            self._doubt_all()
+
+    def _lacks_a_root(self, life: Life) -> bool:
+        """Return whether a possible root of another name has been out of the reach of `life` since its start."""
         now = self._record.now()
-        present = {
-            each.name
-            for each in others
+        near = (
+            each
+            for each in self.running
             if each.closing_at > now and self.stayed_together(life, each, max(life.started_at, each.started_at), now)
-        }
-        is_root_absent = bool(self._roots - present - {life.name})
-        if not others or is_root_absent or life in self._strangers:
-            self._roots = self._roots.intersection(each.name for each in others) | {life.name}
-        if others and is_root_absent:
-            for each in life, *others:
-                self._doubt(each)
-            self._whole_since = max(self._whole_since, now)
+        )
+        return bool(self._roots - {each.name for each in (life, *near)})
+
+    def _is_gone_for_long(self, name: str) -> bool:
+        lives = [life for life in self._record.lives if life.name == name and life.entered_at < math.inf]
+        if not lives:
+            return False
+        return self._record.now() > lives[-1].ended_at + ROOTLESS_S or lives[-1] in self._outside & self._in_doubt
+
+    def _doubt_all(self) -> None:
+        for life in self.running:
+            self._doubt(life)
+        self._whole_since = max(self._whole_since, self._record.now())
 
     def _connects(self, one: Life, other: Life) -> bool:
         return not (one.is_frozen or other.is_frozen) and self._network.reaches(one.host, other.host)
@@ -183,6 +221,11 @@ class Reach:
                 self._doubt(key[0])
             if now > separation.ended + RECONNECTING_S:
                 del self._separations[key]
+        for life in self._outside - self._in_doubt:
+            if any(frozenset((life, each)) in self._pairs for each in self._outside & self._in_doubt):
+                self._doubt(life)
+        if "routed=true" in self._record.plan.stack and any(map(self._is_gone_for_long, self._roots)):
+            self._doubt_all()
         if now > self._whole_since + MEETING_S:
             self._in_doubt.clear()
             self._strangers.clear()

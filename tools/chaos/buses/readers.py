@@ -8,6 +8,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
+from chaos.buses.reach import MEETING_S
 from chaos.buses.record import READ_TOPICS
 from chaos.groups.plan import OVERLAYS
 
@@ -33,6 +34,8 @@ class Reader:
     repeatable: int = 0
     """What it has got before its last gap, and not since."""
 
+    may_get_old_messages: bool = False
+
     def __str__(self) -> str:
         return f"a reader of {' and '.join(self.topics)} at {self.life.label}"
 
@@ -49,6 +52,8 @@ class Readers:
     def begin(self, life: Life, topics: tuple[str, ...], *, is_lasting: bool) -> Reader:
         """Record that a subscription was entered."""
         reader = Reader(life, topics, self._record.now(), self._record.everything)
+        # See "Limits" in docs/systems/bus.md: such a subscription cannot learn where the others' messages begin.
+        reader.may_get_old_messages = self._record.plan.system == "vcube-ps" and not self._reach.reaches_all(life)
         if is_lasting:
             self.lasting.append(reader)
         return reader
@@ -66,7 +71,7 @@ class Readers:
             record.fail("twice", f"{reader} got {record.describe(bit)} again")
         elif bit & reader.known & ~reader.announced:
             record.fail("order", f"{reader} got {record.describe(bit)} after a message that depends on it")
-        if bit & life.handled_before & ~reader.announced:
+        if bit & life.handled_before & ~reader.announced and not reader.may_get_old_messages:
             record.fail("old message", f"{reader} got {record.describe(bit)}, which a former process has handled")
         if causes := publication.past & self._lacking(reader) & ~reader.announced:
             what = f"{record.describe(bit)}, and before it neither a gap nor {record.describe(causes)}"
@@ -93,6 +98,7 @@ class Readers:
         self._record.counts["rejoins"] += 1
         if life not in self._reach.in_doubt():
             self._record.fail("evicted", f"{life.label} had to join again, although nobody had a reason to give it up")
+        self._reach.joined_again()
 
     def judge_losses(self, overflowed: set[Reader]) -> None:
         """Judge what the running processes lack, when nothing is on its way any more."""
@@ -121,6 +127,11 @@ class Readers:
         for reader in self.lasting:
             if not reader.life.end and (lacking := probes & self._record.in_topics(READ_TOPICS) & ~reader.got):
                 self._record.fail("apart", f"after all faults, {reader} does not get {self._record.describe(lacking)}")
+
+    def are_lost(self, publications: int, at: float) -> bool:
+        """Return whether a reader that ran on long after a time has got neither one of `publications` nor a gap."""
+        staying = (each for each in self.lasting if min(each.life.closing_at, each.life.ended_at) > at + MEETING_S)
+        return any(self._lacking(reader) & ~reader.announced & publications for reader in staying)
 
     def _lacking(self, reader: Reader) -> int:
         return self._record.in_topics(reader.topics) & ~reader.earlier & ~reader.got

@@ -37,6 +37,8 @@ class Life:
     ended_at: float = math.inf
     end: str = ""
     """How it has ended: "kill", "crash", or the verdict of its `close`."""
+    last_words: str = ""
+    """The text of the error or warning of its last `flush` or `close`."""
     has_said_goodbye: bool = False
     """Whether it has closed while it reached all others."""
     is_frozen: bool = False

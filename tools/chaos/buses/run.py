@@ -22,6 +22,8 @@ from chaos.sites.probes import HITS
 from harness.limits import set_limits_by_path
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from causalcast.testing.loop import VirtualLoop
     from chaos.buses.programs import Process
     from chaos.groups.plan import Plan
@@ -59,13 +61,17 @@ def simulate(plan: Plan) -> Result:
     return run_world(plan)[0]
 
 
-def run_world(plan: Plan, timing: int = 0) -> tuple[Result, World]:
-    """Run a plan with the limits as they are. Another `timing` gives it other delays. Exceptions fail the run."""
+def run_world(plan: Plan, timing: int = 0, at_rest: Callable[[World], None] = lambda _: None) -> tuple[Result, World]:
+    """Run a plan with the limits as they are. Another `timing` gives it other delays. Exceptions fail the run.
+
+    `at_rest` is called when the recovery has been judged, before the buses close.
+    """
     began = time.process_time()
     with Cluster(plan.seed + timing, time_of_day=TIME_OF_DAY) as cluster:
         loop = cast("VirtualLoop", cluster.network.loop)
         record = Record(plan, loop.time)
         world = World(record, loop)
+        loop.network.observer = lambda *_: record.counts.update(writes=1)
         log = _Log(world)
         logger = logging.getLogger("causalcast")
         logger.setLevel(logging.INFO)
@@ -73,7 +79,7 @@ def run_world(plan: Plan, timing: int = 0) -> tuple[Result, World]:
         logger.propagate = False
         loop.set_exception_handler(lambda _, context: note_uncaught(loop, record.fail, context))
         try:
-            cluster.run(_play(world), timeout=10 * (plan.seconds + MEETING_S))
+            cluster.run(_play(world, at_rest), timeout=10 * (plan.seconds + MEETING_S))
         except Exception as error:
             record.fail("exception", "".join(traceback.format_exception(error, limit=-6)))
         counts = {**record.counts, **HITS, "seconds": round(loop.time())}
@@ -82,7 +88,7 @@ def run_world(plan: Plan, timing: int = 0) -> tuple[Result, World]:
         ), world
 
 
-async def _play(world: World) -> None:
+async def _play(world: World, at_rest: Callable[[World], None]) -> None:
     faults = asyncio.gather(asyncio.sleep(8), *map(Faults(world).strike, world.plan.faults))
     supervisors = [asyncio.create_task(member.supervise()) for member in world.members.values()]
     try:
@@ -92,6 +98,7 @@ async def _play(world: World) -> None:
         world.is_at_rest = True
         await asyncio.sleep(MEETING_S - BUSY_S)
         await _judge_group(world)
+        at_rest(world)
         for task in supervisors:
             task.cancel()
         await _end_all(world)

@@ -4,6 +4,4 @@ A seed gives a `plan`: the system, its members and its faults. `members` runs th
 supervisor would, `faults` strikes them, and `workload` has them send. The `oracle` sees only what applications see, and
 `checks` judges `status()`. `evictions`, `gaps` and `losses` demand a reason for each of these, `tags` judges tags and
 stability, and `catching_up` bounds time and bytes. `run` puts these together, and shrinks a plan that fails.
-
-`compare` holds the `outcomes` of a plan against those on the last release.
 """

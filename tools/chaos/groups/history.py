@@ -1,6 +1,6 @@
 """What the programs of a run have met beside their messages: errors, evictions and waits. No verdict rests on it.
 
-`chaos.groups.compare` holds the history of a run against that of the last release.
+`chaos.compare` holds the history of a run against that of the last release.
 """
 
 from __future__ import annotations

@@ -1,7 +1,4 @@
-"""Play plans as ordinary programs would meet them, and say what these programs have seen.
-
-This program reads a `Trial` from each line of its standard input, and prints its `Outcome`, both as JSON. Its first
-line is the version of causalcast. `chaos.groups.compare` runs it on two releases, so it uses only what both have.
+"""Play a plan of `chaos.groups` with default limits, and say what its programs have seen.
 
 Two releases never keep the same timing, and the usual workload draws each step from what the last one found. Here the
 members send in turn at fixed times instead, so that the number of a turn names the same message on both.
@@ -11,15 +8,12 @@ from __future__ import annotations
 
 import asyncio
 import itertools
-import sys
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from msgspec import Struct, json
 from msgspec.structs import replace
 
-import causalcast
-from chaos.forking import run_forked
+from chaos.compare.outcome import SLACK_S, Outcome
 from chaos.groups.members import World
 from chaos.groups.plan import FIXED_LIMITS, Plan
 from chaos.groups.run import FORGETTING_S, comes_together, run_world, under_faults
@@ -29,36 +23,9 @@ from harness.limits import set_limits_by_path
 if TYPE_CHECKING:
     from chaos.groups.members import Member
 
-SLACK_S: Final = 2.0
-"""A release may be so much slower or quicker than the other, since the pauses between dials are random."""
 TURNS: Final = 60
 """About so many messages are sent while the faults last."""
 SHORTEST_TURN_S: Final = 0.5
-
-
-class Trial(Struct, frozen=True):
-    """One run of a plan."""
-
-    plan: Plan
-    timing: int = 0
-    """Another number gives other delays of the network and other pauses between dials."""
-
-
-class Outcome(Struct, frozen=True):
-    """What the programs of one run have seen."""
-
-    failures: dict[str, str] = {}
-    """The oracle's verdict."""
-    turns: dict[int, str] = {}
-    """For each turn in which a message was sent, that message in words."""
-    got: dict[str, list[int]] = {}
-    """By member, the turns whose messages it has sent or got."""
-    settled: dict[str, list[int]] = {}
-    """Those of `got` for which the sender and this member had both been in and subscribed for `SLACK_S`."""
-    errors: dict[str, list[float]] = {}
-    waits: dict[str, float] = {}
-    """See `History` for these two."""
-    cpu_s: float = 0
 
 
 class _InTurn(Workload):
@@ -66,7 +33,7 @@ class _InTurn(Workload):
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
-        self._sent: dict[int, tuple[int, str, set[str]]] = {}
+        self._sent: dict[str, tuple[int, str, set[str]]] = {}
         """By turn, the bit of its message, the message in words, and the members that were settled with its sender."""
 
     async def run(self) -> None:
@@ -78,7 +45,7 @@ class _InTurn(Workload):
             settled = {member.name for member in members if self._is_settled(member, topic)}
             if not self.pauses and (bit := self.send(sender, topic)):
                 words = f"the message that {sender.name} sends at {world.loop.time():.1f} s"
-                self._sent[turn] = bit, words, settled if sender.name in settled else set()
+                self._sent[f"turn {turn}"] = bit, words, settled if sender.name in settled else set()
 
     def _is_settled(self, member: Member, topic: str) -> bool:
         if member.life is None or topic not in member.life.since:
@@ -105,31 +72,17 @@ def ordinary(plan: Plan) -> Plan:
     return replace(plan, limits={}, kept_messages=0, scope="", keeps_topics=True)
 
 
-def play(trial: Trial) -> Outcome:
-    """Run a trial. This changes the limits of this process for good."""
+def play(plan: Plan, timing: int) -> Outcome:
+    """Run a plan. This changes the limits of this process for good."""
     set_limits_by_path(FIXED_LIMITS)
-    plan = ordinary(trial.plan)
+    plan = ordinary(plan)
     workloads: list[_InTurn] = []
 
     async def living(world: World) -> None:
         workloads.append(_InTurn(world))
         await under_faults(world, workloads[0], partial(comes_together, world, workloads[0]))
 
-    result = run_world(plan, World, living, 10 * (plan.seconds + FORGETTING_S), trial.timing)
+    result = run_world(plan, World, living, 10 * (plan.seconds + FORGETTING_S), timing)
     if not workloads:
         return Outcome(result.failures)
     return replace(workloads[0].outcome(), failures=result.failures, cpu_s=result.cpu_s)
-
-
-def main() -> None:
-    """Play each trial of the standard input in a child process."""
-    print(causalcast.__version__, flush=True)
-    # This finds the modules of each limit once, and not in every child.
-    set_limits_by_path(FIXED_LIMITS, assign=lambda *_: None)
-    trials = (json.decode(line, type=Trial) for line in sys.stdin)
-    for outcome in run_forked(trials, play, 1, lambda _, why: Outcome({"no result": why})):
-        print(json.encode(outcome).decode(), flush=True)
-
-
-if __name__ == "__main__":
-    main()

@@ -1,0 +1,41 @@
+"""A run is named KIND:WHAT. For groups and buses, WHAT is a seed, a range, a kept plan's name, or a plan's file."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from chaos.buses import plan as buses
+from chaos.compare.outcome import Kind, Trial
+from chaos.compare.web import PROGRAMS
+from chaos.groups import plan as groups
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator
+    from pathlib import Path
+
+_SOURCES: Final[dict[Kind, tuple[Path, Callable[[int], groups.Plan]]]] = {
+    "buses": (buses.KEPT_PLANS, buses.draw),
+    "groups": (groups.KEPT_PLANS, groups.draw),
+}
+
+
+def kept_runs() -> Iterator[str]:
+    """Yield the names of the programs of a web project, and of all kept plans."""
+    yield from (f"web:{name}" for name in PROGRAMS)
+    for kind, (folder, _) in _SOURCES.items():
+        yield from (f"{kind}:{file.stem}" for file in sorted(folder.glob("*.json")))
+
+
+def trials_of(run: str) -> Iterator[tuple[str, Trial]]:
+    """Yield the trials that `run` names, each with a name of its own. Without a kind, a run is one of groups."""
+    given, _, what = run.rpartition(":")
+    if given == "web" and what in PROGRAMS:
+        yield run, Trial("web", program=what)
+        return
+    kind = next((each for each in _SOURCES if each == (given or "groups")), None)
+    if kind is None:
+        raise SystemExit(f"{run} is no run; give groups:SEED, buses:SEED, or web: and one of {', '.join(PROGRAMS)}")
+    folder, draw = _SOURCES[kind]
+    kept = folder / f"{what}.json"
+    for plan in groups.named(str(kept) if kept.is_file() else what, draw):
+        yield f"{kind}:{plan.seed}" if what.replace("-", "").isdecimal() else run, Trial(kind, plan)

@@ -1,0 +1,259 @@
+"""The everyday programs of a web project, with the manual's settings and the default timeouts of the libraries.
+
+They run on real sockets and in real time, since the back ends have threads. Each has a process of its own.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import secrets
+import socket
+import sys
+import tempfile
+import time
+from collections import defaultdict
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final
+from unittest.mock import patch
+
+import causalcast
+from chaos.compare.outcome import Outcome, count_objects
+from chaos.groups.history import History
+from harness.ports import free_range
+from harness.processes import SyncChild
+
+if TYPE_CHECKING:
+    from collections.abc import AsyncIterator, Callable, Iterator
+
+WORKERS: Final = 4
+MESSAGES: Final = 50
+VISITS: Final = 100
+PATIENCE_S: Final = 20.0
+"""The time limit of a step for which no library has one."""
+ROOM: Final = "room"
+JOB: Final = f"""
+import os, sys, causalcast
+
+bus = causalcast.SyncBus(causalcast.WorkerBus(sys.argv[1], listen=sys.argv[2])).start()
+with bus.subscribe({ROOM!r}) as messages:
+    bus.publish({ROOM!r}, b"result")
+    while messages.receive().payload != b"thanks":
+        pass
+    os._exit(0)
+"""
+
+
+class Project(logging.Handler):
+    """A Django project with the channel layer, and what its programs have seen."""
+
+    def __init__(self, folder: Path, port: int) -> None:
+        super().__init__(logging.WARNING)
+        self.folder = folder
+        self.port = port
+        self.config: dict[str, Any] = {"folder": folder / "run", "listen": f"127.0.0.1:{port}"}
+        """The manual's settings for one machine."""
+        self.history = History(lambda: 0)
+        self.waits: dict[str, float] = {}
+        self.warnings: list[str] = []
+        self.got = defaultdict[str, list[str]](list)
+        self.costs: dict[str, float] = {}
+
+    def emit(self, record: logging.LogRecord) -> None:
+        """Keep a warning."""
+        self.warnings.append(record.getMessage())
+
+    @contextlib.contextmanager
+    def step(self, name: str) -> Iterator[None]:
+        """Record how long the block takes, and the error with which it ends."""
+        began = time.monotonic()
+        try:
+            yield
+        except (causalcast.CausalcastError, TimeoutError) as error:
+            self.history.raised(name, error)
+        self.waits[f"{name} takes"] = max(time.monotonic() - began, self.waits.get(f"{name} takes", 0))
+
+    def layer(self, process: int = 0) -> Any:
+        """Return the layer of one process. The others differ in an option, so that each gets its own member."""
+        from causalcast.web.channels import BusChannelLayer  # noqa: PLC0415 - the other trials need no Django
+
+        options: dict[str, Any] = self.config | ({"keep_alive": 100 + process} if process else {})
+        return BusChannelLayer(**options)
+
+    def as_a_container(self) -> None:
+        """Take the manual's settings for containers. The task queue's worker is listed, and has no bus yet."""
+        secret = self.folder / "secret"
+        secret.touch(0o600)
+        secret.write_text(secrets.token_hex(32))
+        self.config |= {"join": [f"127.0.0.1:{self.port + each}" for each in (0, WORKERS + 1)], "secret_file": secret}
+
+
+def _visitor(layer: Any, *, is_tidy: bool = True) -> Any:
+    """Return a test client of a consumer that joins `ROOM`, and passes its messages on."""
+    import django  # noqa: PLC0415 - the other trials need no Django
+    from asgiref.testing import ApplicationCommunicator  # noqa: PLC0415
+    from channels.generic.websocket import AsyncWebsocketConsumer  # noqa: PLC0415
+    from channels.layers import channel_layers  # noqa: PLC0415
+    from django.conf import settings  # noqa: PLC0415
+
+    if not settings.configured:
+        settings.configure(CHANNEL_LAYERS={})
+        django.setup()
+    channel_layers.set(str(id(layer)), layer)
+
+    class Chat(AsyncWebsocketConsumer):  # type: ignore[misc] # the library has no types
+        channel_layer_alias = str(id(layer))
+
+        async def connect(self) -> None:
+            await self.channel_layer.group_add(ROOM, self.channel_name)
+            await self.accept()
+
+        async def disconnect(self, _: int) -> None:
+            if is_tidy:
+                await self.channel_layer.group_discard(ROOM, self.channel_name)
+
+        async def line(self, event: dict[str, str]) -> None:
+            await self.send(event["text"])
+
+    return ApplicationCommunicator(Chat.as_asgi(), {"type": "websocket", "path": "/"})  # type: ignore[no-untyped-call]
+
+
+async def _connect(visitor: Any, **limit: float) -> None:
+    await visitor.send_input({"type": "websocket.connect"})
+    await visitor.receive_output(**limit)
+
+
+async def _leave(visitor: Any) -> None:
+    await visitor.send_input({"type": "websocket.disconnect", "code": 1000})
+    await visitor.wait(PATIENCE_S)
+
+
+async def first_test(project: Project) -> None:
+    """The first test of a suite opens a socket, and gets a line. Channels gives each step a second."""
+    layer = project.layer()
+    visitor = _visitor(layer)
+    with project.step("the test"):
+        await _connect(visitor)
+        await layer.group_send(ROOM, {"type": "line", "text": "hello"})
+        project.got["the visitor"].append((await visitor.receive_output())["text"])
+        await _leave(visitor)
+
+
+async def lone_shutdown(project: Project) -> None:
+    """The only container runs a `WorkerBus` in its lifespan, serves a visitor, and is stopped."""
+    project.as_a_container()
+    async with _lifespan(project) as bus, bus.subscribe(ROOM) as messages:
+        await bus.publish(ROOM, b"hello")
+        project.got["the visitor"].append((await anext(messages)).payload.decode())
+
+
+async def shutdown_after_a_job(project: Project) -> None:
+    """The only worker answers a job, which then ends by `os._exit` as with RQ. Then the worker is stopped."""
+    async with _lifespan(project) as bus, bus.subscribe(ROOM) as messages:
+        with SyncChild([sys.executable, "-c", JOB, str(project.config["folder"]), project.config["listen"]]) as job:
+            project.got["the visitor"].append((await anext(messages)).payload.decode())
+            await bus.publish(ROOM, b"thanks")
+            await asyncio.to_thread(job.wait, PATIENCE_S)
+
+
+@contextlib.asynccontextmanager
+async def _lifespan(project: Project) -> AsyncIterator[causalcast.WorkerBus]:
+    bus = causalcast.WorkerBus(**project.config)
+    async with asyncio.timeout(PATIENCE_S):
+        await bus.__aenter__()
+        yield bus
+    with project.step("the shutdown"):
+        await bus.__aexit__(None, None, None)
+
+
+async def task(project: Project) -> None:
+    """A task that only sends tells the visitors of several workers of its progress."""
+    visitors = [_visitor(project.layer(process)) for process in range(WORKERS)]
+    for visitor in visitors:
+        await _connect(visitor, timeout=PATIENCE_S)
+    layer = project.layer(WORKERS)
+
+    async def send(text: str) -> None:
+        await layer.group_send(ROOM, {"type": "line", "text": text})
+        for number, visitor in enumerate(visitors):
+            project.got[f"visitor {number}"].append((await visitor.receive_output(PATIENCE_S))["text"])
+
+    await send("begun")
+    with _counting_writes() as writes, project.step("the task"):
+        for number in range(MESSAGES):
+            await send(f"step {number}")
+    project.costs["writes for a message"] = len(writes) / MESSAGES
+    del project.waits["the task takes"]  # it measures the machine
+
+
+async def task_without_a_server(project: Project) -> None:
+    """A task sends while no server runs. Its log must say that nobody has got the message."""
+    with project.step("the task"):
+        await project.layer().group_send(ROOM, {"type": "line", "text": "done"})
+
+
+async def visitors_leave(project: Project) -> None:
+    """Visitors come and go whose consumer omits `group_discard`. Then messages are sent to the one that stays."""
+    layer = project.layer()
+    staying = _visitor(layer)
+    await _connect(staying, timeout=PATIENCE_S)
+    for _ in range(VISITS):
+        visitor = _visitor(layer, is_tidy=False)
+        await _connect(visitor, timeout=PATIENCE_S)
+        await _leave(visitor)
+    for number in range(MESSAGES):
+        await layer.group_send(ROOM, {"type": "line", "text": f"line {number}"})
+        project.got["the visitor"].append((await staying.receive_output(PATIENCE_S))["text"])
+    project.costs["objects that remain"] = count_objects([layer])
+
+
+@contextlib.contextmanager
+def _counting_writes() -> Iterator[list[None]]:
+    """Give a list that gets an entry for each write to a TCP socket, in any thread."""
+    writes: list[None] = []
+
+    def counted(method: Callable[..., int]) -> Callable[..., int]:
+        def write(connection: socket.socket, *arguments: object) -> int:
+            if connection.family != socket.AF_UNIX:  # by which threads wake each other
+                writes.append(None)
+            return method(connection, *arguments)
+
+        return write
+
+    with patch.multiple(socket.socket, send=counted(socket.socket.send), sendmsg=counted(socket.socket.sendmsg)):
+        yield writes
+
+
+PROGRAMS: Final = {
+    each.__name__: each
+    for each in (first_test, lone_shutdown, shutdown_after_a_job, task, task_without_a_server, visitors_leave)
+}
+
+
+def play(name: str) -> Outcome:
+    """Run one of the `PROGRAMS`. Its members run on, so this process must end afterwards."""
+    began = time.process_time()
+    failures = {}
+    with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as folder:
+        project = Project(Path(folder), free_range(WORKERS + 2).start)
+        logger = logging.getLogger("causalcast")
+        logger.handlers = [project]
+        logger.propagate = False
+        try:
+            asyncio.new_event_loop().run_until_complete(PROGRAMS[name](project))
+        except (causalcast.CausalcastError, TimeoutError) as error:
+            failures["exception"] = repr(error)
+    phrase = "the log has a warning"
+    return Outcome(
+        failures,
+        messages={text: repr(text) for texts in project.got.values() for text in texts},
+        got=project.got,
+        settled=project.got,
+        errors=project.history.errors,
+        waits=project.waits,
+        told={phrase: project.warnings[0]} if project.warnings else {},
+        untold=[phrase] if not project.warnings and not project.got else [],
+        costs=project.costs,
+        cpu_s=time.process_time() - began,
+    )
