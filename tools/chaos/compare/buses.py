@@ -33,17 +33,18 @@ def play(plan: Plan, timing: int) -> Outcome:
 
 
 def _with_messages(outcome: Outcome, world: World) -> Outcome:
-    """Add who has got what. A message counts as settled only if neither side was about to start or to end."""
+    """Add what the lasting readers have got. A message is settled if neither side was near its start or end."""
     record = world.record
     messages = {each.key: record.describe(bit) for bit, each in record.each(record.everything) if each.key}
     got = defaultdict[str, list[str]](list)
     settled = defaultdict[str, list[str]](list)
     since = {reader.life: reader.entered_at for reader in world.readers.lasting}
-    for life, entered_at in since.items():
-        for _, each in record.each(life.got):
+    for reader in world.readers.lasting:
+        life = reader.life
+        for _, each in record.each(reader.got):
             if each.key:
                 got[life.name].append(each.key)
-                began = max(entered_at, since[each.life])
+                began = max(reader.entered_at, since[each.life])
                 ended = min(min(one.closing_at, one.ended_at) for one in (life, each.life))
                 if began + SLACK_S < each.at < ended - SLACK_S:
                     settled[life.name].append(each.key)
