@@ -4,6 +4,7 @@ import ast
 from collections import Counter
 
 from chaos import conditions
+from chaos.buses.mutants import AREAS as BUS_AREAS
 from chaos.groups.mutants import AREAS, HARMLESS
 from chaos.sites import mutants, probes
 
@@ -40,10 +41,16 @@ def test_a_probe_changes_no_result_and_counts_a_dropped_condition_only_where_it_
     assert [probes.HITS[each] for each in wanted] == [1, 2, 3]
 
 
+def test_the_draw_for_buses_names_files_and_tests_that_exist():
+    for area in BUS_AREAS.values():
+        assert [each for each in area.files if not any(mutants.PRODUCT.glob(each))] == []
+        assert [each for each in area.tests if not (mutants.ROOT / "tests" / each).exists()] == []
+
+
 def test_each_verdict_names_a_mutant_that_compiles():
     assert all((mutants.ROOT / "tests" / folder).is_dir() for folder in AREA.tests)
     for name in HARMLESS:
         file = mutants.PRODUCT / name.partition(":")[0]
-        faults = {each.fault.name: each.fault for each in mutants.mutants_of(file, AREA)}
+        faults = {each.fault.name: each.fault for each in mutants.mutants_of(file, BUS_AREAS["bus"])}  # all conditions
         assert name in faults, "the condition has changed: renew or delete its verdict in harmless_mutants.toml"
         compile(faults[name].wrong, file, "exec")

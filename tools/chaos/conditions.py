@@ -36,13 +36,23 @@ def mutations(module: str, function: Function) -> Iterator[tuple[ast.expr, str]]
     """
     for node in ast.walk(function):
         for test, guarded, omitted in _tests(node, function):
-            if not _WORD.search(" ".join([module, function.name, *_names(test, *guarded)])):
-                continue
-            for condition, value in _operands(test, omitted):
-                source = ast.unparse(condition)
-                yield condition, f"(not ({source}))"
-                if value is not None:
-                    yield condition, f"(({source}) or True)" if value else f"(({source}) and False)"
+            if _WORD.search(" ".join([module, function.name, *_names(test, *guarded)])):
+                yield from _mutations_of(test, omitted)
+
+
+def all_mutations(_module: str, function: Function) -> Iterator[tuple[ast.expr, str]]:
+    """Do what `mutations` does, for each condition of a function."""
+    for node in ast.walk(function):
+        for test, _, omitted in _tests(node, function):
+            yield from _mutations_of(test, omitted)
+
+
+def _mutations_of(test: ast.expr, omitted: bool | None) -> Iterator[tuple[ast.expr, str]]:
+    for condition, value in _operands(test, omitted):
+        source = ast.unparse(condition)
+        yield condition, f"(not ({source}))"
+        if value is not None:
+            yield condition, f"(({source}) or True)" if value else f"(({source}) and False)"
 
 
 def _tests(node: ast.AST, function: Function) -> Iterator[tuple[ast.expr, list[ast.stmt], bool | None]]:

@@ -264,6 +264,7 @@ def _parser(simulator: Simulator) -> argparse.ArgumentParser:
     add("--plans", type=int, default=3, help="the most runs of the simulator for each mutant")
     add("--only", help="of the mutants that are drawn, run those whose name has a match of this regular expression")
     add("--no-tests", action="store_true", help="run only the simulator")
+    add("--first", action="store_true", help="spare the simulator the mutants that the tests have found")
     add("--workers", type=int, default=os.cpu_count(), help="mutants at a time")
     return parser
 
@@ -274,10 +275,10 @@ def _judge(mutant: Mutant, surveyed: Survey, harmless: Mapping[str, str], option
     verdicts = {}
     with tempfile.TemporaryDirectory() as folder:
         plant(mutant.fault, Path(folder))
-        if options.survey:
-            verdicts["the simulator"] = _ask_simulator(name, Path(folder), surveyed, options.plans)
         if not options.no_tests:
             verdicts["the tests"] = _ask_tests(name, Path(folder), surveyed)
+        if options.survey and not (options.first and any(is_found for is_found, _ in verdicts.values())):
+            verdicts["the simulator"] = _ask_simulator(name, Path(folder), surveyed, options.plans)
     finders = [finder for finder, (is_found, _) in verdicts.items() if is_found]
     verdict = f"found by {' and '.join(finders)}" if finders else "harmless" if name in harmless else "SURVIVED"
     print(f"{name}, line {mutant.span[1]}: {verdict} ({', '.join(how for _, how in verdicts.values())})", flush=True)
