@@ -8,7 +8,9 @@ A member of `peers` is expected back, so only that bound counts for it. A member
 that never returns, so it is also given up after the grace period. A member that is heard is never given up: a slow one
 slows its senders. None of this applies beside a member that has a journal or a state.
 
-Two sides of a partition may thus give each other up. When they meet, `giving_way` decides which joins the other.
+Two sides of a partition may thus give each other up. When they meet, `giving_way` decides which joins the other. Who
+was first does not count: on TCB, a side that finds itself given up by a smaller one gives that one up in turn. A tree
+cannot take an eviction back, so there a node that hears fewer nodes than it misses waits much longer.
 
 For example, a deploy kills one of two workers without a goodbye. The other is no majority. It keeps the dead worker's
 messages for a minute, or until they fill its bound, and then evicts it.
@@ -18,7 +20,12 @@ Source: ours.
 
 from __future__ import annotations
 
-from typing import Final
+from typing import TYPE_CHECKING, Final
+
+if TYPE_CHECKING:
+    from collections.abc import Collection, Mapping
+
+    from causalcast.model import ProcessId
 
 MAJORITY_LEAD_S: Final = 4.0
 """A bus waits so much longer than the grace period. Where there is a majority, its eviction then comes first.
@@ -27,8 +34,31 @@ Otherwise a cut that heals at this moment could leave one member that has evicte
 evicted it. All others would then have to join again.
 """
 
+OUTNUMBERED_S: Final = 86_400.0
+"""The grace period at a node of a tree that hears fewer nodes than it misses. It may be the one that is cut off."""
+
 
 def gives_up(silent_s: float, *, is_expected_back: bool, is_full: bool, grace_s: float | None) -> bool:
     """Return whether a bus gives up a member that its failure detector has found silent for `silent_s` seconds."""
     is_overdue = grace_s is not None and silent_s > grace_s + MAJORITY_LEAD_S
     return is_full or (is_overdue and not is_expected_back)
+
+
+def given_up_together(
+    silence: Mapping[ProcessId, float], expected_back: Collection[ProcessId], *, is_full: bool, grace_s: float | None
+) -> list[ProcessId]:
+    """Return the members that a bus on TCB gives up now, in order of name. `silence` has the seconds of each.
+
+    The members behind one cut were last heard up to a heartbeat apart. If the cut healed when only the first was given
+    up, the others would take that eviction over, although they have heard that member all the time. So once one member
+    is due, all go that have been silent for the grace period.
+    """
+
+    def due(lead_s: float) -> list[ProcessId]:
+        return [
+            name
+            for name, seconds in sorted(silence.items())
+            if gives_up(seconds + lead_s, is_expected_back=name in expected_back, is_full=is_full, grace_s=grace_s)
+        ]
+
+    return due(MAJORITY_LEAD_S) if due(0.0) else []

@@ -113,7 +113,7 @@ def test_wrong_arguments_and_calls_say_what_to_do():
     with pytest.raises(TypeError, match=r"not journal; .* use causalcast\.open"):
         causalcast.Bus("a", listen=":0", journal="a.journal")
     with pytest.raises(causalcast.UnsupportedByStackError, match=r"a bus cannot be used: .* tcb-dynamic"):
-        causalcast.Bus("a", listen=":0", stack="vector")
+        causalcast.Bus("a", listen=":0", stack="cbcast")
     with pytest.raises(RuntimeError, match="enter the bus first"):
         asyncio.run(causalcast.Bus("a", listen=":0").publish("t", b""))
 

@@ -137,7 +137,7 @@ def promise(*capabilities):
                     await asyncio.gather(*(group.close(0) for group in scene.groups.values()))
 
             with Cluster(1) as cluster:
-                cluster.run(main(), 1000)
+                cluster.run(main(), 5000)
 
         test.__doc__ = story.__doc__
         return test

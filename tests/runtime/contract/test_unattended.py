@@ -98,6 +98,7 @@ async def test_the_survivor_of_two_goes_on_within_a_bound_and_the_other_gets_a_g
 
 @promise("join")
 async def test_a_member_that_came_by_join_is_given_up_after_the_grace_period_without_a_majority(scene):
+    scene.limits(OUTNUMBERED_S=3 * GRACE_S)
     (a,) = await start(scene, "a", way="join")
     b, _ = await start(scene, "bc", "a", way="join")
     await b.subscribe(ROOM).__aenter__()
@@ -108,12 +109,17 @@ async def test_a_member_that_came_by_join_is_given_up_after_the_grace_period_wit
     with pytest.raises(LastHolderError):
         await a.flush()
     await asyncio.sleep(GRACE_S)
+    if scene.stack.startswith("locamu"):  # a lone root may be the one that is cut off, and waits much longer
+        assert a.status().members == ("a", "b", "c")
+        await asyncio.sleep(3 * GRACE_S)
     assert a.status().members == ("a",)
     await a.flush(1)
     scene.log.clear()
     await publish(a, [2])
     await a.close()
-    assert warnings(scene) == []
+    assert warnings(scene) == [
+        "a: closes while it hears nobody; if b, c still run, they may lack the last publications"
+    ]
 
 
 @promise("join")

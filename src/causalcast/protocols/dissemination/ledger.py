@@ -35,7 +35,7 @@ class Ledger:
 
     __slots__ = (
         "_aged", "_bytes", "_confirmed", "_dormant", "_held", "_kept", "_old", "_owner", "_periods", "_retention",
-        "_skipped", "exposed", "recent",
+        "_skipped", "exposed", "position", "recent",
     )  # fmt: skip
 
     def __init__(self, retention: Retention) -> None:
@@ -57,6 +57,8 @@ class Ledger:
         """The unconfirmed messages of `_owner` that have left `_kept`."""
         self.exposed = 0
         """The latest own message that may have reached another process."""
+        self.position = 0
+        """How many messages were added. A gap counts as more than are ever kept, so `counts_at` cannot look past it."""
 
     def count(self, origin: ProcessId) -> int:
         """The number of the latest message of `origin`; 0 if none is known."""
@@ -75,6 +77,7 @@ class Ledger:
         kept = self._kept
         most = self._retention
         kept.append(message)
+        self.position += 1
         self._bytes += len(message.payload)
         while len(kept) > 2 * most.messages or (self._bytes > most.payload_bytes and len(kept) > 1):
             self._drop()
@@ -84,6 +87,7 @@ class Ledger:
         kept = self._kept
         most = self._retention
         kept.extend(messages)
+        self.position += len(messages)
         dropped = [kept.popleft() for _ in range(len(kept) - 2 * most.messages)]
         self._bytes += payload_bytes(messages) - payload_bytes(dropped)
         self._aged = max(self._aged - len(dropped), 0)
@@ -138,6 +142,15 @@ class Ledger:
         """The count of every origin that is not dormant."""
         return (*self._old.items(), *self.recent.items())
 
+    def counts_at(self, position: int) -> tuple[MessageId, ...]:
+        """All counts at an earlier `position`, or nothing if the later messages are not all kept. O(messages kept)."""
+        later = self.position - position
+        if later > len(self._kept):
+            return ()
+        counts = dict(self.dormant() + self.counts())
+        counts.update((message.origin, message.counter - 1) for message in islice(reversed(self._kept), later))
+        return tuple(each for each in counts.items() if each[1])
+
     def dormant(self) -> tuple[MessageId, ...]:
         """The counts of the dormant origins, the longest silent first."""
         return tuple(self._dormant.items())
@@ -152,6 +165,7 @@ class Ledger:
     def skip(self, ends: dict[ProcessId, int]) -> None:
         """Count the messages up to `ends` as delivered, although they never come. O(messages kept)."""
         self._count_skipped(ends)
+        self.position += 2 * self._retention.messages + 1
         self._aged = sum(message.origin not in ends for message in islice(self._kept, self._aged))
         self._kept = deque(message for message in self._kept if message.origin not in ends)
         self._bytes = sum(len(message.payload) for message in self._kept)

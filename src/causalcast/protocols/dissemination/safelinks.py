@@ -840,6 +840,15 @@ class SafeLinks(Dissemination):
         """By origin, how many messages are delivered here or count as delivered."""
         return dict(self._ledger.dormant() + self._ledger.counts())
 
+    @property
+    def position(self) -> int:
+        """See `Ledger.position`."""
+        return self._ledger.position
+
+    def counts_at(self, position: int) -> tuple[tuple[str, int], ...]:
+        """See `Ledger.counts_at`."""
+        return self._ledger.counts_at(position)
+
     def active_counts(self) -> tuple[tuple[str, int], ...]:
         """The counts of the origins that are not dormant."""
         return self._ledger.counts()

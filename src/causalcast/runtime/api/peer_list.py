@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 from causalcast.model import InvalidNameError
 from causalcast.protocols.tree.process import TreeStack
 from causalcast.protocols.tree.shape import parent
+from causalcast.runtime.limits import GRACE_S
 
 if TYPE_CHECKING:
     from collections.abc import Collection
@@ -20,12 +21,21 @@ if TYPE_CHECKING:
 def with_contacts_from_peers(settings: Settings, stack: Stack) -> Settings:
     """Return `settings` with contacts in place of `peers`, if the stack needs that. Raises `InvalidNameError`.
 
-    A member of an overlay asks all its peers. A node of a tree asks its parent, and the root asks its children.
+    A member of an overlay asks all its peers. A node of a tree asks its parent, and the root asks its children. A bus
+    on a tree asks all its peers, the smallest name first, since that one may not be the root.
     """
     if not settings.peers or not (stack.dynamic and (stack.session_links or isinstance(stack, TreeStack))):
         return settings
     names = [*settings.peers]
-    if isinstance(stack, TreeStack):
+    if isinstance(stack, TreeStack) and settings.unattended:
+        names.sort()
+        if names[0] < settings.name:
+            # A bus that has been in a tree is past the cold start, in which programs count on the wait.
+            wait_s = GRACE_S if settings.way_back is None else 0.0
+            settings = replace(settings, first_peer=settings.peers[names[0]], parent=names[0], root_wait_s=wait_s)
+        else:
+            settings = replace(settings, first_peer=settings.listed_at or settings.own_address)
+    elif isinstance(stack, TreeStack):
         parents = _parents({settings.name, *names})
         above = parents[settings.name]
         settings = replace(settings, is_root=not above, parent=above)

@@ -1,8 +1,8 @@
 """`History` tells a bus, after an eviction, in which topics its group may lack messages.
 
 An evicted member may have messages that the group never got: its own, and those of the side with which it was cut off.
-The readers of the group must get a gap for them, and only for them. So the bus remembers the number of each origin's
-last message in each topic, and compares that with the group once it has joined again.
+The readers of the group must get a gap for them before its next message, and only for them. So the bus remembers
+the number of each origin's last message in each topic, and compares that with the group once it has joined again.
 
 For example, a dashboard has got messages 1 to 50 of a server, and is then cut off and evicted. The group has those 50,
 so its return gives nobody a gap. Had it published to `totals` meanwhile, the readers of that topic would get one.
@@ -13,7 +13,7 @@ from __future__ import annotations
 from itertools import islice
 from typing import TYPE_CHECKING, Final
 
-from causalcast.model import Delivered
+from causalcast.model import Delivered, MembershipChanged
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
@@ -36,15 +36,19 @@ class History:
         self._dropped: dict[ProcessId, int] = {}
         """By origin, the highest number among the entries that have left `last`."""
 
-    def add(self, events: Iterable[Event]) -> None:
-        """Note the messages among `events`."""
+    def add(self, events: Iterable[Event]) -> list[MembershipChanged]:
+        """Note the messages among `events`, and return the changes of members among them."""
         last = self.last
+        changes = []
         for event in events:
             if type(event) is Delivered:
                 message = event.message
                 tag = message.tag
                 last[tag.origin, message.topic] = tag.counter
+            elif type(event) is MembershipChanged:
+                changes.append(event)
         self.trim()
+        return changes
 
     def trim(self) -> None:
         """Drop the older half of `last` if it has more than `ENTRIES`."""

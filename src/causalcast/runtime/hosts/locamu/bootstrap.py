@@ -2,13 +2,18 @@
 
 Only a node whose name has no dot can be a root. If it has a `join` list, `protocols.founding` decides whether it is.
 With `peers` the names decide, see `peer_list`. The root then founds the tree unless one of its children is in a tree,
-and any other node waits for its parent without a limit. A bus that is on its own `join` list has no limit either, and
-the first name among those that answer is its root.
+and any other node waits for its parent without a limit.
+
+A bus needs no root. If it is on its own list, which `peers` counts as, the first name among those that answer founds
+the tree. With `peers`, the others first wait `Settings.root_wait_s` for the smallest name. Among buses, a tree without
+its root is no tree: its nodes refuse a joiner of their list, which founds a tree at once, and then give way to that.
+Otherwise joiners would hang below each other, and each later leave could split the tree.
 
 A name without a dot does not tell its parent. If any node of a shared list let it in, a restart could move it, and its
 former position would stay silent for good. So a node passes a joiner with the same list on to its own parent, and all
 nodes of one list become siblings. The joiner's hello has a checksum of its list for that. While that parent is down,
-the node lets the joiner in itself. The joiner's former position is then given up, wherever a near node knows of it.
+a node that is no bus lets the joiner in itself. The joiner's former position is then given up, wherever a near node
+knows of it. A bus does the same for a joiner that cannot found a tree, which then asks without the checksum.
 """
 
 from __future__ import annotations
@@ -24,6 +29,7 @@ from causalcast.protocols.founding import Seeker, who_founds
 from causalcast.protocols.tree.shape import parent
 from causalcast.runtime.limits import HANDSHAKE_S, JOIN_S, REDIAL_FIRST_S, REDIAL_MOST_S, SUSPECT_S
 from causalcast.runtime.transport.frames import EARLY, REFUSED, LinkError, PeerClosedError
+from causalcast.runtime.transport.identity import member_name
 from causalcast.runtime.transport.join_list import JoinList
 from causalcast.runtime.transport.joining import NOT_IN_YET, JoinError, NameUsedError, awaited_answers, first_to_answer
 from causalcast.waiting import Backoff
@@ -40,6 +46,8 @@ MAY_FOUND: Final = ", and may found it"
 
 A refusal is all that a caller gets, and it has no field besides its text and the code `EARLY`, which 0.7.0 expects.
 """
+NO_ROOT: Final = ", since its tree has no root"
+"""Follows `NOT_IN_YET` in the refusal of a bus that would give way to a new tree. Peers parse it, as `MAY_FOUND`."""
 JOINING_PARENT_S: Final = 0.4
 """The longest mean pause before a node asks a joining contact again. In a tree that starts, each level adds one."""
 
@@ -54,6 +62,9 @@ class TreeBootstrap:
         self._contacts = JoinList(host.settings.contacts, mesh.names, mesh.spawn, host.settings.own_address)
         self._errors: dict[Address, LinkError] = {}
         """Why each address has not let this node in, the last time that it was asked."""
+        self.rootless: set[str] = set()
+        """The names of the nodes that have said, in the last round, that their tree has no root."""
+        self._claims = False
 
     @property
     def waiting(self) -> str:
@@ -62,13 +73,19 @@ class TreeBootstrap:
 
     @property
     def checksum(self) -> int:
-        """The checksum of the `join` list, in any order. It is not 0."""
-        return 1 + zlib.crc32(",".join(sorted({*map(str, self._host.settings.contacts)})).encode())
+        """The checksum of the `join` list, in any order. It is not 0.
+
+        With `peers` it covers only the address of the smallest name, which is the whole list of release 0.9.0.
+        """
+        settings = self._host.settings
+        listed = (settings.first_peer,) if settings.first_peer else settings.contacts
+        return 1 + zlib.crc32(",".join(sorted({*map(str, listed)})).encode())
 
     def refuse_links(self, *, claims: bool = True) -> None:
         """Tell all callers that this node is in no tree, and whether it `claims` to be the founder, if it can be."""
         name = self._host.name
-        claim = MAY_FOUND if claims and not parent(name) else ""
+        self._claims = claims and not parent(name)
+        claim = MAY_FOUND if self._claims else ""
         self._mesh.closed_because = LinkError(name + NOT_IN_YET + claim, EARLY)
 
     async def find(self) -> ProcessId | None:
@@ -113,6 +130,7 @@ class TreeBootstrap:
         began = now()
         slow_at = -math.inf
         has_warned = False
+        is_listed_bus = False
         in_a_tree: list[Address] = []
         seekers: dict[Address, Seeker] = {}
         while True:
@@ -125,8 +143,11 @@ class TreeBootstrap:
                 self._host.log(logging.WARNING, f"waits for {settings.parent}, which must let it into the tree")
             addresses = self._contacts.addresses
             self._errors = {address: error for address, error in self._errors.items() if address in addresses}
-            has_choice = len(addresses) > 1 and not parent(self._host.name)
-            introduce = partial(self._mesh.introduce, join_list=self.checksum if has_choice else 0)
+            has_choice = (len(addresses) > 1 or settings.first_peer) and not parent(self._host.name)
+            takes_any_parent = self.rootless and not (is_listed_bus or in_a_tree)
+            introduce = partial(
+                self._mesh.introduce, join_list=self.checksum if has_choice and not takes_any_parent else 0
+            )
             # A silent address makes a round last as long as its dial. It must not hold up those that said "later".
             asked_at = now()
             is_short = (in_a_tree or (settings.unattended and seekers)) and asked_at - slow_at < HANDSHAKE_S
@@ -135,20 +156,28 @@ class TreeBootstrap:
             if now() - asked_at >= HANDSHAKE_S:
                 slow_at = now()
             if contact is not None:
+                self.rootless.clear()
                 self._mesh.keep_only(contact)
                 return contact
             if all(isinstance(error, PeerClosedError) and error.code == REFUSED for error in self._errors.values()):
                 raise self._errors[addresses[0]]
             seekers = self._seekers()
+            self.rootless = {
+                member_name(seekers[at].name) for at in seekers if self._errors[at].reason.endswith(NO_ROOT)
+            }
             in_a_tree = [each for each, error in self._errors.items() if error.code == EARLY and each not in seekers]
-            is_listed_bus = settings.unattended and any(each.is_me for each in seekers.values())
+            candidates = [*seekers.values()]
+            if settings.first_peer:
+                can_found = bool(self.rootless) or now() - began >= settings.root_wait_s
+                candidates.append(Seeker(self._host.name, is_me=True, claims=self._claims, can_found=can_found))
+            is_listed_bus = settings.unattended and any(each.is_me for each in candidates)
             if is_listed_bus:
                 limit.reschedule(None)
             names = {address: seeker.name for address, seeker in seekers.items()}
-            is_complete = (is_listed_bus and not in_a_tree) or self._contacts.all_have_answered(addresses, names)
-            founding = who_founds(seekers.values(), all_have_answered=is_complete)
+            has_heard_all = not self.rootless and self._contacts.all_have_answered(addresses, names)
+            founding = who_founds(candidates, all_have_answered=(is_listed_bus and not in_a_tree) or has_heard_all)
             # The others must have been able to hear the claim during the whole round.
-            has_claimed = any(each.is_me and each.claims for each in seekers.values())
+            has_claimed = any(each.is_me and each.claims for each in candidates)
             if (settings.is_root and not in_a_tree) or (founding.founds and has_claimed):
                 self._host.found_nobody = len(seekers) < len(addresses) and all(each.is_me for each in seekers.values())
                 return None

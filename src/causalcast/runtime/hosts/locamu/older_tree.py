@@ -159,6 +159,8 @@ class OlderTree:
         mesh = self._mesh
         name = member_name(self._host.name)
         caller = hello.sender
+        if path and path.partition(".")[0] != name and self._host.settings.unattended:
+            return "no older tree"  # a bus has replaced a root of another name, and the caller will give way
         if path != "" and self._is_outside and len(self._callers) < SESSIONS:
             self._callers[member_name(caller)] = self._now()
         is_founder = self.is_alone or (self._host.name == name == self._tree().view.path and not parent(name))

@@ -61,6 +61,8 @@ class Whereabouts(msgspec.Struct, frozen=True):
     """From release 0.8.0 on: whether the sender is the root of another tree, to which the caller must give way."""
     side: TreeSide | None = None
     """From release 0.9.0 on, if the sender is a root that would give way to a larger tree; see `unattended`."""
+    is_rootless: bool = False
+    """From release 0.10.0 on: whether the sender is a bus that has lost all its ancestors."""
 
 
 LOCATE: Final = msgspec.msgpack.Decoder(Locate)

@@ -154,7 +154,9 @@ class TreeSearch:
         await self._contacts.look_up()
         addresses = self._contacts.addresses or [*filter(None, map(self._mesh.address_of, self._above()))]
         chosen = self._host.random.sample(addresses, min(len(addresses), SEARCHED_ADDRESSES))
-        return chosen if upward is None or upward in chosen else [upward, *chosen]
+        # Of many `peers`, the smallest name is usually the root, and a new root listens only briefly.
+        usual = addresses[0] if self._host.settings.first_peer and self._host.settings.parent else None
+        return [*dict.fromkeys(filter(None, (upward, usual, *chosen)))]
 
     async def _ask(self, address: Address) -> None:
         view = self._tree().view
@@ -279,4 +281,5 @@ class TreeSearch:
             replaced=self._older.replaced(question.names),
             has_prevailed=caller == "gives way",
             side=self._older.side if self._host.is_unattended_root else None,
+            is_rootless=self._host.is_rootless_bus,
         )

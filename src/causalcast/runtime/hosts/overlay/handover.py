@@ -134,7 +134,7 @@ class LeaveHandover:
         """Handle one of `HANDOVER_MESSAGES`."""
         match message:
             case MissingReport():
-                self._sessions.missing.inherit(message, self._host.name)
+                self._sessions.missing.inherit(message, peer, self._host.name)
                 if self._sessions.missing:
                     self._detector.begin_seeking()
             case TakenOver(number) if number == self._number:

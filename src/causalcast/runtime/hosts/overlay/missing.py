@@ -10,6 +10,7 @@ its own side that is cut off. So a dead seed stays missing.
 from __future__ import annotations
 
 import time
+from collections import deque
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from causalcast.protocols import WireMessage
@@ -17,7 +18,7 @@ from causalcast.runtime.limits import MISSED_S
 from causalcast.runtime.transport.identity import member_name
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Collection, Iterator
 
     from causalcast.model import ProcessId
 
@@ -47,6 +48,7 @@ class MissingMembers:
         self._entries: dict[ProcessId, _Disappearance] = {}
         self._left_at: dict[ProcessId, float] = {}
         """The latest `MISSING_NAMES` members that have said goodbye here, and when."""
+        self._reporters: deque[ProcessId] = deque(maxlen=MISSING_NAMES)
 
     def __iter__(self) -> Iterator[ProcessId]:
         return iter(self._entries)
@@ -54,9 +56,14 @@ class MissingMembers:
     def __len__(self) -> int:
         return len(self._entries)
 
-    def shortest_s(self) -> float | None:
-        """Return for how long the member that went last has been missing, or `None` if nobody is."""
-        return time.monotonic() - max(each.since for each in self._entries.values()) if self._entries else None
+    def shortest_s(self, excused: Collection[ProcessId]) -> float | None:
+        """Return for how long the last member to go has been missing, or `None` if all that are, are `excused`."""
+        now = time.monotonic()
+        return min((now - each.since for name, each in self._entries.items() if name not in excused), default=None)
+
+    def is_going(self, name: ProcessId) -> bool:
+        """Return whether `name` has lately sent the report with which a member begins to leave or close."""
+        return name in self._reporters
 
     def add(self, name: ProcessId, *, has_failed: bool, age_s: float = 0) -> None:
         """Miss `name`, whose link has failed, or which is only late with an answer."""
@@ -98,8 +105,9 @@ class MissingMembers:
         details = tuple((round(now - entry.since), entry.has_failed) for entry in self._entries.values())
         return MissingReport(tuple(self._entries), details, self._recent_leavers())
 
-    def inherit(self, report: MissingReport, me: ProcessId) -> None:
-        """Add the entries of a leaver, apart from those about the member `me` and about other leavers."""
+    def inherit(self, report: MissingReport, leaver: ProcessId, me: ProcessId) -> None:
+        """Add the entries of `leaver`, apart from those about the member `me` and about other leavers."""
+        self._reporters.append(leaver)
         for name, (age_s, has_failed) in zip(report.names, report.details, strict=False):
             self.add(name, has_failed=has_failed, age_s=age_s)
         for name in (*report.left, *self._recent_leavers()):

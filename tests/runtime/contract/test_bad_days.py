@@ -1,0 +1,360 @@
+"""A bus keeps its promises through overlapping cuts, restarts and deploys, and its verdicts say what is known."""
+
+import asyncio
+
+import pytest
+
+import causalcast
+from causalcast import LastHolderError
+from causalcast.protocols.tree import locamu
+from causalcast.runtime.limits import GRACE_S
+from causalcast.runtime.transport.frames import LinkError
+from tests.runtime.contract.readers import GAP, ROOM, publish, rest
+from tests.runtime.contract.scene import promise
+from tests.runtime.contract.test_unattended import SMALL_BOUNDS, bus_of, end_all, kill, now, start, warnings, ways_in
+from tests.runtime.internals import crash_bus, group_of, host_of
+
+OVERLAYS = ("pc", "cptcast")
+LAST_OF_A_SIDE = "closes while it hears nobody"
+
+
+async def readers_of(buses):
+    return [await bus.subscribe(ROOM).__aenter__() for bus in buses]
+
+
+def cut_off(scene, names):
+    scene.network.divide(dict.fromkeys(names, 1))
+
+
+def silence(scene, names, others):
+    """Let the packets between two sides vanish, so that no reset tells of the cut."""
+    for one in names:
+        for other in others:
+            scene.network.cut(one, other)
+            scene.network.cut(other, one)
+
+
+def sent_bytes(buses):
+    return [bus.status().sent_bytes for bus in buses]
+
+
+@promise("join")
+async def test_an_answer_follows_its_question_or_a_gap_although_the_one_who_answers_has_joined_again(scene):
+    for back_at in (61.5, 70):
+        *others, x, y = await start(scene, "abcxy", way="join")
+        *outside, at_x = await readers_of([*others, x])
+        await publish(y, [0])
+        await asyncio.sleep(5)
+        cut_off(scene, "x")
+        await asyncio.sleep(45)
+        cut_off(scene, "xy")
+        await asyncio.sleep(8)
+        await publish(y, [1])
+        await asyncio.sleep(back_at - 53)
+        has_read = 1 in await rest(at_x, 0.01)
+        cut_off(scene, "y")
+        await asyncio.sleep(8)
+        await publish(x, [2])
+        await asyncio.sleep(2)
+        cut_off(scene, "")
+        for messages in outside:
+            got = await rest(messages, 20)
+            assert {1, GAP} & set(got[: got.index(2)]) or not has_read, got
+        assert has_read or scene.stack != "tcb-dynamic"
+        await end_all(scene)
+
+
+@promise("join")
+async def test_a_smaller_side_never_evicts_a_larger_one_that_has_stayed_connected(scene):
+    for first, second in ("de", "ab", "ba", "aa"):
+        buses = dict(zip("abcde", await start(scene, "abcde", way="join"), strict=True))
+        healthy = [bus for name, bus in buses.items() if name not in (first, second)]
+        readers = await readers_of(healthy)
+        await asyncio.sleep(5)
+        cut_off(scene, first)
+        await asyncio.sleep(45)
+        cut_off(scene, first + second)
+        await asyncio.sleep(30)
+        cut_off(scene, "")
+        for number in range(40):
+            await publish(healthy[0], [number])
+            await asyncio.sleep(0.25)
+        assert [await rest(each) for each in readers] == [[*range(40)]] * len(healthy), (first, second)
+        assert not any(bus.status().rejoins for bus in healthy), (first, second)
+        await end_all(scene)
+
+
+@promise()
+async def test_a_busy_bus_that_is_cut_off_evicts_no_majority_and_keeps_a_bounded_amount(scene):
+    scene.limits(**SMALL_BOUNDS)
+    scene.limits(locamu, KEPT_BYTES=2**20)
+    for way in ways_in(scene):
+        busy, *healthy = await start(scene, "abcd", way=way)
+        await readers_of(healthy)
+        await asyncio.sleep(5)
+        cut_off(scene, "a")
+        for number in range(200):
+            await busy.publish(ROOM, b"%d" % number + b" " * 50_000)
+            await asyncio.sleep(0.1)
+        assert busy.status().backlog_bytes + busy.status().resend_bytes < 2**23
+        cut_off(scene, "")
+        await asyncio.sleep(60)
+        assert not any(bus.status().rejoins for bus in healthy), way
+        await end_all(scene)
+
+
+@promise("join")
+async def test_a_restarted_subscriber_gets_nothing_again_and_all_that_is_new(scene):
+    async def subscriber(own_list):
+        bus = scene.groups["a"] = causalcast.Bus("a", listen="a:7400", join=own_list, stack=scene.stack)
+        return await (await bus.__aenter__()).subscribe(ROOM).__aenter__()
+
+    for own_list in ((), "a:7400"):
+        for ending, pause_s in (("close", 0.5), ("close", 8), ("kill", 3), ("power", 0.5), ("close", 400)):
+            messages = await subscriber(own_list)
+            (publisher,) = await start(scene, "b", "a", way="join")
+            await publish(publisher, range(3))
+            assert await rest(messages, 1) == [0, 1, 2]
+            if ending == "power":
+                scene.network.forget("a")
+            await (scene.groups["a"].close() if ending == "close" else crash_bus(scene.groups["a"], scene.network))
+            await asyncio.sleep(pause_s)
+            messages = await subscriber(own_list)
+            await publish(publisher, [3])
+            got = await rest(messages, 45)
+            await publish(publisher, [4])
+            got += await rest(messages)
+            is_overlay = scene.stack in OVERLAYS
+            assert got == [3, 4] or (not is_overlay and set(got) <= {GAP, 3, 4} and 4 in got), (own_list, ending, got)
+            await end_all(scene)
+
+
+@promise("join")
+async def test_a_member_that_restarts_through_a_restarted_seed_gets_nothing_again(scene):
+    a, b, c = [(await start(scene, name, "a", way="join"))[0] for name in "abc"]
+    (before,) = await readers_of([b])
+    await asyncio.sleep(5)
+    await a.close()
+    silence(scene, "a", "bc")
+    await start(scene, "a", way="join")
+    await publish(c, [1])
+    assert await rest(before, 1) == [1]
+    await b.close()
+    scene.network.mend("a", "b")
+    scene.network.mend("b", "a")
+    (after,) = await readers_of(await start(scene, "b", "a", way="join"))
+    scene.network.mend_all()
+    await asyncio.sleep(GRACE_S)
+    await publish(c, [2])
+    assert [each for each in await rest(after) if each != GAP] == [2]
+
+
+@promise("join")
+async def test_a_first_start_of_an_overlays_seed_gets_what_was_published_before(scene):
+    (producer,) = await start(scene, "b", "ab", way="join")
+    await publish(producer, [1])
+    bus = scene.groups["a"] = causalcast.Bus("a", listen="a:7400", stack=scene.stack)
+    async with bus, bus.subscribe(ROOM) as messages:
+        assert await rest(messages) == [1] or scene.stack not in OVERLAYS
+
+
+@promise("join")
+async def test_pods_under_new_names_hear_each_other_after_every_deploy(scene):
+    service = scene.network.names["service"] = []
+    former = []
+    for deploy in range(7):
+        names = [f"pod-{(deploy * 5 + each * 3) % 11}-{deploy}" for each in range(3)]
+        service += names
+        pods = await start(scene, names, ["service"], way="join")
+        await asyncio.sleep(20)
+        await asyncio.gather(*(pod.close() for pod in former))
+        service[:] = names
+        former = pods
+        await asyncio.sleep(20)
+        readers = await readers_of(pods)
+        for number, pod in enumerate(pods):
+            await publish(pod, [number])
+        assert [sorted(await rest(each, 2)) for each in readers] == [[0, 1, 2]] * 3, deploy
+
+
+@promise()
+async def test_no_bus_needs_the_smallest_name_and_that_one_returns_without_a_gap(scene):
+    for way in ways_in(scene):
+        _, b, c = await start(scene, "abc", way=way)
+        await kill(scene, "a")
+        await asyncio.sleep(30)
+        await b.close()
+        began = now()
+        (b,) = await start(scene, "b", "abc", way)
+        assert now() - began < 20
+        await asyncio.sleep(10)
+        readers = await readers_of([b, c])
+        cut_off(scene, "")
+        (a,) = await start(scene, "a", "abc", way)
+        readers += await readers_of([a])
+        for number, bus in enumerate((a, b, c)):
+            await publish(bus, [number])
+            await asyncio.sleep(5)
+        assert [await rest(each) for each in readers] == [[0, 1, 2]] * 3, way
+        await end_all(scene)
+
+
+@promise("subscribers", "join")
+async def test_a_cold_start_of_a_tree_with_peers_waits_a_minute_for_the_smallest_name(scene):
+    starting = scene.spawn(start(scene, "bc", "abc"))
+    await asyncio.sleep(GRACE_S - 1)
+    assert not starting.done()
+    b, c = await asyncio.wait_for(starting, 10)
+    async with c.subscribe(ROOM) as messages:
+        await publish(b, [1])
+        assert await rest(messages) == [1]
+
+
+@promise("subscribers", "join")
+async def test_a_job_that_is_on_no_list_joins_a_tree_without_its_root_and_causes_no_gap(scene):
+    a, *others = await start(scene, "abc", way="join")
+    readers = await readers_of(others)
+    await a.close()
+    async with bus_of(scene, "job", "abc", "join") as job:
+        await publish(job, [1])
+    assert [await rest(each) for each in readers] == [[1], [1]]
+
+
+@promise("subscribers", "join")
+async def test_two_trees_that_have_both_lost_their_roots_become_one(scene):
+    cut_off(scene, "cd")
+    a, b, c, d = await start(scene, "abcd", way="join")
+    await asyncio.gather(a.close(), c.close())
+    cut_off(scene, "")
+    await asyncio.sleep(GRACE_S)
+    async with d.subscribe(ROOM) as messages:
+        await publish(b, [1])
+        assert await rest(messages) == [1]
+
+
+@promise("join")
+async def test_a_member_that_joins_during_the_wait_is_no_receipt_for_what_it_is_not_sent(scene):
+    (producer,) = await start(scene, "a", "ab", way="join")
+    await publish(producer, [1])
+    scene.spawn(start(scene, "b", "ab", way="join"))
+    with pytest.raises(LastHolderError, match="never reached anybody"):
+        await producer.close()
+
+
+@promise()
+async def test_a_member_that_has_hung_up_causes_an_error_only_if_it_was_not_sent_the_publications(scene):
+    for is_sent in (True, False):
+        a, b = await start(scene, "ab")
+        async with b.subscribe(ROOM) as messages:
+            await asyncio.sleep(5)
+            await publish(a, [1])
+            await anext(messages)
+        await asyncio.sleep(0.05)
+        await crash_bus(b, scene.network)
+        await asyncio.sleep(1)
+        scene.log.clear()
+        if is_sent:
+            await a.flush(0.2)
+            await a.close()
+            assert [each for each in warnings(scene) if LAST_OF_A_SIDE in each]
+        else:
+            await publish(a, [2])
+            with pytest.raises(LastHolderError, match="may have arrived"):
+                await a.close()
+        await end_all(scene)
+
+
+@promise()
+async def test_a_reset_between_running_members_loses_no_last_publication(scene):
+    a, b = await start(scene, "ab")
+    async with b.subscribe(ROOM) as messages:
+        await asyncio.sleep(5)
+        silence(scene, "a", "b")
+        await publish(a, [1])
+        await asyncio.sleep(0.5)
+        scene.network.reset("a", "b")
+        scene.network.mend_all()
+        await a.close()
+        assert await rest(messages) == [1]
+
+
+@promise()
+async def test_the_receipt_of_a_member_that_has_left_still_counts(scene):
+    a, b, _ = await start(scene, "abc")
+    await readers_of([b])
+    await asyncio.sleep(5)
+    await kill(scene, "c")
+    await asyncio.sleep(15)
+    await publish(a, [1])
+    await asyncio.sleep(120)
+    await b.close()
+    await a.flush(1)
+
+
+@promise()
+async def test_the_last_bus_of_a_side_that_is_cut_off_warns_once_if_it_holds_a_publication(scene):
+    for way in ways_in(scene):
+        for cut_s, publishes in ((20, True), (20, False), (400, True)):
+            *_, x, y = buses = await start(scene, "abcxy", way=way)
+            await readers_of(buses)
+            await asyncio.sleep(5)
+            silence(scene, "xy", "abc")
+            await asyncio.sleep(cut_s)
+            await publish(y, [1] if publishes else [])
+            await asyncio.sleep(3)
+            scene.log.clear()
+            await y.close()
+            await x.close()
+            warners = [each[0] for each in warnings(scene) if LAST_OF_A_SIDE in each]
+            assert warners == ["x"] * publishes, (way, cut_s)
+            scene.network.mend_all()
+            await end_all(scene)
+
+
+@promise("join")
+async def test_a_crash_of_long_ago_does_not_make_an_orderly_close_of_all_warn(scene):
+    buses = await start(scene, "abc", "a", way="join")
+    buses += await start(scene, "d", "a", way="join")
+    await readers_of(buses)
+    await asyncio.sleep(5)
+    await crash_bus(buses.pop(), scene.network)
+    await asyncio.sleep(500)
+    await publish(buses[0], [1])
+    scene.log.clear()
+    for bus in reversed(buses):
+        await bus.close()
+    assert warnings(scene) == []
+
+
+@promise("stability")
+async def test_a_receipt_comes_from_one_member_and_from_another_if_that_hangs(scene):
+    a, *others = await start(scene, "abcde")
+    await asyncio.sleep(10)
+    before = sent_bytes(others)
+    for number in range(100):
+        await publish(a, [number])
+        await a.flush(0.05)
+    *quiet, asked = sorted(after - each for each, after in zip(before, sent_bytes(others), strict=True))
+    assert sum(quiet) < asked
+    silence(scene, "a", "b")
+    await publish(a, [1])
+    await a.flush(0.5)
+
+
+@promise("merge")
+async def test_a_member_that_wakes_as_a_connection_opens_raises_nothing(scene):
+    a, _ = await start(scene, "ab")
+    host = host_of(group_of(a))
+    received = host.mesh.received
+
+    def wake(link, bodies):
+        received(link, bodies)
+        host.mesh.hang_up(LinkError("it has slept"))
+
+    if scene.stack != "tcb-dynamic":
+        host.mesh.received = wake
+        scene.network.reset("a", "b")
+        await asyncio.sleep(10)
+        del host.mesh.received
+    await asyncio.sleep(30)
+    assert a.status().peers["b"].state == "up"
