@@ -3,20 +3,23 @@
 from __future__ import annotations
 
 import atexit
+import inspect
 import logging
+import time
 from collections import deque
 from contextlib import suppress
 from typing import TYPE_CHECKING, Self
 
-from causalcast.model import GroupClosedError, LastHolderError
+from causalcast.model import GapError, GroupClosedError, LastHolderError
 from causalcast.runtime.api.member_thread import MemberThread
 from causalcast.runtime.bus.bus import Bus
+from causalcast.runtime.bus.subscription import checked_on_gap
 from causalcast.runtime.limits import QUICK_EVENTS_AT_ONCE
 
 if TYPE_CHECKING:
     from causalcast.model import Message
     from causalcast.runtime.bus.bus import BusStatus
-    from causalcast.runtime.bus.subscription import Subscription
+    from causalcast.runtime.bus.subscription import OnGap, Subscription
 
 logger = logging.getLogger("causalcast")
 
@@ -53,9 +56,12 @@ class SyncBus:
         """Wait until another member has all publications so far, see `Bus.flush`."""
         self._thread.wait(lambda: self._bus.flush(timeout))
 
-    def subscribe(self, topic: str, *topics: str) -> SyncSubscription:
-        """Return a new reader of these topics, for `with`."""
-        return SyncSubscription(self._thread, self._bus.subscribe(topic, *topics))
+    def subscribe(self, topic: str, *topics: str, on_gap: OnGap | None = None) -> SyncSubscription:
+        """Return a new reader of these topics, for `with`.
+
+        A plain `on_gap` runs in the thread that reads, and an async one on the event loop of the bus.
+        """
+        return SyncSubscription(self._thread, self._bus.subscribe(topic, *topics), on_gap)
 
     def status(self) -> BusStatus:
         """Return the bus's status now."""
@@ -98,7 +104,8 @@ class SyncBus:
 class SyncSubscription:
     """A `Subscription` for one thread: `with` begins and ends it, and `for` or `receive` reads it."""
 
-    def __init__(self, thread: MemberThread, subscription: Subscription) -> None:
+    def __init__(self, thread: MemberThread, subscription: Subscription, on_gap: OnGap | None = None) -> None:
+        self._on_gap = checked_on_gap(on_gap)
         self._thread = thread
         self._subscription = subscription
         self._taken: deque[Message] = deque()
@@ -116,7 +123,32 @@ class SyncSubscription:
         while True:
             with suppress(IndexError):
                 return self._taken.popleft()
-            self._thread.wait(take, timeout)
+            began = time.monotonic()
+            try:
+                self._thread.wait(take, timeout)
+            except GapError as gap:
+                self._report(gap)
+                timeout = timeout and max(timeout - (time.monotonic() - began), 0.0)
+
+    def _report(self, gap: GapError) -> None:
+        if self._on_gap is None:
+            raise gap
+        result = self._on_gap(gap)
+        if inspect.isawaitable(result):
+            self._thread.wait(lambda: result)
+
+    def add(self, topic: str, *topics: str) -> None:
+        """Read these topics too, see `Subscription.add`. Any thread may call this, also while another one reads."""
+        self._thread.wait(lambda: self._subscription.add(topic, *topics))
+
+    def remove(self, topic: str, *topics: str) -> None:
+        """Stop reading these topics, see `Subscription.remove`. Any thread may call this."""
+
+        async def remove() -> None:
+            self._subscription.remove(topic, *topics)
+
+        with suppress(GroupClosedError):
+            self._thread.wait(remove)
 
     def __iter__(self) -> Self:
         return self
