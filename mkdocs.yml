@@ -29,6 +29,7 @@ nav:
   - The five systems:
       - Overview: systems/works.md
       - The bus: systems/bus.md
+      - WebSockets without Redis: systems/websockets.md
       - TCB: systems/tcb.md
       - PC-broadcast and CPTCast: systems/overlays.md
       - VCube-PS: systems/vcube-ps.md

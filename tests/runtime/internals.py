@@ -311,3 +311,12 @@ async def crash_bus(bus, network):
     """End a bus in a cluster without a word to the others."""
     network.disconnect(bus._group._running.mesh)
     await bus.close(0)
+
+
+def settings_of(group):
+    return group._launch.settings
+
+
+def flush_if_connected(worker):
+    """The wait of a back end in a process that only sends."""
+    return worker._flush_if_connected(None)

@@ -5,10 +5,10 @@ import collections
 import enum
 import gc
 import logging
-import re
 import subprocess
 import sys
 import threading
+import time
 import weakref
 
 import msgpack
@@ -21,7 +21,6 @@ from causalcast.web.channels import BusChannelLayer
 from causalcast.web.outbox import OUTBOX_MESSAGES
 from causalcast.web.socketio import BusManager
 from harness.ports import HOST, free_range
-from harness.processes import ROOT
 from tests.waiting import wait_until
 from tests.web.internals import channels_of, close_manager, member_of, stand_for_a_process
 
@@ -115,6 +114,45 @@ def test_the_channel_of_a_consumer_that_has_ended_is_deleted_and_a_waiting_one_s
     asyncio.run(main(layer(expiry=0.2, group_expiry=0.4)))
 
 
+def test_a_consumer_that_has_ended_leaves_its_groups_and_one_whose_channel_was_taken_over_stays(layer):
+    async def visit(one, group):
+        channel = await one.new_channel()
+        await one.group_add(group, channel)
+        await one.send(channel, {"n": 0})
+        await receive(one, channel)
+        return channel
+
+    async def main(one):
+        unread = await asyncio.create_task(one.new_channel())
+        await one.group_add("quiet", unread)
+        *_, taken_over = [await asyncio.create_task(visit(one, group)) for group in ("quiet", "busy", "busy")]
+        await one.group_send("busy", {"n": 1})
+        assert await receive(one, taken_over) == 1
+        await asyncio.to_thread(wait_until, lambda: channels_of(one) == {unread, taken_over})
+        receiving = asyncio.gather(receive(one, unread), receive(one, taken_over))
+        await asyncio.sleep(0.01)
+        await one.group_send("quiet", {"n": 2})
+        await one.group_send("busy", {"n": 3})
+        assert await receiving == [2, 3]
+
+    asyncio.run(main(layer(expiry=1)))
+
+
+@pytest.mark.parametrize("stack", ["tcb-dynamic", "pc", "cptcast"])
+def test_a_first_test_needs_no_timer_and_so_works_under_a_frozen_clock(stack, layer, monkeypatch):
+    async def main(one):
+        await one.group_send("room", {"n": 0})
+        await one.group_add("room", channel := await one.new_channel())
+        await one.group_send("room", {"n": 1})
+        await one.close_pools()
+        return await one.receive(channel)
+
+    one = layer(stack=stack)
+    with monkeypatch.context() as patch:
+        patch.setattr(time, "monotonic", lambda frozen=time.monotonic(): frozen)  # noqa: B008 - read once on purpose
+        assert asyncio.run(main(one)) == {"n": 1}
+
+
 def test_a_busy_consumer_stays_in_its_groups_and_its_loss_is_logged(layer, caplog):
     async def main(one):
         channel = await one.new_channel()
@@ -206,7 +244,8 @@ def test_a_send_that_fails_raises_or_is_logged(layer, caplog):
         raise OSError("planted")
 
     async def main(one):
-        await one.new_channel()
+        await one.send(channel := await one.new_channel(), {"n": 0})
+        await receive(one, channel)
         with pytest.raises(causalcast.PayloadTooLargeError):
             await one.group_send("room", {"n": bytes(member_of(one).bus.payload_limit)})
         member_of(one).bus.publish = fail
@@ -222,13 +261,23 @@ def test_a_script_that_sends_and_exits_reaches_the_workers(layer, config, caplog
     one = layer()
     channel = async_to_sync(one.new_channel)()
     async_to_sync(one.group_add)("room", channel)
-    # One that only sends may end at any moment. One that has a channel empties its outbox at its exit.
-    for first, last in [("pass", "pass"), ("await layer.new_channel()", "pass"), *[("pass", "os._exit(0)")] * 2]:
+    # One that has not received may end at any moment. Any other empties its outbox at its exit.
+    reads = "await layer.send('own', {}); await layer.receive('own')"
+    forked = (
+        "job = multiprocessing.get_context('fork').Process(target=lambda: asyncio.run(main())); job.start(); job.join()"
+    )
+    for first, last, run in [
+        ("pass", "pass", "asyncio.run(main())"),
+        (reads, "pass", "asyncio.run(main())"),
+        (reads, "pass", forked),
+        ("await layer.new_channel()", "os._exit(0)", "asyncio.run(main())"),
+        ("pass", "os._exit(0)", "asyncio.run(main())"),
+    ]:
         script = (
-            "import asyncio, os; from causalcast.web.channels import BusChannelLayer\n"
+            "import asyncio, multiprocessing, os; from causalcast.web.channels import BusChannelLayer\n"
             f"layer = BusChannelLayer(**{config!r})\n"
             f"async def main():\n {first}\n for n in range(50): await layer.group_send('room', dict(n=n))\n {last}\n"
-            "asyncio.run(main())"
+            f"{run}"
         )
         done = subprocess.run([sys.executable, "-c", script], capture_output=True, timeout=120, check=True)
         assert done.stderr == b""
@@ -237,19 +286,23 @@ def test_a_script_that_sends_and_exits_reaches_the_workers(layer, config, caplog
     assert caplog.messages == []
 
 
-def test_the_lifespan_handler_of_the_manual_starts_the_bus_and_sends_the_last_messages(layer):
-    page = (ROOT / "docs/systems/bus.md").read_text(encoding="utf-8")
-    (recipe,) = (each for each in re.findall(r"(?s)```python\n(.*?)```", page) if "lifespan.startup" in each)
+def test_a_lifespan_handler_starts_the_bus_and_sends_the_last_messages(layer):
     staying, stopping = layer(), layer()
-    names = {"get_channel_layer": lambda: stopping}
-    exec(recipe, names)
+
+    async def lifespan(_, receive, send):
+        await receive()
+        await stopping.new_channel()
+        await send({"type": "lifespan.startup.complete"})
+        await receive()
+        await stopping.close()
+        await send({"type": "lifespan.shutdown.complete"})
 
     async def main():
         channel = await staying.new_channel()
         await staying.group_add("room", channel)
         events, answers = asyncio.Queue(), asyncio.Queue()
         events.put_nowait({"type": "lifespan.startup"})
-        handler = asyncio.create_task(names["lifespan"]({"type": "lifespan"}, events.get, answers.put))
+        handler = asyncio.create_task(lifespan({"type": "lifespan"}, events.get, answers.put))
         assert await answers.get() == {"type": "lifespan.startup.complete"}
         assert len(stopping.status().members) == 2
         for n in range(50):

@@ -1,7 +1,8 @@
 """The CPU time of twelve workers for one message of a channel layer, by where the message goes. `bench_bus` runs it.
 
 Worker 0 sends, 50 messages a second except in the burst. Each worker has one consumer, which is in the group `all` and
-in a group of its own. With channels_redis, the time of Redis counts too.
+in a group of its own. In the last case a further process sends, which has no consumer, as a task has none. On the bus
+it waits for a receipt of each message. With channels_redis, the time of Redis counts too.
 """
 
 from __future__ import annotations
@@ -25,12 +26,13 @@ LOOK_S: Final = 0.3
 
 
 class Traffic(NamedTuple):
-    """What worker 0 sends in one case."""
+    """What is sent in one case."""
 
     target: int | str
     """The number of the worker whose channel gets the messages, or the name of a group."""
     messages: int = 150
     pause_s: float = 0.02
+    is_from_task: bool = False
 
 
 CASES: Final = {
@@ -38,6 +40,7 @@ CASES: Final = {
     "to a group at one worker, in a burst": Traffic("only1", 1500, 0),
     "to a group at all workers": Traffic("all"),
     "to one other worker": Traffic(1),
+    "from a task, to a group at one worker": Traffic("only1", is_from_task=True),
 }
 
 
@@ -53,12 +56,16 @@ def _work(make: Callable[[], Any], number: int, pipe: Connection) -> None:
 
     async def main() -> None:
         layer = make()
-        channel = await layer.new_channel()
-        for group in ("all", f"only{number}"):
-            await layer.group_add(group, channel)
         async with asyncio.TaskGroup() as tasks:
-            tasks.create_task(consume(layer, channel))
-            pipe.send(channel)
+            if number < WORKERS:
+                channel = await layer.new_channel()
+                for group in ("all", f"only{number}"):
+                    await layer.group_add(group, channel)
+                tasks.create_task(consume(layer, channel))
+                pipe.send(channel)
+            else:
+                await layer.group_send("nobody", {"type": "start"})
+                pipe.send("")
             while True:
                 method, target, messages, pause_s = await asyncio.to_thread(pipe.recv)
                 for _ in range(messages):
@@ -82,20 +89,27 @@ def _measure(make: Callable[[], Any], server_cpu: Callable[[], float] = float) -
     workers = []
     channels = []
     costs = {}
-    try:
-        for number in range(WORKERS):
+
+    def start(count: int) -> None:
+        for _ in range(count):
             near, far = context.Pipe()
-            workers.append(context.Process(target=_work, args=(make, number, far), daemon=True))
+            workers.append(context.Process(target=_work, args=(make, len(pipes), far), daemon=True))
             workers[-1].start()
             far.close()
             pipes.append(near)
             channels.append(near.recv())
         time.sleep(SETTLING_S)
-        for name, (target, messages, pause_s) in CASES.items():
+
+    try:
+        start(WORKERS)
+        for name, (target, messages, pause_s, is_from_task) in CASES.items():
+            if is_from_task:
+                start(1)
+            sender = pipes[-1 if is_from_task else 0]
             before, had = totals()
             call = ("send", channels[target]) if isinstance(target, int) else ("group_send", target)
-            pipes[0].send((*call, messages, pause_s))
-            pipes[0].recv()
+            sender.send((*call, messages, pause_s))
+            sender.recv()
             while (now := totals())[1] < had + messages * (WORKERS if target == "all" else 1):
                 time.sleep(LOOK_S)
             costs[name] = (now[0] - before) / messages
@@ -110,7 +124,7 @@ def on_a_bus() -> dict[str, float]:
     """Return the CPU seconds for one message of each case on the bus."""
     from causalcast.web.channels import BusChannelLayer  # noqa: PLC0415 - only this table needs Django
 
-    listen = f"{HOST}:{free_range(WORKERS)[0]}"
+    listen = f"{HOST}:{free_range(WORKERS + 1)[0]}"
     with tempfile.TemporaryDirectory() as folder:
         return _measure(lambda: BusChannelLayer(folder, listen=listen))
 

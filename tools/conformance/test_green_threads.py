@@ -1,4 +1,4 @@
-"""The back ends under gevent and eventlet: Flask-SocketIO works with monkey patching, and the rest is refused."""
+"""The back ends under gevent and eventlet: they work with monkey patching, and leave the rest of the process alone."""
 
 from __future__ import annotations
 
@@ -73,14 +73,16 @@ def test_a_server_without_patching_refuses_each_visitor_and_does_not_hang(librar
 
 
 @pytest.mark.parametrize(
-    ("call", "refusal"),
+    "call",
     [
-        ("BusManager(**where, write_only=True).emit('said', '')", "SynchronousOnlyOperation"),
-        ("async_to_sync(BusChannelLayer(**where).group_send)('room', {})", "beside the caller's event loop"),
+        "BusManager(**where, write_only=True).emit('said', '')",
+        "async_to_sync(layer.send)('own', dict(n=1)); assert async_to_sync(layer.receive)('own') == dict(n=1)",
     ],
+    ids=["manager", "layer"],
 )
-def test_a_patched_process_of_django_is_refused_and_keeps_its_orm(library, call, refusal, tmp_path):
+def test_a_patched_process_keeps_asyncio_and_djangos_orm(library, call, tmp_path):
     script = f"""{PATCHES[library]}
+import asyncio, threading
 from asgiref.sync import async_to_sync
 from django.conf import settings
 from django.db import connection
@@ -88,11 +90,18 @@ from causalcast.web.channels import BusChannelLayer
 from causalcast.web.socketio import BusManager
 settings.configure(DATABASES=dict(default=dict(ENGINE="django.db.backends.sqlite3", NAME=":memory:")))
 where = dict(folder={str(tmp_path)!r}, listen="{HOST}:{free_range(1)[0]}")
-try:
+layer = BusChannelLayer(**where)
+
+def view():
     {call}
-except RuntimeError as error:
-    print(error)
-connection.cursor().execute("select 1")
+    connection.cursor().execute("select 1")
+    print(asyncio.run(asyncio.sleep(0.05, "worked")))
+
+for _ in range(2):
+    view()
+    thread = threading.Thread(target=view)
+    thread.start()
+    thread.join()
 """
     done = subprocess.run([sys.executable, "-c", script], check=True, timeout=PATIENCE_S, stdout=subprocess.PIPE)
-    assert refusal in done.stdout.decode()
+    assert done.stdout.split() == [b"worked"] * 4

@@ -38,6 +38,7 @@ class GroupOptions(TypedDict, total=False):
     frame_limit: int
     tls: Tls | None
     secret_file: str | os.PathLike[str] | None
+    secret: str | bytes | None
     compression: Compression
     keep_alive: float
     durability: Durability

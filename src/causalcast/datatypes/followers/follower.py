@@ -14,6 +14,7 @@ from causalcast.datatypes.replica_base import CurrentDocument, ReplicaBase
 from causalcast.model import CausalcastError
 from causalcast.runtime import member_name
 from causalcast.runtime.api.opening import dialable
+from causalcast.runtime.transport.secret import check_secret
 
 if TYPE_CHECKING:
     import os
@@ -33,6 +34,7 @@ def follow(
     timeout: float | None = None,
     tls: Tls | None = None,
     secret_file: str | os.PathLike[str] | None = None,
+    secret: str | bytes | None = None,
 ) -> Follower:
     """Return a follower of a group. Use it with `async with`, or give it to `SyncReplica`.
 
@@ -45,6 +47,7 @@ def follow(
         timeout: The seconds that entering may take.
         tls: The files for TLS. The certificate comes from the group's authority, and may name anybody.
         secret_file: A file with the group's secret.
+        secret: The secret itself, in place of `secret_file`.
 
     Raises:
         JoinError: On entering, if all addresses refuse, as for a wrong secret or a member without `followers=`.
@@ -55,7 +58,8 @@ def follow(
     if not given:
         raise ValueError('a follower needs the address of a member, such as "paris:7400"')
     check_seconds(timeout or 0)
-    return Follower(FollowerHost(given, tls, secret_file), timeout)
+    check_secret(secret_file, secret)
+    return Follower(FollowerHost(given, tls, secret_file, secret), timeout)
 
 
 class Follower(ReplicaBase):

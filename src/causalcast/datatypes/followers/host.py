@@ -72,7 +72,13 @@ class FollowerHost(DocumentOwner):
 
     document: FollowerDocument
 
-    def __init__(self, addresses: Sequence[Address], tls: Tls | None, secret_file: str | os.PathLike[str] | None):
+    def __init__(
+        self,
+        addresses: Sequence[Address],
+        tls: Tls | None,
+        secret_file: str | os.PathLike[str] | None,
+        secret: str | bytes | None = None,
+    ):
         self.document = cast("FollowerDocument", NotEntered())
         self.feed = ChangeFeed()
         self.expiring = {}
@@ -85,6 +91,7 @@ class FollowerHost(DocumentOwner):
         """The host that this follower runs on, for a simulated network."""
         self._addresses = addresses
         self._credentials = tls, secret_file
+        self._secret = secret
         self._thread = 0
         self._running: asyncio.Task[None] | None = None
         self._has_copy = False
@@ -146,7 +153,7 @@ class FollowerHost(DocumentOwner):
         self.progress = asyncio.Event()
         self._answered = self.loop.create_future()
         self._writes = WriteQueue(lambda: self.problem)
-        self.dialler = ClientDialler(*self._credentials, self.machine)
+        self.dialler = ClientDialler(*self._credentials, self.machine, self._secret)
         self._search = MemberSearch(self._addresses, self.dialler, self)
         running = self._running = asyncio.create_task(self._run(), name="causalcast follower")
         timeout = resume_s if self._has_copy else None

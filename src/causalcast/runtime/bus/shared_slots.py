@@ -16,7 +16,8 @@ from typing import TYPE_CHECKING, Final
 from causalcast.runtime.descriptors import close_lock, try_lock
 from causalcast.runtime.journal.journal import JournalError
 from causalcast.runtime.platforms import IS_WINDOWS
-from causalcast.runtime.slots import MAX_SLOTS, Slot, Slots
+from causalcast.runtime.slots import MAX_SLOTS, VERSION, Slot, Slots
+from causalcast.whole_files import write_lines
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterator
@@ -110,12 +111,31 @@ class SharedSlots(Slots):
         return new
 
     def machine(self, given: str | None, default: str) -> str:
-        """Do what `Slots.machine` does, and share the file."""
-        is_new = not (self.folder / "machine").exists()
+        """Do what `Slots.machine` does, and share the file. In a copy of a used folder, the name is set anew.
+
+        The file `inode` has the number of the file `machine`, which no copy keeps. Release 0.9.0 does not write it.
+        """
+        path = self.folder / "machine"
+        mark = self.folder / "inode"
+        with suppress(FileNotFoundError):
+            if mark.read_text(encoding="utf-8").strip() != str(path.stat().st_ino):
+                self.rename_machine(given or default)
+        is_new = not (path.exists() and mark.exists())
         name = super().machine(given, default)
         if is_new:
-            self._share()
+            with self._alone(), suppress(PermissionError):
+                self._mark_machine()
         return name
+
+    def rename_machine(self, name: str) -> None:
+        """Replace the stored name, because another machine has it too."""
+        with self._alone():
+            write_lines(self.folder / "machine", [name.encode(), VERSION.encode()])
+            self._mark_machine()
+
+    def _mark_machine(self) -> None:
+        write_lines(self.folder / "inode", [b"%d" % (self.folder / "machine").stat().st_ino])
+        self._share()
 
     def take(self, number: int) -> Slot | None:
         """Do what `Slots.take` does, and share the slot's files."""

@@ -40,7 +40,7 @@ from causalcast.runtime.transport.frames import (
     read_hello,
 )
 from causalcast.runtime.transport.identity import Identity
-from causalcast.runtime.transport.secret import Secrets
+from causalcast.runtime.transport.secret import Secrets, secrets_of
 
 if TYPE_CHECKING:
     import os
@@ -294,10 +294,16 @@ class ClientServer(_ClientLinks):
 class ClientDialler(_ClientLinks):
     """A client's own end of its connections. It belongs to the running event loop, and must be closed."""
 
-    def __init__(self, tls: Tls | None, secret_file: str | os.PathLike[str] | None, host: str = "") -> None:
+    def __init__(
+        self,
+        tls: Tls | None,
+        secret_file: str | os.PathLike[str] | None,
+        host: str = "",
+        secret: str | bytes | None = None,
+    ) -> None:
         """Raises `TlsError` and `SecretError`. `host` is this machine, which only a simulated network needs."""
         super().__init__(Identity("", CLIENT, "", "", 0, 0), Address(host, 0), tls)
-        self.secrets = None if secret_file is None else Secrets(secret_file, CLIENT)
+        self.secrets = secrets_of(secret_file, secret, CLIENT)
         self.compression = "never"  # a member would compress the same bytes once for each client
         self._begin_ticking()
 

@@ -28,6 +28,10 @@ class ContactLostError(JoinError):
     """The contact went away or refused during the join: another attempt may work."""
 
 
+class NameTakenError(JoinError):
+    """Another member of this name is running."""
+
+
 class NameUsedError(JoinError):
     """The contact knew an earlier member of this name: a new identity gets in."""
 

@@ -6,6 +6,7 @@ not only when it is first dialled.
 
 An answer is followed by the address at which the peer was last connected, since a cache of DNS may lag behind a peer
 that has moved. A journal keeps both. Both are forgotten with a name that was deleted, see `resolver`.
+On a bus, the address at which another member has seen the host comes last, see `sightings`.
 """
 
 from __future__ import annotations
@@ -27,6 +28,7 @@ if TYPE_CHECKING:
     from concurrent.futures import Future
 
     from causalcast.runtime.transport.resolver import Answer
+    from causalcast.runtime.transport.sightings import Sightings
 
 _EARLY_LOOK_UPS: Final = 4
 """So many names that nobody dials yet are looked up at a time."""
@@ -49,7 +51,8 @@ WriteNames: TypeAlias = "Callable[[list[StoredName]], Future[None] | None]"
 class MemberNames:
     """One member's share of the process's `NameTable`: up to `BOOK_ENTRIES` addresses that have a host name."""
 
-    def __init__(self) -> None:
+    def __init__(self, sightings: Sightings | None = None) -> None:
+        self._sightings = sightings
         self.table = table_of_process()
         self._loop = asyncio.get_running_loop()
         self._known: dict[Address, StoredName] = {}
@@ -93,6 +96,8 @@ class MemberNames:
         """Note that the peer which listens at `address` is connected from `remote_host`."""
         # What comes from this machine may come from a proxy, and dialling it would lead back here.
         if address is not None and remote_host and _has_name(address) and not is_loopback(remote_host):
+            if self._sightings is not None:
+                self._sightings.saw(address.host, remote_host)
             self._note(address, remote_host)
             self.expect(address)
 
@@ -127,7 +132,8 @@ class MemberNames:
     def _remembered(self, address: Address) -> list[str]:
         known = self._known.get(address)
         seen_at = known.seen_at if known else ""
-        return list(dict.fromkeys(filter(None, (*self.table.last_answer(address.host), seen_at))))
+        sighting = "" if self._sightings is None else self._sightings.get(address.host)
+        return list(dict.fromkeys(filter(None, (*self.table.last_answer(address.host), seen_at, sighting))))
 
     async def _answer(self, address: Address, seconds: float | None) -> Answer:
         """Return the answer of a look-up, or an error once that look-up has taken `seconds`."""
@@ -177,6 +183,8 @@ class MemberNames:
         known = self._known.get(address) or StoredName(*address, (), "")
         answer = self.table.last_answer(address.host)
         is_forgotten = known.answer and not answer
+        if self._sightings is not None and (is_forgotten or self._sightings.get(address.host) in answer):
+            self._sightings.forget(address.host)
         if not (seen_at or is_forgotten):
             seen_at = known.seen_at
         # Name servers rotate their answers.

@@ -1,7 +1,7 @@
 """A member warns when it cannot look up the host name that a connected peer gives as its address.
 
 Such a peer can call, so the group seems to work. But members that know it only from others cannot dial it, and a deploy
-can lose messages. This is the default of a `WorkerBus` under Kubernetes, where the host name of a pod is not in DNS.
+can lose messages. Buses need no such warning, see `sightings`.
 
 A deploy with working names must not warn. So a name that has resolved before is ignored, as is one whose members have
 gone, and a new name has `NEW_NAME_S` to appear. The check only logs, and decides nothing.

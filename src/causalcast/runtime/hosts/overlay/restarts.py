@@ -41,6 +41,8 @@ MARKS: Final = 256
 """So many such times are remembered. A survivor notices a silent loss within fewer, since it is sending."""
 STARTS: Final = 8
 """A founder tells the starts of so many members that have joined through it, the latest ones."""
+STARTED_NAME_BYTES: Final = 96
+"""Joiners with longer names are left out, since a hello has a limit."""
 HOLDERS: Final = 256
 """So many names and addresses of other members are remembered, the latest ones."""
 
