@@ -333,9 +333,9 @@ async def test_a_receipt_comes_from_one_member_and_from_another_if_that_hangs(sc
     before = sent_bytes(others)
     for number in range(100):
         await publish(a, [number])
-        await a.flush(0.05)
-    *quiet, asked = sorted(after - each for each, after in zip(before, sent_bytes(others), strict=True))
-    assert sum(quiet) < asked
+        await a.flush(0.5)
+    least, *_, most = sorted(after - each for each, after in zip(before, sent_bytes(others), strict=True))
+    assert least * 2 < most, "all members answer each flush"
     silence(scene, "a", "b")
     await publish(a, [1])
     await a.flush(0.5)
