@@ -45,7 +45,7 @@ nav:
       - MQTT across sites: operate/mqtt.md
       - The journal: operate/journal.md
       - Upgrading: operate/upgrading.md
-      - Upgrading from 0.5.0 and earlier: operate/upgrading-earlier.md
+      - Upgrading from earlier releases: operate/upgrading-earlier.md
   - Experiments:
       - The laboratory: research/lab.md
       - Measuring on Spark: research/measuring.md
