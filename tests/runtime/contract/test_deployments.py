@@ -233,3 +233,88 @@ def test_the_former_address_of_a_host_name_never_counts_as_listed(stack, record)
 
     with Cluster(1) as cluster:
         cluster.run(main(), 1000)
+
+
+def pass_address_on(cluster, name):
+    """Let the address of production's `name` lead to its namesake in the test deployment."""
+    listeners = cluster.network.listeners
+    listeners[host_of("prod", name), 7400] = listeners[host_of("test", name), 7400]
+
+
+@pytest.mark.parametrize("has_restarted", [False, True], ids=["plain names", "names with a suffix"])
+@pytest.mark.parametrize("way", ["peers", "join"])
+def test_no_bus_gives_way_to_a_group_in_which_its_name_is_running(way, has_restarted, caplog):
+    async def start(side, name):
+        addresses = {each: f"{host_of(side, each)}:7400" for each in "abc"}
+        listed = addresses if way == "peers" else [*addresses.values()]
+        buses[side, name] = causalcast.Bus(name, listen=addresses[name], **{way: listed})
+        await buses[side, name].__aenter__()
+
+    async def main():
+        try:
+            await asyncio.gather(*(start(side, name) for side in ("prod", "test") for name in "abc"))
+            for name in "ab" if has_restarted else "":
+                await buses["prod", name].close()
+                await start("prod", name)
+            await buses.pop(("prod", "c")).close()
+            pass_address_on(cluster, "c")
+            await asyncio.sleep(3 * PATIENCE_S)
+            assert [bus.status().rejoins for bus in buses.values()] == [0] * 5
+            async with buses["prod", "b"].subscribe("news") as messages, asyncio.timeout(5):
+                await buses["prod", "a"].publish("news", b"hello")
+                assert (await anext(messages)).payload == b"hello"
+        finally:
+            await asyncio.gather(*(bus.close(0) for bus in buses.values()), return_exceptions=True)
+
+    buses = {}
+    with Cluster(1) as cluster:
+        cluster.run(main(), 1000)
+    assert "out of its group" not in caplog.text
+
+
+@pytest.mark.parametrize("with_journals", [NAMES, ["r.a"]], ids=["all journals", "one journal"])
+def test_a_cube_with_a_journal_outlasts_larger_strangers_without_any(with_journals, tmp_path):
+    def start(side, name):
+        journal = {"journal": tmp_path / name} if side == "prod" and name in with_journals else {}
+        return Member("vcube-ps", name, host_of(side, name), **way_in("vcube-ps", side, name), **journal)
+
+    async def main():
+        members = {(side, name): start(side, name) for side in ("prod", "test") for name in NAMES}
+        try:
+            await all_up(members.values())
+            cluster.network.divide({host_of("prod", "r.b"): 1})
+            await members.pop(("prod", "r.b")).stop(0)
+            cluster.network.divide({})
+            pass_address_on(cluster, "r.b")
+            await asyncio.sleep(3 * PATIENCE_S)
+            ended = {side for (side, _), member in members.items() if member.task.done() and member.task.exception()}
+            assert ended == {"test"}
+        finally:
+            await asyncio.gather(*(each.stop(0) for each in members.values()))
+
+    with Cluster(1) as cluster:
+        cluster.run(main(), 1000)
+
+
+def test_a_running_cube_does_not_end_for_a_lone_founder_with_a_new_journal(tmp_path):
+    async def main():
+        def start(name, **journal):
+            members[name] = Member("vcube-ps", name, name, **spelled("vcube-ps", name, ""), **journal)
+
+        members = {}
+        try:
+            for name in "abcd":
+                start(name)
+            await all_up(members.values())
+            cluster.network.divide({"d": 1})
+            await members["d"].stop(0)
+            start("d", journal=tmp_path / "d")
+            await all_up(members.values())
+            cluster.network.divide({})
+            await asyncio.sleep(PATIENCE_S)
+            assert [name for name, member in members.items() if member.task.done() and member.task.exception()] == ["d"]
+        finally:
+            await asyncio.gather(*(each.stop(0) for each in members.values()))
+
+    with Cluster(1) as cluster:
+        cluster.run(main(), 1000)

@@ -13,8 +13,10 @@ groups that must not exchange any. A *side* is a set of running processes that h
    too if one takes the other for ended, although their groups have no founder in common. They get no link.
 3. Without a dispute, the later epoch has a name, and an incarnation that has ended is out. All others get a link, so
    that groups which never used the same name merge.
-4. In a dispute, each says how many members it hears now, itself included. The one that is behind takes a *census*: it
-   connects to all members for `CENSUS_ROUNDS`. If it is behind even then, it gives way. The tables break a tie.
+4. In a dispute, each says how many members it hears now, itself included, and whether any of them has a journal. If
+   only one of the two says so, the other is behind, as in `giving_way`. Otherwise the one that hears fewer is behind,
+   and the tables break a tie. Whoever is behind takes a *census*: it connects to all members for `CENSUS_ROUNDS`. If
+   it is behind even then, it gives way.
 5. Nobody gives way in a dispute between different `deployments`: their lists and their tables have nothing in common.
    The host drops that guess after a minute. Lists alone refuse nobody, since each founder may reach each other one
    through a proxy of its own.
@@ -23,9 +25,10 @@ groups that must not exchange any. A *side* is a set of running processes that h
 holds at its start. By rule 1 it holds after each frame, since sender and receiver then have the same entry. Successors
 need no entry, since their identities differ. None of this depends on time or on counting.
 
-**No larger side gives way.** What a process hears is at most its side. After a census it is all of its side that it can
-reach. So it gives way only to a side that is at least as large. Dead members count for nothing, whatever an old journal
-says of them. A member that is cut off from its own side throughout a census counts as a side of its own.
+**No stronger side gives way.** What a process hears is at most its side. After a census it is all of its side that it
+can reach. So it gives way only to a side that is at least as large, or that alone has a journal. Dead members count for
+nothing, whatever an old journal says of them. A member that is cut off from its own side throughout a census counts as
+a side of its own.
 
 **No news of another group ends a founder.** Say that the old group has given the spare name c to a successor, and the
 new group has a founder c. Any member that heard of the successor would take the founder for ended. But the old group
@@ -91,10 +94,21 @@ class Greeting:
     """How many members the sender hears, itself included. It is 0 from release 0.6, which does not say."""
     census_round: int
     """See `Admission.census_round`."""
+    has_journal: bool | None = False
+    """Whether the sender, or a member that it hears, has a journal. It is `None` from releases up to 0.9.0.
+
+    The journal of a founder that has never met a member does not count. That is mostly a new disk behind a partition,
+    and the running group must not end for it.
+    """
 
     def knows_twin_of(self, other: Greeting) -> bool:
         """Return whether the sender knows another process with the name and the epoch of the sender of `other`."""
         return self.knows_epoch == other.epoch and self.knows not in (0, other.incarnation)
+
+
+def journals_decide(own: Greeting, theirs: Greeting) -> bool:
+    """Return whether exactly one of two sides has a journal. Both judge by size alone if one runs 0.9.0 or earlier."""
+    return {own.has_journal, theirs.has_journal} == {True, False}
 
 
 @dataclass(slots=True)
@@ -154,7 +168,8 @@ class Admission:
     def _compare(self, own: Greeting, theirs: Greeting) -> Ruling:
         # Release 0.6 lets the tables decide. So does this process with such a peer, unless it hears most of all names.
         their_side = theirs.hears or min(own.hears, self.names - own.hears)
-        if (own.hears, own.founders.rank, own.sender) < (their_side, theirs.founders.rank, theirs.sender):
+        is_smaller = (own.hears, own.founders.rank, own.sender) < (their_side, theirs.founders.rank, theirs.sender)
+        if theirs.has_journal if journals_decide(own, theirs) else is_smaller:
             return self._fall_behind(theirs.sender)
         self.note_lead(theirs.sender)
         return Ruling.WON if theirs.census_round > CENSUS_ROUNDS or not theirs.hears else Ruling.AHEAD

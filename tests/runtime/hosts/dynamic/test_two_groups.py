@@ -298,3 +298,68 @@ def test_members_whose_contact_has_died_unseen_say_so_and_then_join_again(tmp_pa
         assert sorted(members.evicted) == ["c", "d"]
 
     play(story, tmp_path)
+
+
+async def has_just_been_founded(members):
+    await members.start(*SEEDS, "w1")
+
+
+async def has_restarted_while_its_old_members_called(members):
+    await members.start(*SEEDS, "w1")
+    await members.split_by_restarting_the_seeds(["w1"])
+    await until(members.is_one_group)
+
+
+async def has_beaten_seeds_with_another_spelling(members):
+    members.network.names |= {f"{seed}.lan": [seed] for seed in SEEDS}
+    await members.start(*SEEDS)
+    await members.start("w1", journal=True)
+    await members.split_by_restarting_the_seeds(["w1"], join=[f"{seed}.lan" for seed in SEEDS])
+    await until(lambda: set(SEEDS) <= set(members.evicted), 3 * PATIENCE_S)
+
+
+@pytest.mark.parametrize("is_called_at_its_start", [True, False], ids=["a start", "a running group"])
+@pytest.mark.parametrize(
+    "before",
+    [has_just_been_founded, has_restarted_while_its_old_members_called, has_beaten_seeds_with_another_spelling],
+)
+def test_a_stranger_waits_its_minute_whatever_the_group_has_just_been_through(before, is_called_at_its_start, tmp_path):
+    async def story(members):
+        network = members.network
+        await before(members)
+        await members.stop(*SEEDS, timeout=0)
+        network.names["seed.test"] = ["s1"]
+        network.divide({} if is_called_at_its_start else {"s1": 1})
+        async with causalcast.open("s1", listen="s1:7400", join=["seed.test:7400"]) as stranger:
+            network.divide({})
+            await asyncio.sleep(PATIENCE_S - 5)
+            await stranger.broadcast(b"still a member")
+            assert stranger.id != members.groups["w1"].id
+
+    play(story, tmp_path)
+
+
+def test_a_founder_without_a_list_that_has_given_way_after_its_minute_is_called_back(tmp_path):
+    async def story(members):
+        await members.start("old", join=[])
+        await members.start("w1", "w2", join=["old", "s1"])
+        await members.stop("old")
+        await members.start("s1", join=[])
+        await until(members.is_one_group, 2 * PATIENCE_S)
+        assert members.evicted == ["s1"]
+
+    play(story, tmp_path)
+
+
+def test_a_seed_whose_machine_has_stopped_gives_way_although_its_old_connections_still_stand(tmp_path):
+    async def story(members):
+        await members.start("s1", "w1", "w2", join=["s1"])
+        members.network.divide({"s1": 1})
+        await members.stop("s1", timeout=0)
+        await members.start("s1", join=["s1"])
+        assert members.groups["s1"].id != members.groups["w1"].id
+        members.network.divide({})
+        await until(members.is_one_group, 3 * SILENCE_S)
+        assert members.evicted == ["s1"]
+
+    play(story, tmp_path)

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 from causalcast.model.roster import SUFFIX_BITS
 from causalcast.protocols.deployments import foreign_reason
-from causalcast.protocols.pubsub.admission import Ruling
+from causalcast.protocols.pubsub.admission import Ruling, journals_decide
 from causalcast.protocols.pubsub.claim import ClaimAnswer, Testimony
 from causalcast.runtime.transport.frames import (
     CROSSED,
@@ -72,8 +72,9 @@ def refusal_for(ruling: Ruling, own: Greeting, theirs: Greeting, fate: str) -> L
     if ruling is Ruling.PEER_ENDED:
         is_evicted = fate == "evicted" and theirs.epoch == own.knows_epoch
         return LinkError("it was evicted" if is_evicted else f"{name} knows another incarnation of {peer}", OUTDATED)
+    loser = "the side without a journal" if journals_decide(own, theirs) else "the smaller side"
     reason = (
-        f"the group was founded twice or has split, and the smaller side gives way (running members: {own.hears} "
+        f"the group was founded twice or has split, and {loser} gives way (running members: {own.hears} "
         f"with {name}, {theirs.hears or 'an unknown number'} with {peer})"
     )
     if ruling is Ruling.LOST:

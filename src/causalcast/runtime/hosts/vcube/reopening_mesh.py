@@ -61,6 +61,14 @@ class EpochHost(Protocol):
     def side(self) -> tuple[int, int]:
         """See `Hello.side`."""
 
+    @property
+    def has_journal(self) -> bool:
+        """Whether this process has a journal."""
+
+    @property
+    def side_has_journal(self) -> bool:
+        """See `Greeting.has_journal`."""
+
     def hear_founders(self, peer: ProcessId, news: Iterable[tuple[int, int]]) -> None:
         """Adopt the founders that `peer` has learnt of since its hello, or raise `LinkError`."""
 
@@ -155,6 +163,8 @@ class ReopeningLink(FixedLink):
             knows=self.incarnation,
             founders=host.founders.encode(),
             side=host.side,
+            has_journal=host.has_journal,
+            side_has_journal=host.side_has_journal,
         )
 
     def answer(self, probe: Hello) -> LinkError:
