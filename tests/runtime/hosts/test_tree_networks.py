@@ -501,3 +501,78 @@ def test_nodes_that_are_cut_off_do_not_all_leave_with_a_message_in_any_order(sta
     for number, order in enumerate(itertools.permutations(cut_off)):
         (tmp_path / str(number)).mkdir()
         play(partial(scene, order=order), stack, tmp_path / str(number))
+
+
+async def is_refused(node, after_s=0):
+    await asyncio.sleep(after_s)
+    try:
+        await node.leave()
+    except causalcast.LastHolderError:
+        return True
+    return False
+
+
+@pytest.mark.parametrize("stack", STACKS[:3])
+@pytest.mark.parametrize(
+    ("names", "absent"),
+    [(LINE, "r"), (STAR, "r"), (STAR, "r.c")],
+    ids=["a branch", "siblings", "a root with children"],
+)
+def test_nodes_that_leave_within_a_round_trip_never_confirm_each_other_in_a_circle(names, absent, stack, tmp_path):
+    async def scene(plant, delays):
+        await plant.start(*names)
+        await asyncio.sleep(5)
+        plant.network.divide({host(absent): 1})
+        leavers = [node for name, node in plant.nodes.items() if name != absent]
+        await leavers[-1].broadcast(b"only here", TOPIC)
+        await asyncio.sleep(3)
+        assert any(await asyncio.gather(*(is_refused(node, delays.uniform(0, 0.002)) for node in leavers)))
+
+    for seed in range(1, 13):
+        (tmp_path / str(seed)).mkdir()
+        play(partial(scene, delays=random.Random(seed)), stack, tmp_path / str(seed), seed)
+
+
+@pytest.mark.parametrize("stack", STACKS[:2])
+@pytest.mark.parametrize(
+    ("names", "down", "leaver", "heir"),
+    [
+        (STAR[:3], ["r"], "r.a", "r.b"),
+        (STAR[:3], ["r"], "r.b", "r.a"),
+        (LINE[:3], ["r"], "r.h", "r.h.g"),
+        (LINE, ["r", "r.h.g"], "r.h", "r.h.g.s"),
+    ],
+    ids=["a later sibling", "an earlier sibling", "a child", "a grandchild whose parent is down"],
+)
+def test_a_node_leaves_while_the_root_is_down_if_one_that_stays_can_pass_its_messages_on(
+    names, down, leaver, heir, stack, tmp_path
+):
+    async def scene(plant):
+        await plant.start(*names)
+        await asyncio.sleep(5)
+        for name in down:
+            await plant.kill(name)
+        await asyncio.sleep(3)
+        await plant.nodes[leaver].broadcast(b"last words", TOPIC)
+        await plant.nodes.pop(leaver).leave()
+        assert await is_refused(plant.nodes[heir])
+        await plant.start(*down)
+        await asyncio.sleep(20)
+        assert plant.got["r"] == [b"last words"]
+
+    play(scene, stack, tmp_path)
+
+
+@pytest.mark.parametrize("is_behind_nat", [False, True])
+@pytest.mark.parametrize("names", [LINE, STAR], ids=["a line", "a star"])
+def test_a_whole_tree_leaves_at_once_after_all_have_published(names, is_behind_nat, tmp_path):
+    async def scene(plant):
+        plant.allow_only_parents(names if is_behind_nat and names is STAR else ())
+        await plant.start(*names)
+        await asyncio.sleep(5)
+        await plant.all_publish()
+        assert not any(await asyncio.gather(*map(is_refused, plant.nodes.values())))
+
+    for seed in range(1, 7):
+        (tmp_path / str(seed)).mkdir()
+        play(scene, "locamu", tmp_path / str(seed), seed)
