@@ -33,6 +33,7 @@ class Plant:
         self.nodes = {}
         self.got = {}
         self.errors = {}
+        self.lost = []
         self.readers = {}
         self.disks = {}
         self.numbers = itertools.count()
@@ -63,6 +64,8 @@ class Plant:
                 async for event in node:
                     if isinstance(event, causalcast.Delivered):
                         got.append(event.message.payload)
+                    elif isinstance(event, causalcast.Lost):
+                        self.lost.append(event)
             except causalcast.EvictedError as error:
                 self.errors[name] = str(error)
 

@@ -576,3 +576,49 @@ def test_a_whole_tree_leaves_at_once_after_all_have_published(names, is_behind_n
     for seed in range(1, 7):
         (tmp_path / str(seed)).mkdir()
         play(scene, "locamu", tmp_path / str(seed), seed)
+
+
+@pytest.mark.parametrize("reads", ["at once", "after its next start"])
+@pytest.mark.parametrize("stack", STACKS[:2])
+def test_an_evicted_site_gets_back_what_it_has_published_while_it_was_offline(stack, reads, tmp_path):
+    async def scene(plant):
+        plant.allow_only_parents(STAR)
+        await plant.start(*STAR)
+        site = plant.nodes["r.c"]
+        await site.broadcast(b"arrives", TOPIC)
+        await asyncio.sleep(10)
+        if reads != "at once":
+            plant.readers["r.c"].cancel()
+        plant.network.divide({host("r.c"): 1})
+        sent = [(await site.broadcast(b"%d" % number, TOPIC), b"%d" % number) for number in range(5)]
+        plant.nodes["r"].evict("r.c")
+        plant.network.divide({})
+        await asyncio.sleep(30)
+        with pytest.raises(causalcast.EvictedError) as caught:
+            await site.broadcast(b"too late", TOPIC)
+        await site.close()
+        await plant.start("r.c")
+        await asyncio.sleep(5)
+        assert plant.got["r"] == [b"arrives"]
+        expected = [causalcast.Lost(tag.dot, payload, TOPIC, certain=False) for tag, payload in sent]
+        assert plant.lost == [*caught.value.unconfirmed] == expected
+        assert [each.id for each in plant.lost] == [causalcast.Message(payload, tag, TOPIC).id for tag, payload in sent]
+
+    play(scene, stack, tmp_path)
+
+
+def test_a_node_that_meets_its_successor_gets_its_messages_back(tmp_path):
+    async def scene(plant):
+        await plant.start("r", "r.a")
+        plant.network.divide({host("r.a"): 1})
+        await plant.nodes["r.a"].broadcast(b"only here", TOPIC)
+        await plant.nodes.pop("r").close(0)
+        del plant.disks["r"]
+        await plant.start("r")
+        async with causalcast.open("r.a", listen="heir:7400", stack="locamu", join="r:7400"):
+            plant.network.divide({})
+            await asyncio.sleep(60)
+            assert "r.a" in plant.errors
+        assert [each.payload for each in plant.lost] == [b"only here"]
+
+    play(scene, "locamu", tmp_path)

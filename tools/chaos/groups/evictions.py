@@ -8,7 +8,7 @@
 | the same | Its contact was evicted by members that had not heard of its join. |
 | tcb, Two groups of one name | It has met another group, which has a journal or a state, or at least as many members. |
 | tcb and locamu | It has founded a second group, and has never had another member. |
-| vcube-ps, Two groups | A name has had two founders, and another side has at least as many running members. |
+| vcube-ps, Two groups | A name has had two founders, and another side alone has a journal, or is no smaller. |
 | locamu, Replacing a node | Its parent was replaced before the node that admits the new parent had heard of it. |
 | the same | More than f nodes directly above it were lost at the same time. |
 | the same | It is off while the root is replaced, and has never reached the sibling through which the root joins. |
@@ -182,8 +182,15 @@ class EvictionReasons:
         self._sides.append(sides)
         for own in sides:
             others = (side for earlier in self._sides for side in earlier if not side & own)
-            is_outnumbered = any(len(side) >= len(own) for side in others)
+            is_outnumbered = any(self._may_prevail(side, own) for side in others)
             self._outnumbered.update(dict.fromkeys(own, is_outnumbered))
+
+    def _may_prevail(self, side: set[str], over: set[str]) -> bool:
+        """Return whether a cube's `side` may make `over` give way. A lone member may be a founder with a new disk."""
+        has_journal, other_has_journal = (not each.isdisjoint(self._world.journaled) for each in (side, over))
+        if other_has_journal and not has_journal and len(over) > 1:
+            return False
+        return len(side) >= len(over) or (has_journal and not other_has_journal)
 
     def _note_second_groups(self, views: dict[Member, tuple[str, ...]]) -> None:
         """Record who may give way by the manual's table. A lone founder never makes its old group do so."""

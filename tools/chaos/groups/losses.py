@@ -9,7 +9,7 @@ come back to it: in a `Lost` event, also after it has joined again with its jour
 | groups, Lost messages | Its sender has lost its disk before the `Lost` events could come. |
 | tcb, Two groups of one name | Its sender has given way, and the error says how many messages the group may lack. |
 | vcube-ps, Two groups | Its publisher need not keep it any more, and the error says how many the group may lack. |
-| locamu, Replacing a node | The error says how many the tree may lack, or its sender has joined afresh at a start. |
+| locamu, Replacing a node | Another node has got it, and was evicted too. |
 
 Add a reason only together with its sentence in the manual.
 """
@@ -46,11 +46,10 @@ class Losses:
 
     def evicted(self, life: Life, error: str) -> None:
         """Record that the program of `life` has learnt of its eviction, in the words `error`."""
-        has_joined_afresh = self._system == "locamu" and "is out of the tree" not in error
-        own = 0 if has_joined_afresh else life.own & ~life.doubtful
+        own = life.own & ~life.doubtful
         count = re.search(r"any of its (\d+) (publications|messages)", error.replace(",", ""))
-        if count is not None and int(count[1]) >= own.bit_count():
-            # TCB and trees keep no message that all their own members had.
+        if count is not None and int(count[1]) >= own.bit_count() and self._system != "locamu":
+            # TCB keeps no message that all their own members had.
             own = own & ~self._oracle.gaps.not_retained_by(life) if self._system == "vcube-ps" else 0
         self._owed[life] = own
 
@@ -62,8 +61,9 @@ class Losses:
 
     def life_ended(self, life: Life, held: int) -> None:
         """Record the end of `life`, which may have had the messages `held`."""
-        if life not in self._owed:
-            self._died_with_a_holder |= held & (1 << len(self._oracle.messages)) - 1
+        if life in self._owed:
+            held = held & ~life.own if self._system == "locamu" else 0
+        self._died_with_a_holder |= held & (1 << len(self._oracle.messages)) - 1
 
     def disk_lost(self, name: str) -> None:
         """Record that the journal of the member `name` is gone, with the reports that it may still have owed."""
