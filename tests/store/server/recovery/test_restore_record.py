@@ -52,6 +52,16 @@ def test_the_record_of_a_removed_journal_does_not_speak_for_the_next(restored):
     assert is_refused(journal, [file]) is True
 
 
+def test_a_repeated_option_warns_and_after_a_start_without_it_the_own_backup_is_refused(restored, caplog):
+    journal, file = restored
+    assert not must_restore(journal, [file], ALL)
+    assert [(each.levelname, "were not replaced" in each.message) for each in caplog.records] == [("WARNING", True)]
+    assert not must_restore(journal, [], ALL)
+    assert is_refused(journal, [file]) is True
+    publish_backup(journal, file, [b"last night"], 1)
+    assert is_refused(journal, [file]) is True
+
+
 def test_the_newest_backup_may_replace_the_file_whenever_the_site_crashes(restored, monkeypatch):
     journal, file = restored
     publish = restore_record.publish

@@ -2,6 +2,7 @@
 
 Supervisors repeat a process's settings. The file `JOURNAL.restored` tells such a repetition from the wish to restore
 something else, which must be refused. It has the SHA-256 of each file, so a restart with `--restore` reads them once.
+A start without `--restore` removes it, since the option is no repeated setting after that.
 """
 
 from __future__ import annotations
