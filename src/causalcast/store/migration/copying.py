@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import math
+import re
 import tempfile
 import time
 from collections import defaultdict
@@ -17,14 +18,14 @@ from causalcast.store.migration.files import publish
 from causalcast.store.migration.key_set import KeySet
 from causalcast.store.migration.replication import receive_snapshot
 from causalcast.store.migration.rules import BackupRules, listed
-from causalcast.store.migration.servers import LinkLostError, RedisServer, printable
+from causalcast.store.migration.servers import RETRY_S, LinkLostError, RedisServer, fields_of, printable
 from causalcast.store.migration.sources import Combined, JournalRows, RdbFile, Running
 from causalcast.store.migration.writes import atomically, commands, difference, loss, refusal
 from causalcast.store.rdb import writing
 from causalcast.store.rdb.model import RdbKey, RdbLibrary, crc64
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
+    from collections.abc import Callable, Iterable, Iterator
     from pathlib import Path
 
     from causalcast.store.migration.report import Report
@@ -36,6 +37,9 @@ INEXACT_MS: Final = 2000
 """Deadlines count as equal within this where a server tells only the time that is left."""
 WRITE_ATTEMPTS: Final = 4
 """The attempts at one batch. A site answers with -LOADING or a closed connection while a home is slow or moves."""
+NO_PROGRESS_S: Final = 60.0
+"""For so long a copy repeats a write that a full backlog refuses, while the sites that fill it take nothing."""
+_FULL_BACKLOG: Final = re.compile(r"\bBACKLOG no more can be kept for (.+?): ")
 
 
 class Target:
@@ -99,25 +103,76 @@ class Target:
                 requests[key] = [[b"DEL", key]]
             elif writable and isinstance(found, RdbKey):
                 requests[key] = atomically(commands(found, from_redis_7=self.server.has_exact_deadlines))
-        replies = iter(self._insist(list(chain.from_iterable(requests.values())), self.database(database)))
         count = len(requests)
-        for key, request in requests.items():
-            if error := refusal(list(islice(replies, len(request)))):
+        for key, error in zip(requests, self.run_each([*requests.values()], self.database(database)), strict=True):
+            if error:
                 self._report.record((database, key), f"is not copied, or not whole: {error}")
                 count -= 1
         return count
 
-    def _insist(self, requests: list[Arguments], database: int) -> list[Reply]:
-        """Return the replies to requests that replace whole keys, and can therefore be repeated."""
+    def run_each(self, requests: list[list[Arguments]], database: int | None = None) -> list[ReplyError | None]:
+        """Run requests that do not depend on each other and can be repeated, and return the first error of each.
+
+        A request is a transaction, or a series of commands. All go in one pipeline at first. Those that meet a full
+        backlog are then repeated alone. To repeat them all would fill the backlog again with what has arrived already.
+        Raises `StoreError` if the backlog stays full.
+        """
+        replies = iter(self._insist(self.server.run, list(chain.from_iterable(requests)), database))
+        errors = []
+        for request in requests:
+            own = list(islice(replies, len(request)))
+            if _slow_sites(own):
+                own = self._insist(self._run_in_turn, request, database)
+            errors.append(refusal(own))
+        return errors
+
+    def _insist(
+        self, run: Callable[[list[Arguments], int | None], list[Reply]], commands: list[Arguments], database: int | None
+    ) -> list[Reply]:
+        """Return the replies that `run` gets to `commands`, which replace whole keys and can therefore be repeated."""
         for _ in range(WRITE_ATTEMPTS - 1):
             try:
-                replies = self.server.run(requests, database)
+                replies = run(commands, database)
             except LinkLostError:
                 self.server.connect()
                 continue
             if not any(isinstance(each, ReplyError) and str(each).startswith("LOADING") for each in replies):
                 return replies
-        return self.server.run(requests, database)
+        return run(commands, database)
+
+    def _run_in_turn(self, request: list[Arguments], database: int | None) -> list[Reply]:
+        """Run a request one command at a time, so that a key which is larger than the backlog gets through too."""
+        units = [request] if request[0] == [b"MULTI"] else [[command] for command in request]
+        return [reply for unit in units for reply in self._run_with_room(unit, database)]
+
+    def _run_with_room(self, unit: list[Arguments], database: int | None) -> list[Reply]:
+        """Repeat a command or a transaction while a full backlog refuses it, and the slow sites make progress."""
+        give_up = time.monotonic() + NO_PROGRESS_S
+        lags: dict[str, int] = {}
+        while sites := _slow_sites(replies := self.server.run(unit, database)):
+            before = lags
+            lags = self._lags(sites)
+            if any(lag < before.get(name, 0) for name, lag in lags.items()):
+                give_up = time.monotonic() + NO_PROGRESS_S
+            elif time.monotonic() >= give_up:
+                raise StoreError(
+                    f"the copy is not complete, since {self.server.title} has had no room for {NO_PROGRESS_S:g} s, in "
+                    f"which {', '.join(sites)} took nothing: {refusal(replies)}; then copy again"
+                )
+            if self._report.is_due():
+                self._report.say(f"waiting for {', '.join(sites)} to catch up, since the backlog is full")
+            time.sleep(RETRY_S)
+        return replies
+
+    def _lags(self, sites: list[str]) -> dict[str, int]:
+        """Return by how many writes and bytes each of `sites` lags. Nothing is known of a user that may not ask."""
+        (info,) = self.server.run([[b"INFO", b"causal"]])
+        lines = fields_of(info).items() if isinstance(info, bytes) else ()
+        links = [dict(re.findall(r"(\w+)=([^,]*)", text)) for name, text in lines if re.fullmatch(r"link\d+", name)]
+        slow = (link for link in links if link["site"] in sites)
+        return {
+            f"{link['site']} {name}": int(link.get(name, 0)) for link in slow for name in ("lag_writes", "kept_bytes")
+        }
 
     def compare(self, database: int, batch: dict[bytes, Found], *, exact: bool = True) -> Iterator[tuple[bytes, str]]:
         """Yield each key with how it differs here from what the source had."""
@@ -130,10 +185,10 @@ class Target:
 
     def load(self, libraries: list[RdbLibrary], *, replace: bool = True) -> None:
         """Load libraries of functions."""
-        requests = [[b"FUNCTION", b"LOAD", *[b"REPLACE"] * replace, library.code] for library in libraries]
-        for library, reply in zip(libraries, self.server.run(requests), strict=True):
-            if isinstance(reply, ReplyError) and (replace or "already exists" not in str(reply)):
-                self._report.record(title_of(library), f"is left behind: {reply}")
+        requests = [[[b"FUNCTION", b"LOAD", *[b"REPLACE"] * replace, library.code]] for library in libraries]
+        for library, error in zip(libraries, self.run_each(requests), strict=True):
+            if error and (replace or "already exists" not in str(error)):
+                self._report.record(title_of(library), f"is left behind: {error}")
 
     def compare_libraries(self, libraries: list[RdbLibrary]) -> None:
         """Report the libraries of functions that this server lacks."""
@@ -142,6 +197,12 @@ class Target:
             for library in libraries:
                 if library not in present and title_of(library) not in self._report.problems:
                     self._report.record(title_of(library), "is missing from the copy")
+
+
+def _slow_sites(replies: list[Reply]) -> list[str]:
+    """Return the sites for which the backlog is full, if that is the first error among `replies`."""
+    found = _FULL_BACKLOG.search(str(refusal(replies) or ""))
+    return found[1].split(", ") if found else []
 
 
 def title_of(library: RdbLibrary) -> str:

@@ -349,7 +349,7 @@ class _Shard:
         """Repeat a FUNCTION command at the store, unless patterns select the keys."""
         if not self._source.selection.patterns:
             self._send()
-            if refusal(self._target.server.run([command])):  # FUNCTION RESTORE, or another master's copy of it
+            if any(self._target.run_each([[command]])):  # FUNCTION RESTORE, or another master's copy of it
                 self._target.load(self._source.libraries())
 
     # Stale keys

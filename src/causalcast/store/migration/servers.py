@@ -35,6 +35,7 @@ Found: TypeAlias = RdbKey | str | None
 
 KEYS_AT_ONCE: Final = 500
 FIELDS_AT_ONCE: Final = 1000
+SENT_AT_ONCE: Final = 2**20
 TIMEOUT_S: Final = 60.0
 RETRY_S: Final = 0.5
 SLOTS: Final = 16_384
@@ -152,7 +153,10 @@ class RedisServer:
 
     def _exchange(self, commands: Sequence[Arguments]) -> list[Any]:
         try:
-            self.socket.sendall(b"".join(map(encode, commands)))
+            data = memoryview(b"".join(map(encode, commands)))
+            # The time-out holds for a whole call, and a site beside a slow one may take minutes for a large key.
+            for start in range(0, len(data), SENT_AT_ONCE):
+                self.socket.sendall(data[start : start + SENT_AT_ONCE])
             return self._replies(len(commands))
         except (OSError, EOFError) as error:
             raise LinkLostError(f"{self.title}: the connection is lost: {error}") from None
