@@ -111,6 +111,24 @@ def test_a_home_that_is_off_gets_a_gap_only_through_its_own_messages(tmp_path, l
     simulate(scene, tmp_path, names, settings=prefixes(names))
 
 
+def test_a_home_that_is_off_stops_no_other_home_while_the_root_is_down_too(tmp_path, limits):
+    limits(locamu, KEPT_BYTES=20_000)
+    limits(host, OWN_BYTES=40_000)
+
+    async def scene(network, root, hub, oslo, rome):
+        lamp = await oslo.client("lamp", b"lamp")
+        await rome.stop()
+        await root.stop(kill=True)
+        office = await hub.client("office")
+        for number in range(60):
+            await office.publish(b"rome/picture", bytes(1000))
+            await office.publish(b"oslo/lamp", b"%d" % number)
+            assert await lamp.payloads(1) == [b"%d" % number]
+            await asyncio.sleep(0.2)
+
+    simulate(scene, tmp_path, BELOW_A_HUB, settings=prefixes(BELOW_A_HUB))
+
+
 @pytest.mark.parametrize("prefix", [b"rome/", b"rome/shed/", b"oslo/", b""])
 def test_a_site_relays_what_the_nodes_below_it_need_and_no_more(tmp_path, has_secret, prefix):
     names = (*BELOW_A_HUB, "hq.hub.rome.shed", "hq.hub.rome.shed.door")
