@@ -92,6 +92,7 @@ def test_a_worker_that_has_stopped_finishing_does_not_pass(tmp_path, preset, ste
 
     assert result.verdict == "inconclusive"
     assert result.doubts[0].startswith("40 messages of consumers are begun and unfinished")
+    assert "worker.log goes on" in result.doubts[0]
 
 
 @PRESETS
@@ -105,6 +106,7 @@ def test_the_end_is_that_of_all_logs_and_a_pass_says_how_many_tasks_were_open(tm
     goes_on = audit_beside("long", MUCH_LATER)
 
     assert (ends_too.verdict, goes_on.verdict) == ("pass", "inconclusive")
+    assert "beat.log goes on: it seems to hang, or the clock or time zone of that log differs" in goes_on.doubts[0]
     assert "40 tasks were still open at the end of the logs." in headlines(ends_too, ends_too.queue)[0]
 
 

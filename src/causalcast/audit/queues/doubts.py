@@ -13,7 +13,7 @@ Logs without a finding are inconclusive in these cases:
 * Without a grace, far more messages are open at the end than the observed lags predict. Usual cause: a group that has
   stopped.
 * A group has begun several messages, and has since finished none for far longer than its lags explain. Usual cause: a
-  worker whose pool hangs.
+  worker whose pool hangs, or another log whose clock or time zone is ahead.
 * Without a grace, a steady share of the messages is missing until one pod's log begins, or since it ends. Usual cause:
   a rotated log, or a pod that died.
 * Without a grace, a message is open for over a tenth of the logs, and only the slowest tenth of the messages took so
@@ -69,6 +69,8 @@ class Doubts:
     terms: CheckTerms
     files: Mapping[str, str]
     """A file of each process."""
+    longest_log: str
+    """The file that goes on until the end by which a stall is judged."""
 
     def compared(self) -> dict[str, int]:
         """Return the deliveries that there are, and those that were judged by each promised check."""
@@ -219,8 +221,9 @@ class Doubts:
             )
         if kind == "stall":
             return (
-                f"{missing} are begun and unfinished, and it has finished none since {date_and_time(micros)}: "
-                "it seems to hang; if they wait on purpose, set grace in [options] to the longest wait, "
+                f"{missing} are begun and unfinished, and it has finished none since {date_and_time(micros)}, "
+                f"while {self.longest_log} goes on: it seems to hang, or the clock or time zone of that log differs; "
+                "if they wait on purpose, set grace in [options] to the longest wait, "
                 f"and to call them lost, give {WHOLE_RUN}"
             )
         return (

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Final, Literal
 
@@ -140,7 +141,8 @@ def judge(
     not_judged = dict(_not_judged(database, terms, seen, edges, grace))
     (overall,) = database.rows(_OVERALL)
     logged = _logged_periods(pieces, shift)
-    doubts = Doubts(database, mapping, terms, {each.process: each.file for each in logged})
+    longest_log = _log_that_lasts_until(max(extent.usual_last, last_line), pieces, shift)
+    doubts = Doubts(database, mapping, terms, {each.process: each.file for each in logged}, longest_log)
     on_logs = {each: doubts.of_log(each) for each in of_logs[:MOST_DOUBTS]}
     teller = IncidentTeller(database, extent, terms.tolerance, shift)
     finder = ClueFinder(mapping, pieces, logs.spans, shift, teller.margin_ns)
@@ -280,6 +282,16 @@ def _logged_periods(pieces: Sequence[LocatedPiece], date_shift: int) -> tuple[Lo
         for (process, file), period in periods.items()
     )
     return tuple(sorted(found, key=lambda each: (each.process, each.first_ns, each.file)))
+
+
+def _log_that_lasts_until(end: int, pieces: Sequence[LocatedPiece], date_shift: int) -> str:
+    """Return the file whose last line or event is nearest to `end`, which is in microseconds."""
+    times: dict[str, list[int]] = {}
+    for (_, file, tally), _ in pieces:
+        last_events = (period[1] for period in tally.periods.values() if period)
+        times.setdefault(file, []).extend((*tally.jobs.last_lines.values(), *last_events))
+    ends = {file: [dated_nanoseconds(time, date_shift) // 1000 for time in each] for file, each in times.items()}
+    return min(ends, key=lambda file: min((abs(time - end) for time in ends[file]), default=math.inf))
 
 
 def _account(mapping: LogMapping, pieces: Sequence[LocatedPiece], logs: Logs) -> MappingAccount:
