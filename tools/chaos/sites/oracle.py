@@ -56,6 +56,8 @@ _FAMILIES: Final = "string", "hash", "set", "list", "zset", "stream"
 _UNORDERED: Final = frozenset(("smembers", "sinter", "sunion", "sdiff", "hkeys", "hvals"))
 _OF_DATA: Final = "ERR", "WRONGTYPE", "NOGROUP", "BUSYGROUP"
 """The errors that a Redis gives too. Any other is about the state of the sites."""
+_OF_A_CLOSING_SITE: Final = "ERR this site is closing the connection"
+"""So is this one, despite its code. It answers the rest of a pipeline where a Redis would just hang up."""
 _BLOCKING: Final = frozenset(
     ("blpop", "brpop", "brpoplpush", "blmove", "blmpop", "bzpopmin", "bzpopmax", "bzmpop", "xread", "xreadgroup")
 )
@@ -247,7 +249,8 @@ class JudgedClient:
         replies = await connection.pipeline(*commands)
         self._story.append((connection.site, commands, replies[-1]))
         last = replies[-1] if isinstance(replies[-1], list) else []
-        if any(isinstance(each, Error) and not each.startswith(_OF_DATA) for each in (*replies, *last)):
+        errors = [each for each in (*replies, *last) if isinstance(each, Error)]
+        if any(each.startswith(_OF_A_CLOSING_SITE) or not each.startswith(_OF_DATA) for each in errors):
             raise _RoundEndedError
         return replies
 
