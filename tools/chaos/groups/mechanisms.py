@@ -111,6 +111,13 @@ PLANTED: Final = (
         "restart-the-seeds on tcb-dynamic",
     ),
     Planted(
+        "tcb-caller-vouches-for-anybody",
+        "runtime/hosts/dynamic/rivals.py",
+        "standing.awaited == start_of(self._host.name, self._join_list)",
+        "True",
+        "strangers_listen_at_the_address_of_the_only_seed",
+    ),
+    Planted(
         "tcb-no-group-gives-way",
         "protocols/giving_way.py",
         "if own.must_stay:",
@@ -271,6 +278,13 @@ PLANTED: Final = (
         "restart-without-journals on vcube-ps",
     ),
     Planted(
+        "cube-with-journals-gives-way",
+        "protocols/pubsub/admission.py",
+        "return {own.has_journal, theirs.has_journal} == {True, False}",
+        "return False",
+        "the_smaller_side_of_a_cube_alone_has_journals",
+    ),
+    Planted(
         "cube-closes-no-name",
         "protocols/pubsub/admission.py",
         "self.adopt(self.founders.with_closed(due))",
@@ -393,9 +407,16 @@ PLANTED: Final = (
     Planted(
         "tree-leavers-confirm-each-other",
         "runtime/hosts/locamu/host.py",
-        " and peer not in dependants",
-        "",
+        "return self.left and self._is_let_go() and is_handed_over(self._tree, self._confirmers)",
+        "return self.left",
         "two_nodes_of_a_tree_leave_behind_a_cut",
+    ),
+    Planted(
+        "tree-gives-no-message-back",
+        "protocols/tree/locamu.py",
+        "if type(copy) is not Shed and self._is_own(copy.origin)]",
+        "if False]",
+        "an_offline_site_publishes_and_is_evicted_by_a_new_root",
     ),
     Planted(
         "tree-has-no-founder",
