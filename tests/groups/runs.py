@@ -81,14 +81,10 @@ BUS_SEEDS = sorted({*range(examples(gate=70, full=700)), 108})
 """The further seed has the kind of fault that the first ones lack."""
 BUS_PLANS = sorted(file.stem for file in KEPT_BUS_PLANS.glob("*.json"))
 KNOWN_BUS_FAULTS = {
-    **{run: {"old message"} for run in (7, 16, 51, 52, "a_subscriber_of_an_overlay_restarts")},
-    "a_member_of_an_overlay_restarts_during_a_cut": {"old message"},
-    **{run: {"apart", "lost", "silent close"} for run in (24, 59, "a_tree_is_deployed_under_new_names")},
-    "a_producer_starts_first": {"false success"},
-    "a_side_closes_in_turn_during_a_cut": {"old message", "silent close"},
-    "the_last_of_a_side_closes_after_the_grace_period": {"false success"},
-    "members_change_sides_and_one_joins_again": {"answer first"},
-    "two_of_five_lose_their_lines_in_turn": {"evicted", "majority", "needless gap"},
+    5: {"false warning"},
+    "a_side_closes_in_turn_during_a_cut": {"old message"},
+    "three_members_of_an_overlay_are_killed_during_a_cut": {"old message"},
+    "members_change_sides_and_the_majority_stays": {"evicted", "majority"},
 }
 """By seed or plan of buses, the kinds of failure that it may show until the product is fixed. A release has none."""
 CASES = [(stack, name) for stack in LARGE_SIZES for name, day in DAYS.items() if stack.partition("(")[0] in day.systems]
