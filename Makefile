@@ -38,7 +38,7 @@ test-full: $(VENV)/.has-programs $(VENV)/.has-tools ## The full gate: lint, type
 
 docs: $(VENV)/.has-docs ## Build the documentation site in site/
 	NO_MKDOCS_2_WARNING=1 $(BIN)/mkdocs build --strict
-	@echo "site/index.html"
+	@echo "Open site/index.html. For its search, serve it: $(BIN)/python -m http.server --bind 127.0.0.1 --directory site"
 
 ##@ Further demonstrations
 

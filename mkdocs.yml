@@ -10,7 +10,7 @@ theme:
   font: false
   features:
     - content.code.copy
-    - navigation.sections
+    - navigation.tabs
     - toc.follow
   palette:
     - media: "(prefers-color-scheme: light)"

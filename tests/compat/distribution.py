@@ -41,6 +41,8 @@ EXTRAS = {
     "A Redis at several sites": "[store]",
     "An audit of your own logs": "[audit-local]",
 }
+NOT_RUN = {"WebSockets without Redis", "MQTT across sites"}
+"""These sections need more than the package: a project of Django, and Mosquitto's clients."""
 NO_COMPILER = {"CC": "false"}
 RELEASE_TOOLS = ("auditwheel>=6,<7", "patchelf; sys_platform == 'linux'", "twine>=6")
 # pip would take an earlier build of the same sdist from its cache, compiled or not.
@@ -49,11 +51,11 @@ ENVIRONMENT |= {"PIP_NO_CACHE_DIR": "1", "PIP_DISABLE_PIP_VERSION_CHECK": "1"}
 
 
 def ways_in(readme):
-    """The sections under "Built on it", by their titles. `EXTRAS` has what each needs."""
+    """The sections under "Built on it", by their titles, except `NOT_RUN`. `EXTRAS` has what each needs."""
     chapter = readme.partition("\n## Built on it\n")[2].partition("\n## ")[0]
     sections = dict(re.findall(r"(?ms)^### (.*?)\n(.*?)(?=^### |\Z)", chapter))
-    assert sections.keys() == EXTRAS.keys(), f"the README has these ways in: {list(sections)}"
-    return sections
+    assert sections.keys() == EXTRAS.keys() | NOT_RUN, f"the README has these ways in: {list(sections)}"
+    return {title: sections[title] for title in EXTRAS}
 
 
 def install_command(section):

@@ -99,8 +99,8 @@ def finished(line, **options):
 @pytest.mark.parametrize("stack", STACKS)
 def test_the_first_program_of_the_readme(stack, python, tmp_path):
     program = re.search(r"```python\n(.*?)```", (ROOT / "README.md").read_text("utf-8"), re.DOTALL)[1]
-    assert 'stack="TCB"' in program
-    (tmp_path / "first.py").write_text(program.replace('stack="TCB"', f'stack="{stack}"'))
+    assert 'stack="tcb-dynamic"' in program
+    (tmp_path / "first.py").write_text(program.replace('stack="tcb-dynamic"', f'stack="{stack}"'))
     done = finished([*python, str(tmp_path / "first.py")])
     assert (done.returncode, done.stdout, done.stderr) == (0, "Shall we meet?\nYes, at noon.\n", "")
 

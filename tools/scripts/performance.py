@@ -237,20 +237,20 @@ class Figure(NamedTuple):
         return " to ".join(ends)
 
 
-def of_fifty_members(stack: str) -> list[str]:
-    """The README's figures for a stack: its messages a second, and its median latency."""
-    return [Figure("groups", column, f"50 members, {stack}").text() for column in ("messages_a_second", "median_ms")]
+def rate_of_fifty_members(stack: str) -> str:
+    """The README's figure for a stack: its messages a second."""
+    return Figure("groups", "messages_a_second", f"50 members, {stack}").text()
 
 
 def beside_nats() -> str:
-    """The README's sentence with the best and the worst measured case of TCB against NATS."""
-    best = Figure("peers_mesh", "times_the_peer", "bursts: tcb-dynamic")
-    worst = Figure("quiet", "ratio_to_nats", "one sends")
-    without = Figure("quiet", "ratio_to_nats", "one sends, stable=False")
+    """The README's sentence on TCB against NATS, from its best measured case to its worst."""
+    bursts = Figure("peers_mesh", "times_the_peer", "bursts: tcb-dynamic, stable=False")
+    steady = Figure("peers_mesh", "times_the_peer", "20 a second: tcb-dynamic, stable=False")
+    quiet = Figure("quiet", "ratio_to_nats", "one sends, stable=False")
     return (
-        f"Against a NATS broker with Python clients, TCB takes {best.text()} times the CPU time when four members send "
-        f"in bursts, and {worst.text()} times when one of fifty sends once a second, or {without.text()} times "
-        "without `Stable` events, as on a bus."
+        f"A group on TCB with a bus's setting, `stable=False`, takes {bursts.text()} times the CPU of NATS in bursts, "
+        f"{steady.text()} times at 20 messages a second, and {quiet.text()} times when one of fifty members sends "
+        "once a second."
     )
 
 

@@ -29,7 +29,6 @@ from causalcast.protocols import PROPERTIES
 from causalcast.protocols.capabilities import CAPABILITIES
 from causalcast.runtime import limits
 from causalcast.simulation import AnyWorkload, Fault
-from chaos.fleets.run import LARGE_SIZES
 from marked import keep_current, table
 
 if TYPE_CHECKING:
@@ -179,10 +178,11 @@ def probes() -> str:
     return table(("Probe and options", "Metric", "Meaning"), rows)
 
 
-def readme_figures(compared: PaperComparison) -> str:
+def readme_figures(compared: PaperComparison, suite: summary.Summary) -> str:
     """The README's table of speed, and its paragraph on the works' claims."""
-    rows = [(title, *performance.of_fifty_members(stack), LARGE_SIZES[stack]) for title, stack in FIVE_SYSTEMS.items()]
-    speed = table(("System", "Messages a second", "Median latency (ms)", "Members in simulated fleets"), rows)
+    latency = benchmark_means(suite, *BENCHMARK_COLUMNS["Latency, 25 members (ms)"])
+    rows = [(title, performance.rate_of_fifty_members(stack), latency[title]) for title, stack in FIVE_SYSTEMS.items()]
+    speed = table(("System", "Messages a second", "Mean latency (ms)"), rows)
     verdicts = Counter(claim.verdict for claim in claims(compared))
     bases = Counter(claim.basis for claim in claims(compared) if claim.verdict == "holds")
     others = f" We could not compare {left}." if (left := verdicts["not comparable"]) else ""
@@ -198,14 +198,22 @@ def readme_figures(compared: PaperComparison) -> str:
 
 def benchmark(kept: summary.Summary) -> str:
     """The means of `BENCHMARK_COLUMNS`, with a row for each stack of the suite."""
-    by_figure = {plot.figure: plot for plot in load(SUITE).plots}
     rows: dict[str, list[str]] = {}
     for figure, x in BENCHMARK_COLUMNS.values():
-        lines = plots.lines_of(by_figure[figure], kept)
-        for label, look in plots.legend_of(by_figure[figure], kept, lines).looks.items():
-            mean = next(point.y for point in lines[label] if point.x == x)
-            rows.setdefault(label, [look.text]).append(f"{mean:,.0f}")
+        for name, mean in benchmark_means(kept, figure, x).items():
+            rows.setdefault(name, [name]).append(mean)
     return table(("Stack", *BENCHMARK_COLUMNS), rows.values())
+
+
+def benchmark_means(kept: summary.Summary, figure: str, x: int | str) -> dict[str, str]:
+    """The mean of each stack at `x` in a figure of the suite, by the stack's name in the legend."""
+    (plot,) = (each for each in load(SUITE).plots if each.figure == figure)
+    lines = plots.lines_of(plot, kept)
+    means = {}
+    for label, look in plots.legend_of(plot, kept, lines).looks.items():
+        mean = next(point.y for point in lines[label] if point.x == x)
+        means[look.text] = f"{mean:,.0f}"
+    return means
 
 
 def account(compared: PaperComparison, summaries: dict[str, summary.Summary]) -> Iterator[tuple[str, str]]:
@@ -261,7 +269,7 @@ def sections() -> Iterator[tuple[str, str, str]]:
     compared = compare(experiments, summaries, everything=True)
     yield from (("research/reproduction.md", *each) for each in account(compared, summaries))
     yield "research/benchmark.md", "the results", benchmark(summaries[SUITE])
-    yield "../README.md", "the results", readme_figures(compared)
+    yield "../README.md", "the results", readme_figures(compared, summaries[SUITE])
     yield from performance.sections()
 
 

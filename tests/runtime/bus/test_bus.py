@@ -21,11 +21,11 @@ FIVE = ("TCB", "pc", "cptcast", "vcube-ps", "locamu")
 @pytest.mark.parametrize("stack", FIVE)
 def test_the_readmes_first_program_runs_on_each_system(stack, capsys, monkeypatch):
     program = re.search(r"(?s)```python\n(.*?)```", (ROOT / "README.md").read_text(encoding="utf-8"))[1]
-    assert program.count('stack="TCB"') == 1
+    assert program.count('stack="tcb-dynamic"') == 1
     monkeypatch.setattr(asyncio, "run", run)  # on real sockets, with a clock that jumps
     ports = [int(port) for port in re.findall(r":(\d{4})\b", program)]
     with reserved(range(min(ports), max(ports) + 1)):
-        exec(program.replace('stack="TCB"', f"stack={stack!r}"), {})
+        exec(program.replace('stack="tcb-dynamic"', f"stack={stack!r}"), {})
     assert capsys.readouterr().out.splitlines() == re.findall(r"print\(.*  # (.*)", program) != []
 
 
