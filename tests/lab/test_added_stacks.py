@@ -1,5 +1,6 @@
 """`--with` and `stacks=`: a protocol of one's own beside those of an experiment."""
 
+import importlib
 import json
 import re
 import shlex
@@ -35,7 +36,7 @@ def texts_of(svg):
 
 
 @pytest.mark.usefixtures("spark", "empty_folder")
-def test_the_readmes_example_draws_a_gossip_beside_the_five():
+def test_the_readmes_example_draws_a_gossip_beside_the_five(monkeypatch):
     readme = (ROOT / "README.md").read_text(encoding="utf-8")
     (command,) = re.findall(r"(?m)^causalcast (lab run .*)", readme)
     shutil.copy(ROOT / "examples/paper/gossip.py", ".")
@@ -51,11 +52,18 @@ def test_the_readmes_example_draws_a_gossip_beside_the_five():
     for plot in load("five-systems").plots:
         assert [[point.seeds for point in line] for line in plots.lines_of(plot, found).values()] == [[3, 3, 3]] * 6
     pictures = re.findall(r"docs/assets/(figure-.*?\.svg)", readme)
+    monkeypatch.syspath_prepend(ROOT / "tools/scripts")
+    importlib.import_module("readme_charts").draw(Path())
     assert pictures
+    for name in pictures:  # The README's caption stands for these notes.
+        notes = " ".join(figures[name])
+        assert re.search(r"gossip † failed \d+ of \d+ runs without faults: messages lost .*? misordered", notes)
+        assert re.search(r"Causal order held in (\d+) of \1 runs of the others", notes)
     # The pictures are drawn with the pinned version. Other versions choose other ticks.
     is_pinned = f"matplotlib=={version('matplotlib')}" in (ROOT / "constraints.txt").read_text(encoding="utf-8")
     for name in pictures if is_pinned else ():
-        assert texts_of(ROOT / "docs/assets" / name) == figures[name], "tools/README.md says how to draw it again"
+        drawn = texts_of(Path(name))
+        assert texts_of(ROOT / "docs/assets" / name) == drawn, "tools/README.md says how to draw it again"
 
 
 def test_every_quick_figure_catches_a_protocol_that_loses_nothing_and_only_ignores_order():
