@@ -38,6 +38,11 @@ READER: Final = "joey"
 SHOWN: Final = ("latency_ns", "rmr", "metadata_bytes")
 """The metrics of the table and the page."""
 TITLE: Final = "The same conversation, the same network"
+ABOUT_ORDER: Final = (
+    "Causal order means that nobody reads a reply before the message that it answers. The control delivers each "
+    "message as it arrives."
+)
+ABOUT_CHARTS: Final = "The charts below show the conversation, and not this group."
 ABOUT_PRICES: Final = (
     "The five members also publish option prices and derive theoretical prices from them, and a reader compares their "
     "tags to ignore a theoretical price whose option has changed meanwhile."
@@ -133,23 +138,24 @@ def demonstrate(out: Path, plan: TalkPlan, console: Console) -> bool:
             say(note, "yellow")
         step("simulating a large group")
         large = large_group.measure(spark, out / "lab", SYSTEMS)
-    tables = {
-        TITLE: [HEADINGS, *rows],
-        f"{large_group.TITLE}. {large_group.SETTING}": [large_group.HEADINGS, *large],
-    }
+    unexpected = [each.run.system.title for each in judged if not each.is_as_expected]
+    result = _result(unexpected)
+    reader, conversation = _misordered(judged[-1])
+    tables: dict[str, Sequence[Sequence[str]]] = {}
+    if conversation:
+        tables[_as_read_by(reader)] = [("who", "says"), *conversation]
+    tables[TITLE] = [HEADINGS, *rows]
+    tables[f"{large_group.TITLE}. {large_group.SETTING} {ABOUT_CHARTS}"] = [large_group.HEADINGS, *large]
     page = out / "demo.html"
-    about_charts = "The charts show this conversation, and not the simulated group."
-    html = measure_page.to_html("Five systems, one conversation", found, [setting, about_charts, *notes], tables)
+    opening = [result, ABOUT_ORDER, setting, *notes]
+    html = measure_page.to_html("Five systems, one conversation", found, opening, tables, failures={"fail"})
     page.write_text(html, encoding="utf-8")
     console.print(_table_of_large_group(large))
     say(f"\n{ABOUT_PRICES}\n")
     console.print(_table_of_tags([each for each in judged if judges_prices(each.run.system)]))
     _show_disorder(judged[-1], say, console.width)
     say(f"\nCharts: {page}\nThe audit's reports: {out / 'STACK' / 'audit' / 'report.html'}")
-    if unexpected := [each.run.system.title for each in judged if not each.is_as_expected]:
-        say(f"Not as it should be: {', '.join(unexpected)}. The systems must pass, and the control must fail.", "red")
-    else:
-        say("As it should be: all five systems keep causal order, and the audit catches the control.", "green")
+    say(result, "red" if unexpected else "green")
     say(f"{time.monotonic() - began:.0f} s in all")
     return not unexpected
 
@@ -252,13 +258,33 @@ def _table_of_tags(judged: Sequence[JudgedRun]) -> Table:
     return table
 
 
+def _result(unexpected: Sequence[str]) -> str:
+    """The sentence that sums up. `unexpected` has the titles of the runs that have not ended as they must."""
+    if unexpected:
+        return f"Not as it should be: {', '.join(unexpected)}. The systems must pass, and the control must fail."
+    return "As it should be: all five systems keep causal order, and the audit catches the control."
+
+
+def _misordered(control: JudgedRun) -> tuple[str, list[Sequence[str]]]:
+    """A member that has read the conversation out of order, and each speaker and line as read. Empty if none has."""
+    scores = control.run.scores
+    for name in (READER, *MEMBERS):
+        if scores[name].confused:
+            return name, [SCRIPT[number] for number in scores[name].confused]
+    return "", []
+
+
+def _as_read_by(reader: str) -> str:
+    return f"A conversation as {reader} read it without order"
+
+
 def _show_disorder(control: JudgedRun, say: Callable[[str], None], width: int) -> None:
     """Show what a reader made of the conversation without order, and the audit's first finding."""
-    scores = control.run.scores
-    if reader := next((name for name in (READER, *MEMBERS) if scores[name].confused), None):
-        say(f"\nA conversation as {reader} read it without order:\n")
-        for number in scores[reader].confused:
-            say("  {}: {}".format(*SCRIPT[number]))
+    reader, conversation = _misordered(control)
+    if conversation:
+        say(f"\n{_as_read_by(reader)}:\n")
+        for speaker, text in conversation:
+            say(f"  {speaker}: {text}")
     if root := next((finding for finding in control.audit.findings if finding.root), None):
         say("\nThe audit's first finding there:\n")
         for line in finding_lines(root, width=width):

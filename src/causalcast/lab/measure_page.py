@@ -13,7 +13,7 @@ from causalcast.lab.measuring import CURVE
 from causalcast.lab.model import looks
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
+    from collections.abc import Collection, Mapping, Sequence
 
     from causalcast.lab.measuring import FrameMetric, Measurement
 
@@ -126,8 +126,12 @@ def to_html(
     found: Measurement,
     notes: Sequence[str] = (),
     leads: Mapping[str, Sequence[Sequence[str]]] | None = None,
+    failures: Collection[str] = (),
 ) -> str:
-    """The page. It begins with the paragraphs `notes`, and the tables `leads` by caption, each with headings first."""
+    """The page. It begins with the paragraphs `notes`, and the tables `leads` by caption, each with headings first.
+
+    A cell of those tables whose text is in `failures` stands out.
+    """
     groups = {
         label_of(row, found.by): {name: row[name] for name in found.by}
         for rows in found.tables.values()
@@ -141,6 +145,7 @@ def to_html(
             title=title,
             notes=[*notes, *found.order, *found.notes],
             leads=leads or {},
+            failures=failures,
             sections=[_section(metric, rows, found.by, colours) for metric, rows in found.tables.items()],
             statistics=SHOWN,
             figures=[(plot, _uri(svg)) for plot, svg in found.figures],

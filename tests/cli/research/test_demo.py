@@ -49,6 +49,9 @@ def test_the_systems_pass_and_the_control_fails(tmp_path, monkeypatch):
     is_as_expected, rows, later_rows = demonstrated(tmp_path)
     assert is_as_expected
     page = (tmp_path / "demo.html").read_text()
+    assert re.search(r"</h1>\s*<p>As it should be", page)
+    assert page.index("read it without order") < page.index(run.TITLE) < page.index("not this group")
+    assert re.findall(r'<strong class="missed">(.*?)<', page) == ["fail"]
     for system in systems:
         verdict, early, *figures = rows[system.title]
         assert (verdict, int(early) > 0) == (("fail", True) if system == stage.CONTROL else ("pass", False))
