@@ -15,7 +15,10 @@ from chaos.buses.plan import draw
 from chaos.groups.mutants import HARMLESS
 from chaos.sites.mutants import Area, Simulator, main
 
-_BUS_TESTS: Final = "runtime/bus", "runtime/contract/test_bus.py", "runtime/contract/test_unattended.py"
+_BUS_TESTS: Final = (
+    "runtime/bus",
+    *(f"runtime/contract/test_{name}.py" for name in ("bad_days", "bus", "subscriptions", "unattended")),
+)
 _FOUNDING: Final = (
     *(f"protocols/{name}.py" for name in ("deployments", "founding", "giving_way", "unattended")),
     *(f"runtime/hosts/dynamic/{name}.py" for name in ("bootstrap", "fork_detector", "founders", "rivals")),
