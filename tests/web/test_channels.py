@@ -10,6 +10,7 @@ import sys
 import threading
 import time
 import weakref
+from concurrent.futures import ThreadPoolExecutor
 
 import msgpack
 import pytest
@@ -319,3 +320,57 @@ def test_a_lifespan_handler_starts_the_bus_and_sends_the_last_messages(layer):
 def test_a_wrong_setting_is_refused_when_the_layer_is_made(config):
     with pytest.raises(TypeError, match="not hosts"):
         BusChannelLayer(**config, hosts=["redis://localhost"])
+
+
+def test_a_named_channel_is_kept_from_its_group_add_and_a_foreign_one_never(layer):
+    async def main(one, two):
+        await one.group_add("room", "worker")
+        foreign = await two.new_channel()
+        await one.group_add("room", foreign)
+        await one.group_send("room", {"n": 0})
+        await one.send(foreign, {"n": 1})
+        assert channels_of(one) == {"worker"}
+        assert await receive(one, "worker") == 0
+        assert [await receive(two, foreign) for _ in range(2)] == [0, 1]
+
+    asyncio.run(main(layer(), layer()))
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+def test_a_process_with_readers_waits_for_its_bus_only_when_the_outbox_is_full(layer, is_async):
+    member = member_of(layer())
+    member.has_readers = True
+    is_stalled = True
+    sent = []
+
+    async def publish(_, payload):
+        while is_stalled:  # another thread ends the stall
+            await asyncio.sleep(0.01)
+        sent.append(payload)
+
+    def send(payload):
+        return asyncio.run(member.send_async("t", payload)) if is_async else member.send("t", payload)
+
+    member.bus.publish = publish
+    with ThreadPoolExecutor(1) as pool:
+        try:
+            for _ in range(OUTBOX_MESSAGES):
+                pool.submit(send, b"fits").result(10)
+            last = pool.submit(send, b"waits")
+            with pytest.raises(TimeoutError):
+                last.result(0.2)
+        finally:
+            is_stalled = False
+    wait_until(lambda: sent == [b"fits"] * OUTBOX_MESSAGES + [b"waits"])
+
+
+def test_a_sender_that_is_heard_warns_of_nothing_and_warns_again_when_it_is_alone_again(layer, caplog):
+    task, server = layer(), layer()
+    for turn in range(2):
+        async_to_sync(server.new_channel)()
+        async_to_sync(task.group_send)("room", {"n": 0})
+        assert caplog.text.count("sends to nobody") == turn
+        asyncio.run(server.close())
+        for _ in range(2):
+            async_to_sync(task.group_send)("room", {"n": 1})
+        assert caplog.text.count("sends to nobody") == turn + 1

@@ -70,3 +70,11 @@ def test_workers_that_were_forked_from_one_parent_do_not_take_each_others_messag
     with monkeypatch.context() as forked:
         forked.setattr(os, "getpid", lambda: 1)
         assert made.host_id != in_the_parent
+
+
+@pytest.mark.filterwarnings("ignore::pytest.PytestUnhandledThreadExceptionWarning")
+def test_all_clients_of_a_threaded_server_share_one_subscription(manager):
+    server = socketio.Server(async_mode="threading", client_manager=manager(BusManager))
+    for client in ("one", "two"):
+        server.manager.connect(client, "/")
+    assert server.manager.status().subscriptions == 1

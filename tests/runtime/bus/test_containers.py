@@ -46,6 +46,23 @@ def test_a_lone_worker_closes_at_once_if_it_has_had_a_reader_and_raises_if_it_ha
 
 
 @pytest.mark.parametrize("stack", STACKS)
+def test_a_worker_with_a_reader_and_a_connection_waits_for_its_last_publication(stack, play, tmp_path):
+    async def story(network):
+        one, two = [await worker(tmp_path, host, stack=stack).__aenter__() for host in ("one", "two")]
+        async with one.subscribe("lobby"), two.subscribe("lobby") as messages:
+            await asyncio.sleep(5)
+            network.stall("one", "two", 2)
+            await one.publish("lobby", b"last")
+            began = now()
+            await one.close()
+            assert now() - began >= 2
+            assert (await anext(messages)).payload == b"last"
+        await two.close()
+
+    play(story)
+
+
+@pytest.mark.parametrize("stack", STACKS)
 @pytest.mark.parametrize("dead_s", [0, 2])
 def test_a_sender_does_not_wait_for_a_process_that_has_hung_up(stack, dead_s, play, tmp_path):
     async def story(network):

@@ -297,3 +297,17 @@ def test_an_unusable_folder_is_named(tmp_path):
 def test_a_system_whose_members_cannot_come_and_go_is_refused(stack, tmp_path):
     with pytest.raises(causalcast.UnsupportedByStackError):
         causalcast.WorkerBus(tmp_path, listen="127.0.0.1:7400", stack=stack)
+
+
+def test_on_windows_no_rights_are_changed_and_a_deleted_address_comes_back(tmp_path, monkeypatch):
+    monkeypatch.setattr(shared_slots, "IS_WINDOWS", True)
+    tmp_path.chmod(0o777)
+    slots = shared_slots.SharedSlots(tmp_path, "one:740{}".format)
+    close_lock(slots.try_turn())
+    slot = slots.claim_except(())
+    assert not (slots.folder / "entering").stat().st_mode & stat.S_IWOTH
+    shutil.rmtree(slots.folder / "0")
+    assert slots.lacks_an_address()
+    assert slots.renewed(slot) is slot
+    assert slots.held() == {0: "one:7400"}
+    slot.release()

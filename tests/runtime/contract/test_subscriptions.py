@@ -141,3 +141,19 @@ def test_threads_change_topics_and_hear_of_gaps_in_the_thread_that_reads(stack, 
                     bus.publish(topic, b"%d" % number)
                 assert messages.receive(30).payload == b"3"
     assert seen == [threading.current_thread(), "async"]
+
+
+@promise()
+async def test_a_subscription_is_entered_once_and_a_second_attempt_does_it_no_harm(scene):
+    a, b, _ = await start(scene, "abc")
+    messages = b.subscribe(ROOM)
+    entering = scene.spawn(messages.__aenter__())
+    for wait in (asyncio.sleep(0), entering):
+        await wait
+        with pytest.raises(RuntimeError, match="entered once"):
+            await messages.__aenter__()
+    await publish(a, [1])
+    assert await rest(messages) == [1]
+    await messages.__aexit__()
+    with pytest.raises(RuntimeError, match="entered once"):
+        await messages.__aenter__()

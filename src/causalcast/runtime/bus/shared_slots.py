@@ -98,7 +98,7 @@ class SharedSlots(Slots):
         This does not make the folder again: its owner would be this process's user, who may not be the server's.
         """
         if slot.is_lock_at(self.folder / f"{slot.number}.lock"):
-            if IS_WINDOWS and not self._has(slot.number, "address"):  # see `lacks_an_address`
+            if IS_WINDOWS:  # see `lacks_an_address`
                 with self._alone():
                     slot.write_address(self._address_of(slot.number))
             return slot

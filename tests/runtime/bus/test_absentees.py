@@ -1,0 +1,27 @@
+"""Whom the last bus of a side names when it closes, after which changes of members."""
+
+from types import SimpleNamespace
+
+import pytest
+
+from causalcast import MembershipChanged
+from causalcast.runtime.bus.absentees import Absentees
+
+LONE_HOST = SimpleNamespace(peers=SimpleNamespace(reachable=tuple), missing=())
+
+
+@pytest.mark.parametrize(
+    ("changes", "missed"),
+    [
+        (["silent", "evicted"], {"a"}),
+        (["evicted"], set()),
+        (["silent", "back", "evicted"], set()),
+        (["silent", "evicted", "joined"], set()),
+    ],
+    ids=", ".join,
+)
+def test_only_a_member_that_was_evicted_while_silent_and_has_not_returned_is_missed(changes, missed):
+    absentees = Absentees()
+    for change in changes:
+        absentees.note(MembershipChanged(**{change: ("a",)}), LONE_HOST)
+    assert absentees.watch_close(LONE_HOST, waits=True)() == missed
