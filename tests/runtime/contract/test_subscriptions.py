@@ -118,6 +118,43 @@ async def test_on_gap_gets_each_gap_at_its_place_and_the_loop_goes_on(scene):
 
 
 @promise()
+async def test_a_call_of_on_gap_outlives_cancelled_reads_and_ends_with_the_block(scene):
+    scene.limits(SUBSCRIPTION_MESSAGES=3)
+    a, b, _ = await start(scene, "abc")
+    seen = []
+
+    async def reload(_):
+        seen.append("began")
+        try:
+            await asyncio.sleep(2.5)
+        except asyncio.CancelledError:
+            seen.append("cancelled")
+            raise
+        if seen.count("began") == 2:
+            raise LookupError("no snapshot")
+
+    async def fall_behind():
+        for number in range(5):
+            await publish(a, [number])
+            await asyncio.sleep(1)
+
+    async with b.subscribe(ROOM, on_gap=reload) as messages:
+        await fall_behind()
+        assert [await rest(messages, 1) for _ in range(3)] == [[], [], [3, 4]]
+        await fall_behind()
+        assert await rest(messages, 1) == []
+        await asyncio.sleep(5)
+        with pytest.raises(LookupError, match="no snapshot"):
+            await anext(messages)
+        assert await rest(messages, 1) == [3, 4]
+        await fall_behind()
+        reading = scene.spawn(anext(messages, "ended"))
+        await asyncio.sleep(1)
+    assert await reading == "ended"
+    assert seen == ["began", "began", "began", "cancelled"]
+
+
+@promise()
 async def test_the_example_with_wildcards_and_replies_runs(scene):
     example = runpy.run_path(str(ROOT / "examples/bus/subjects.py"))
     assert await example["talk"](*await start(scene, "ab")) == ["press.7.heat is 81", "press 7 is running"]
