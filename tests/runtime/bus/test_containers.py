@@ -4,6 +4,8 @@ import asyncio
 import logging
 import shutil
 import socket
+import subprocess
+import sys
 
 import pytest
 
@@ -130,6 +132,38 @@ def test_a_copied_folder_locks_nobody_out_and_the_original_keeps_its_name(is_mar
     play(story)
 
 
+IMAGE = """
+mount -t tmpfs none "$1" && cd "$1" && mkdir image one two upper-one upper-two work-one work-two || exit 77
+name() { "$0" -c "$program" "$@"; }
+start() { mount -t overlay none -o "lowerdir=image,upperdir=upper-$1,workdir=work-$1" "$1" || exit 77; name "$@"; }
+program=$2
+name image builder
+start one first
+start two second
+umount one
+start one renamed
+name image rebooted
+"""
+NAME = """
+import sys
+from causalcast.runtime.bus.shared_slots import SharedSlots
+slots = SharedSlots(sys.argv[1], str)
+slots.try_turn()
+print(slots.machine(None, sys.argv[2]))
+"""
+
+
+def test_containers_on_overlayfs_do_not_take_the_name_in_their_image_and_keep_their_own_at_a_restart(tmp_path):
+    apart = ["unshare", "--map-root-user", "--mount"]
+    if shutil.which("unshare") is None or subprocess.run([*apart, "true"], check=False).returncode:
+        pytest.skip("this user cannot have mounts of its own")
+    line = [*apart, "sh", "-c", IMAGE, sys.executable, tmp_path, NAME]
+    done = subprocess.run(line, check=False, stdout=subprocess.PIPE, text=True)
+    if done.returncode == 77:
+        pytest.skip("this user cannot mount overlayfs")
+    assert done.stdout.split() == ["builder", "first", "second", "first", "builder"]
+
+
 def test_a_secret_can_be_given_as_text_and_shows_nowhere(play, tmp_path, caplog):
     (tmp_path / "secret").write_text(SECRET + "\n")
     (tmp_path / "secret").chmod(0o600)
@@ -138,7 +172,7 @@ def test_a_secret_can_be_given_as_text_and_shows_nowhere(play, tmp_path, caplog)
         one = await worker(tmp_path, "one", secret=SECRET).__aenter__()
         two = await worker(tmp_path, "two", secret_file=tmp_path / "secret").__aenter__()
         await assert_all_hear_each_other([one, two])
-        with pytest.raises(causalcast.JoinError, match="secret") as refusal:
+        with pytest.raises(causalcast.JoinError, match=r"the same secret(?! file)") as refusal:
             await causalcast.Bus("c", listen="c:7400", join="one:7400", secret=SECRET[::-1].encode()).__aenter__()
         with pytest.raises(causalcast.SecretError, match="at least 16 bytes") as too_short:
             await worker(tmp_path, "three", secret=SECRET[:15]).__aenter__()
@@ -152,3 +186,15 @@ def test_a_secret_can_be_given_as_text_and_shows_nowhere(play, tmp_path, caplog)
         worker(tmp_path, "one", secret=SECRET, secret_file="secret")
     with pytest.raises(TypeError, match=r"not a list$"):
         worker(tmp_path, "one", secret=[SECRET])
+
+
+def test_a_secret_that_is_not_utf_8_equals_its_bytes_or_is_refused_without_being_shown(play, tmp_path):
+    async def story(_):
+        one = await worker(tmp_path, "one", secret=SECRET + "\udc80").__aenter__()
+        two = await worker(tmp_path, "two", secret=SECRET.encode() + b"\x80").__aenter__()
+        await assert_all_hear_each_other([one, two])
+        with pytest.raises(causalcast.SecretError, match="lone surrogate") as refusal:
+            await worker(tmp_path, "three", secret=SECRET + "\ud800").__aenter__()
+        assert SECRET not in repr((refusal.value, refusal.value.__context__))
+
+    play(story)

@@ -113,12 +113,14 @@ class SharedSlots(Slots):
     def machine(self, given: str | None, default: str) -> str:
         """Do what `Slots.machine` does, and share the file. In a copy of a used folder, the name is set anew.
 
-        The file `inode` has the number of the file `machine`, which no copy keeps. Release 0.9.0 does not write it.
+        The file `inode` has the number of the file `machine`. Release 0.9.0 does not write it. A copy has another
+        number, except where overlayfs shows the file of an image. The device's number would not tell: it can change at
+        a reboot, and a container can get that of its image's builder. A snapshot of a whole disk is not recognized.
         """
         path = self.folder / "machine"
         mark = self.folder / "inode"
         with suppress(FileNotFoundError):
-            if mark.read_text(encoding="utf-8").strip() != str(path.stat().st_ino):
+            if mark.read_text(encoding="utf-8").strip() != str(path.stat().st_ino) or _is_copied_up(path):
                 self.rename_machine(given or default)
         is_new = not (path.exists() and mark.exists())
         name = super().machine(given, default)
@@ -180,6 +182,17 @@ class SharedSlots(Slots):
             return
         with suppress(OSError):  # some file systems have no owners, and whoever needs these rights reports their lack
             _share_tree(str(self.folder), None, self.folder.parent.stat(), depth=2)
+
+
+def _is_copied_up(path: Path) -> bool:
+    """Open `path` for writing, and return whether overlayfs has therefore copied it from an image into the container.
+
+    That happens once in a container's life, and gives the file a new time of change. Elsewhere, nothing changes.
+    """
+    before = path.stat()
+    with suppress(PermissionError):
+        path.open("r+b").close()
+    return path.stat().st_ctime_ns != before.st_ctime_ns
 
 
 def _make_folder(folder: Path) -> None:

@@ -50,7 +50,7 @@ if TYPE_CHECKING:
 
 NONCE_BYTES: Final = 32
 _PROOF_BYTES: Final = 32
-_SAME: Final = "give all members the same secret file"
+_SAME: Final = "give all members the same secret"
 
 
 class Channel:
