@@ -5,7 +5,8 @@ still coming. So silence counts only while a frame is unacknowledged, and an idl
 A node that has not said `rests` in its hello gets heartbeats, and owes them, as members of other stacks do.
 
 While all is well, a busy node ticks when its protocol reports, once a second. Its acknowledgements then share the
-wake-up and the writes of those reports. While a link needs watching, it ticks every `TICK_S`.
+wake-up and the writes of those reports. While a link needs watching, it ticks every `TICK_S`. A tick examines only
+the links that were used since the last one, so that a node with hundreds of siblings pays for those it talks to.
 """
 
 from __future__ import annotations
@@ -114,6 +115,8 @@ class TreeMesh(DynamicMesh):
         super().__init__(host, me, listen, tls, advertise)
         self._unflushed: dict[MemberLink, None] = {}
         """The links that may have output. A hub has hundreds of links, and most messages concern two of them."""
+        self.unused: dict[MemberLink, float] = {}
+        """The links that a tick has found idle, and that were not used since. Each has the end of its `_is_idle`."""
         self._was_blocked = False
         """Whether writing was forbidden since the last flush, so that any link may have output."""
         self._readers: dict[MemberLink, ChunkReader] = {}
@@ -317,23 +320,30 @@ class TreeMesh(DynamicMesh):
             if (connection := self._connections.get(link)) is not None:
                 connection.write_output()
 
-    def _signal(self, connection: Connection[MemberLink], link: MemberLink, frame: bytes) -> None:
+    def _use(self, link: MemberLink) -> None:
         self._unflushed[link] = None
+        self.unused.pop(link, None)
+
+    def _signal(self, connection: Connection[MemberLink], link: MemberLink, frame: bytes) -> None:
+        self._use(link)
         super()._signal(connection, link, frame)
 
     def received(self, link: MemberLink, bodies: Sequence[bytes]) -> None:
-        self._unflushed[link] = None
+        self._use(link)
         if self._asleep and (bodies or link.receiving) and link not in self._readers:
             self.wake()
         super().received(link, bodies)
 
     def opened(self, link: MemberLink) -> None:
         self.wake()
+        self.unused.pop(link, None)
         super().opened(link)
 
     def ended(self, connection: Connection[MemberLink], error: LinkError) -> None:
         self.wake()
         link = connection.link
+        if link is not None:
+            self.unused.pop(link, None)
         super().ended(connection, error)
         if link is not None and link not in self._connections:
             self._unflushed.pop(link, None)
@@ -345,7 +355,7 @@ class TreeMesh(DynamicMesh):
         link = self.link_to(peer)
         if link is None:
             return False
-        self._unflushed[link] = None
+        self._use(link)
         if not link.resend_bytes and (connection := self._connections.get(link)) is not None:
             now = self._loop.time()
             if _is_idle(link, connection, now):
@@ -391,7 +401,14 @@ class TreeMesh(DynamicMesh):
         self._tick_due = now
         busy = False
         is_calm = True
+        unused = self.unused
+        if resting_beats:
+            unused.clear()
         for link, connection in list(self._connections.items()):
+            if connection.reading and now < unused.get(link, 0.0):
+                connection.heard = now
+                continue
+            unused.pop(link, None)
             if link in self._readers:
                 # The link in the tunnel has the heartbeats.
                 if now - connection.spoke > MISSED_BEATS * RESTING_S + SILENCE_S:
@@ -405,6 +422,8 @@ class TreeMesh(DynamicMesh):
                 connection.drop(LinkError(f"nothing was heard for {SILENCE_S:g} s"))
             is_awaited = not is_idle or not connection.reading or link.receiving
             busy |= is_awaited
+            if not is_awaited and link in self._connections:
+                unused[link] = connection.spoke + MISSED_BEATS * RESTING_S
             is_answering = link.connected and link.saves_acknowledgements and now - connection.heard < HEARTBEAT_S
             is_calm &= (is_idle or is_answering) and connection.reading and not link.receiving
             if resting_beats or link.owes_acknowledgement or (beats and is_awaited):
