@@ -5,10 +5,15 @@
 | `mesh` | `tcb-dynamic`, also without `Stable` or with a journal | NATS, pyzmq | four processes, which all send |
 | `overlays` | `pc`, `cptcast` | hashicorp/memberlist | thirty members in one process, which all send |
 | `topics` | `vcube-ps`, `locamu` | NATS, Mosquitto at QoS 0 | a publisher, two subscribers and a hub, each a process |
+| `few_of_12`, `few_of_40` | buses of all five, and of the routed tree | NATS | so many members in one process |
 
 Payloads have 100 bytes, and come in bursts, at 20 a second, or at one a second. The figures are medians of the rounds.
 In bursts the systems take turns. At the low rates they run at once and send at different moments, so that all meet the
 same machine. The last release runs beside each of the five systems.
+
+In `few_of_12` and `few_of_40`, all members send, at 50 or 5 a second together, and each message has one reader. The
+systems take turns. Members in one process share their wake-ups, so a system that writes to many of them looks cheaper
+than it is between processes.
 
 The overlays get the low rates right after their start, and all loads once they have *settled*. For two minutes after a
 common start, all members exchange neighbours and the former links linger. A member of `pc` then floods over twice as
@@ -38,6 +43,7 @@ from pathlib import Path
 from statistics import median
 from typing import Final, NamedTuple
 
+from benchmarks.peers import ONE_READER, reader_of
 from benchmarks.peers.programs import (
     UnavailableError,
     enter_new_network,
@@ -65,6 +71,7 @@ class PacedLoad(NamedTuple):
 
 
 LOW_RATES: Final = {"20 a second": PacedLoad(1, 120, 0.05), "1 a second": PacedLoad(1, 6, 1)}
+FEW_READERS_RATES: Final = {"50 a second": PacedLoad(1, 200, 0.02), "5 a second": PacedLoad(1, 20, 0.2)}
 
 
 class Comparison(NamedTuple):
@@ -83,6 +90,16 @@ class Comparison(NamedTuple):
     in_one_process: bool = False
     mixing_s: float = 0
     """How long the members exchange neighbours after their start. If they do, loads are given before and after."""
+    has_one_reader: bool = False
+    """Whether each message is for one member. Then there are no bursts, and loads are given only after the mixing."""
+
+
+def _few_readers(members: int) -> Comparison:
+    systems = ("nats", "tcb-dynamic", "pc", "cptcast", "vcube-ps", "locamu", "locamu(routed=true)")
+    no_bursts = PacedLoad(0, 0, 0)
+    return Comparison(
+        systems, members, members, range(members), no_bursts, 3, in_one_process=True, mixing_s=135, has_one_reader=True
+    )
 
 
 COMPARISONS: Final = {
@@ -113,6 +130,8 @@ COMPARISONS: Final = {
         3,
         has_hub=True,
     ),
+    "few_of_12": _few_readers(12),
+    "few_of_40": _few_readers(40),
 }
 
 
@@ -128,7 +147,7 @@ class MeasuredSystem:
         self._server = server_command(name, address)
         if self._server and not comparison.has_hub:
             self._addresses.append(address)
-        self._command = member_command(name.removesuffix(OLDER))
+        self._command = member_command(name.removesuffix(OLDER) + (ONE_READER if comparison.has_one_reader else ""))
         try:
             self._environment = environment_of(LAST_RELEASE) if name.endswith(OLDER) else None
         except RunError as error:
@@ -196,6 +215,9 @@ class MeasuredSystem:
         numbers = range(self._sent, self._sent + load.burst * load.rounds)
         self._sent = numbers.stop
         due = {place: [n for n in numbers if n % comparison.senders != place] for place in comparison.receivers}
+        if comparison.has_one_reader:
+            readers = {n: reader_of(n, comparison.members) for n in numbers}
+            due = {place: [n for n in numbers if readers[n] == place] for place in comparison.receivers}
         async with turn or nullcontext():
             began = time.monotonic()
             before = self._used()
@@ -251,6 +273,9 @@ async def compare(comparison: Comparison, systems: list[MeasuredSystem], rounds:
             except UnavailableError as error:
                 _skip(system.name, error)
         settled_at = time.monotonic() + comparison.mixing_s
+        if comparison.has_one_reader:
+            await asyncio.sleep(comparison.mixing_s)
+            return await _give_loads(running, comparison.systems[0], FEW_READERS_RATES, rounds)
         loads = {"bursts": comparison.bursts, **LOW_RATES}
         if not comparison.mixing_s:
             return await _give_loads(running, comparison.systems[0], loads, rounds)
@@ -274,7 +299,7 @@ async def _give_loads(systems: list[MeasuredSystem], peer: str, loads: dict[str,
 
 async def _round(systems: list[MeasuredSystem], load: PacedLoad) -> dict[str, dict[str, float]]:
     """Give each system the load once, and return their figures by name."""
-    turn = asyncio.Lock() if load.burst > 1 else None
+    turn = asyncio.Lock() if load.burst > 1 or load in FEW_READERS_RATES.values() else None
 
     async def measure(position: int, system: MeasuredSystem) -> tuple[str, dict[str, float]]:
         await asyncio.sleep(position * load.pause_s / len(systems))

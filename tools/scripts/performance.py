@@ -179,6 +179,8 @@ EXCERPTS = {
     "peers_mesh": BESIDE_PEERS,
     "peers_overlays": BESIDE_PEERS,
     "peers_topics": BESIDE_PEERS,
+    "peers_few_of_12": BESIDE_PEERS,
+    "peers_few_of_40": BESIDE_PEERS,
     "delivery": Excerpt(
         FOUR_MEMBERS + "(tcb|tcb-dynamic, .*)", ("members", "messages", "us_per_delivery", "ratio_to_nats")
     ),

@@ -13,3 +13,14 @@ first `SENDERS` members of the group send in turn. It answers each line of its i
 The last two steps repeat. Messages are numbered from `NUMBER`, and a burst begins every `PAUSE` from `START` on. Times
 are nanoseconds of the time of day. A payload has 100 bytes, and begins with the time of sending and the number.
 """
+
+import random
+from typing import Final
+
+ONE_READER: Final = ", one reader"
+"""After the name of a system, this tells `member.py` to use buses, and to send each message to `reader_of` alone."""
+
+
+def reader_of(number: int, members: int) -> int:
+    """Return the place of the only reader of a message, when all members send in turn. It is never the sender."""
+    return (number + random.Random(number).randrange(1, members)) % members

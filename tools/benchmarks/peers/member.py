@@ -12,6 +12,7 @@ import time
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 import causalcast
+from benchmarks.peers import ONE_READER, reader_of
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
@@ -26,13 +27,15 @@ class Members:
     """The members of one process. On a system with topics, the last member of the group is a hub without interests."""
 
     def __init__(self, system: str, senders: int, addresses: list[str]) -> None:
-        self._system = system
+        self._system = system.removesuffix(ONE_READER)
+        self._has_one_reader = system.endswith(ONE_READER)
         self._senders = senders
         self._addresses = addresses
         self._topic = TOPIC if system.startswith(("vcube-ps", "locamu")) else ""
         self._loop = asyncio.get_running_loop()
         self._send: dict[int, Send] = {}
         self._groups: dict[int, causalcast.Group] = {}
+        self._buses: dict[int, causalcast.Bus] = {}
         self._readers: list[asyncio.Task[None]] = []
         self._connecting: list[Awaitable[object]] = []
         """What `get_ready` must wait for."""
@@ -43,7 +46,15 @@ class Members:
     async def start(self, place: int) -> None:
         """Start one member. All that follow it in the group have started."""
         peers = {"nats": self._open_nats, "mosquitto": self._open_mosquitto, "pyzmq": self._open_pyzmq}
-        self._send[place] = await peers.get(self._system, self._open_group)(place)
+        own = self._open_bus if self._has_one_reader else self._open_group
+        self._send[place] = await peers.get(self._system, own)(place)
+
+    def _topic_read_by(self, place: int) -> str:
+        return f"{TOPIC}{place}" if self._has_one_reader else TOPIC
+
+    def _topic_of(self, payload: bytes) -> str:
+        _, number = PAYLOAD.unpack(payload)
+        return self._topic_read_by(reader_of(number, self._senders))
 
     def _arrived(self, place: int, payload: bytes) -> None:
         self._deliveries.append((place, payload, time.time_ns()))
@@ -58,8 +69,10 @@ class Members:
 
         client = await nats.connect(f"nats://{self._addresses[-1]}", connect_timeout=60, no_echo=True)
         if place >= self._senders or self._senders > 1:
-            await client.subscribe(TOPIC, cb=take)
+            await client.subscribe(self._topic_read_by(place), cb=take)
         await client.flush()
+        if self._has_one_reader:
+            return lambda payload: client.publish(self._topic_of(payload), payload)
         return lambda payload: client.publish(TOPIC, payload)
 
     async def _open_mosquitto(self, place: int) -> Send:
@@ -119,6 +132,17 @@ class Members:
         self._connecting.append(count_subscribers())
         return send
 
+    async def _open_bus(self, place: int) -> Send:
+        peers = {f"m{each:02}": address for each, address in enumerate(self._addresses)}
+        bus = causalcast.Bus(f"m{place:02}", listen=self._addresses[place], peers=peers, stack=self._system)
+        self._buses[place] = bus
+        self._connecting.append(asyncio.create_task(bus.__aenter__()))
+        return lambda payload: bus.publish(self._topic_of(payload), payload)
+
+    async def _read_bus(self, place: int, messages: causalcast.Subscription) -> None:
+        async for message in messages:
+            self._arrived(place, message.payload)
+
     async def _open_group(self, place: int) -> Send:
         addresses = self._addresses
         names = [f"m{each:02}" for each in range(len(addresses))]
@@ -147,6 +171,9 @@ class Members:
     async def get_ready(self) -> None:
         """Wait until the members can get every message."""
         await asyncio.gather(*self._connecting)
+        for place, bus in self._buses.items():
+            messages = await bus.subscribe(self._topic_read_by(place)).__aenter__()
+            self._readers.append(asyncio.create_task(self._read_bus(place, messages)))
         for place, group in self._groups.items():
             is_mesh = self._system.startswith(("vcube-ps", "tcb-dynamic"))
             while is_mesh and len(group.connected()) < len(self._addresses) - 1:
