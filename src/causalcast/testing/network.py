@@ -124,6 +124,7 @@ class Wire(asyncio.Transport):
         self._reading = True
         self._writing = True
         self._closing = False
+        self._unacknowledged_at_reset = 0
         self._vanished = False
         """The machine lost power, so the other end was not told."""
         self._is_forgotten = False
@@ -170,7 +171,7 @@ class Wire(asyncio.Transport):
 
     def get_extra_info(self, name: str, default: Any = None) -> Any:
         if name == "kernel_queue_bytes":
-            return self.other._coming_bytes - self.get_write_buffer_size()
+            return self.other._coming_bytes - self.get_write_buffer_size() + self._unacknowledged_at_reset
         return super().get_extra_info(name, default)
 
     def pause_reading(self) -> None:
@@ -204,8 +205,17 @@ class Wire(asyncio.Transport):
     def reset(self) -> None:
         """Break the connection at both ends, and lose what is on its way."""
         for end in (self, self.other):
+            end._unacknowledged_at_reset += end.other._count_unarrived()
+        for end in (self, self.other):
             if not end._closing:
                 end._end(ConnectionResetError(errno.ECONNRESET, os.strerror(errno.ECONNRESET)))
+
+    def _count_unarrived(self) -> int:
+        """Return how many bytes have not reached this end's machine. A stopped process has a kernel that takes them."""
+        now = self._network.loop.time()
+        return self._coming_bytes - (
+            0 if self.is_severed else sum(len(data) for due, data in self._coming if due <= now)
+        )
 
     def vanish(self) -> None:
         """End without a word. The other end learns of it by a reset, when it next writes."""
