@@ -139,6 +139,28 @@ def test_a_consumer_that_has_ended_leaves_its_groups_and_one_whose_channel_was_t
     asyncio.run(main(layer(expiry=1)))
 
 
+def test_a_channel_that_is_polled_again_after_a_pause_returns_to_its_groups_and_says_so(layer, caplog):
+    async def first_poll(one):
+        channel = await one.new_channel()
+        for group in ("kept", "discarded"):
+            await one.group_add(group, channel)
+        await one.send(channel, {"n": 0})
+        await receive(one, channel)
+        return channel
+
+    async def main(one):
+        channel = await asyncio.create_task(first_poll(one))
+        await asyncio.to_thread(wait_until, lambda: not channels_of(one))
+        await one.group_discard("discarded", channel)
+        polling = asyncio.create_task(receive(one, channel))
+        await asyncio.to_thread(wait_until, lambda: "may have missed messages" in caplog.text)
+        await one.group_send("discarded", {"n": 1})
+        await one.group_send("kept", {"n": 2})
+        assert await polling == 2
+
+    asyncio.run(main(layer(expiry=1)))
+
+
 @pytest.mark.parametrize("stack", ["tcb-dynamic", "pc", "cptcast"])
 def test_a_first_test_needs_no_timer_and_so_works_under_a_frozen_clock(stack, layer, monkeypatch):
     async def main(one):
@@ -271,13 +293,15 @@ def test_a_script_that_sends_and_exits_reaches_the_workers(layer, config, caplog
         ("pass", "pass", "asyncio.run(main())"),
         (reads, "pass", "asyncio.run(main())"),
         (reads, "pass", forked),
+        (f"{reads}; threading.Timer(0.5, lambda: asyncio.run(send())).start(); return", "pass", forked),
         ("await layer.new_channel()", "os._exit(0)", "asyncio.run(main())"),
         ("pass", "os._exit(0)", "asyncio.run(main())"),
     ]:
         script = (
-            "import asyncio, multiprocessing, os; from causalcast.web.channels import BusChannelLayer\n"
+            "import asyncio, multiprocessing, os, threading; from causalcast.web.channels import BusChannelLayer\n"
             f"layer = BusChannelLayer(**{config!r})\n"
-            f"async def main():\n {first}\n for n in range(50): await layer.group_send('room', dict(n=n))\n {last}\n"
+            "async def send():\n for n in range(50): await layer.group_send('room', dict(n=n))\n"
+            f"async def main():\n {first}\n await send()\n {last}\n"
             f"{run}"
         )
         done = subprocess.run([sys.executable, "-c", script], capture_output=True, timeout=120, check=True)

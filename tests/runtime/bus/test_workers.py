@@ -14,6 +14,7 @@ from causalcast.runtime.bus import shared_slots
 from causalcast.runtime.descriptors import close_lock, try_lock
 from causalcast.runtime.slots import Slots
 from causalcast.testing import Cluster
+from harness.ports import free_address, free_range
 from tests.runtime.internals import crash_bus, group_of
 
 STACKS = ("tcb-dynamic", "pc", "cptcast")
@@ -311,3 +312,24 @@ def test_on_windows_no_rights_are_changed_and_a_deleted_address_comes_back(tmp_p
     assert slots.renewed(slot) is slot
     assert slots.held() == {0: "one:7400"}
     slot.release()
+
+
+@pytest.mark.parametrize("has_slot", [False, True])
+def test_a_local_worker_restarts_into_the_group_of_a_member_that_its_folder_does_not_show(has_slot, tmp_path):
+    listen = f"127.0.0.1:{free_range(2)[0]}"
+
+    async def main():
+        worker = await causalcast.WorkerBus(tmp_path / "bus", listen=listen).__aenter__()
+        if has_slot:
+            other = causalcast.WorkerBus(tmp_path / "bus", listen=listen)
+        else:
+            other = causalcast.Bus("monitor", listen=free_address(), join=listen)
+        async with other:
+            await worker.close()
+            if has_slot:
+                shutil.rmtree(tmp_path / "bus")
+            async with worker:
+                assert not worker._knows_who_runs
+                await assert_all_hear_each_other([worker, other])
+
+    asyncio.run(main())

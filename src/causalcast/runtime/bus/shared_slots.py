@@ -64,6 +64,20 @@ class SharedSlots(Slots):
         """Return the slots that a process has taken at some time."""
         return set(filter(self._has, self.used()))
 
+    def shows_all_members(self) -> bool:
+        """Return whether the group is known to have no member without a slot here. Release 0.9.0 does not tell."""
+        return (self.folder / "only-workers").exists()
+
+    def note_members(self, *, are_all_workers: bool) -> None:
+        """Set what `shows_all_members` returns. A failure only makes a later start slower, or gives it a gap."""
+        mark = self.folder / "only-workers"
+        with suppress(OSError):
+            if not are_all_workers:
+                mark.unlink(missing_ok=True)
+            elif not mark.exists():
+                mark.touch()
+                self._share()
+
     def lacks_an_address(self) -> bool:
         """Return whether a process holds a slot whose address is gone. Its next call of `renewed` mends that.
 
