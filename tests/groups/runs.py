@@ -81,10 +81,8 @@ BUS_SEEDS = sorted({*range(examples(gate=70, full=700)), 108})
 """The further seed has the kind of fault that the first ones lack."""
 BUS_PLANS = sorted(file.stem for file in KEPT_BUS_PLANS.glob("*.json"))
 KNOWN_BUS_FAULTS = {
-    5: {"false warning"},
     "a_side_closes_in_turn_during_a_cut": {"old message"},
     "three_members_of_an_overlay_are_killed_during_a_cut": {"old message"},
-    "members_change_sides_and_the_majority_stays": {"evicted", "majority"},
 }
 """By seed or plan of buses, the kinds of failure that it may show until the product is fixed. A release has none."""
 CASES = [(stack, name) for stack in LARGE_SIZES for name, day in DAYS.items() if stack.partition("(")[0] in day.systems]

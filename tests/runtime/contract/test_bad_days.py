@@ -1,6 +1,8 @@
 """A bus keeps its promises through overlapping cuts, restarts and deploys, and its verdicts say what is known."""
 
 import asyncio
+import time
+from dataclasses import replace
 
 import pytest
 
@@ -127,6 +129,29 @@ async def test_a_restarted_subscriber_gets_nothing_again_and_all_that_is_new(sce
             is_overlay = scene.stack in OVERLAYS
             assert got == [3, 4] or (not is_overlay and set(got) <= {GAP, 3, 4} and 4 in got), (own_list, ending, got)
             await end_all(scene)
+
+
+@promise("join")
+async def test_a_restarted_subscriber_whose_clock_stands_still_for_a_while_loses_nothing_unannounced(scene):
+    if scene.stack not in OVERLAYS:
+        return
+    first, publisher = await start(scene, "ab", "a", way="join")
+    await publish(publisher, [0])
+    await asyncio.sleep(5)
+    await first.close()
+    await asyncio.sleep(8)
+    bus = scene.groups["a"] = causalcast.Bus("a", listen="a:7400", join="a:7400", stack=scene.stack)
+    messages = await (await bus.__aenter__()).subscribe(ROOM).__aenter__()
+    await asyncio.sleep(330)
+    cut_off(scene, "a")
+    await publish(publisher, [1])
+    await asyncio.sleep(40)
+    # After a sleep, the member's start seems to lie behind what was published meanwhile.
+    sessions = host_of(group_of(bus))._sessions
+    ((name, incarnation, _),) = sessions.me.starts
+    sessions.me = replace(sessions.me, starts=((name, incarnation, time.monotonic()),))
+    cut_off(scene, "")
+    assert await rest(messages, 90) == [1]
 
 
 @promise("join")
@@ -275,6 +300,22 @@ async def test_a_reset_between_running_members_loses_no_last_publication(scene):
         scene.network.reset("a", "b")
         scene.network.mend_all()
         await a.close()
+        assert await rest(messages) == [1]
+
+
+@promise()
+async def test_a_reset_that_loses_the_last_publication_is_no_hang_up(scene):
+    a, b = await start(scene, "ab")
+    async with b.subscribe(ROOM) as messages:
+        await asyncio.sleep(5)
+        silence(scene, "a", "b")
+        await publish(a, [1])
+        await asyncio.sleep(0.5)
+        scene.network.reset("a", "b")
+        with pytest.raises(LastHolderError):
+            await a.flush(2)
+        scene.network.mend_all()
+        await a.flush(30)
         assert await rest(messages) == [1]
 
 

@@ -44,7 +44,7 @@ class Absentees:
         silent = [name for name in (*self._silent, *event.silent) if name not in event.evicted]
         # A successor may join before or after its predecessor is missed.
         heard = host.peers.reachable()
-        returned = set(map(member_name, (*event.joined, *event.back, *heard)))
+        returned = set(map(member_name, (*event.joined, *event.back, *event.left, *heard)))
         self._given_up = {name: at for name, at in [*given_up.items()][-GIVEN_UP:] if member_name(name) not in returned}
         self._silent = [name for name in silent[-GIVEN_UP:] if member_name(name) not in returned]
         self._side = 1 + len(heard)

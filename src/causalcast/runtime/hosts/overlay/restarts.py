@@ -97,7 +97,10 @@ class Restarts:
             marks.append(_Mark(now, position))
 
     def lost(self, hello: Hello) -> None:
-        """Take note that the neighbour that has said `hello` has left or failed."""
+        """Take note that the neighbour that has said `hello` has left or failed.
+
+        It is not answered again. Its clock may stand still while it is away, and its start would then seem later.
+        """
         for key, holder in self._holders.items():
             if holder.incarnation == hello.incarnation:
                 self._holders[key] = holder._replace(loss=_Mark(time.monotonic(), self._layer.position))
