@@ -24,7 +24,7 @@ def test_the_kernel_tells_after_a_reset_whether_all_was_acknowledged(is_all_take
         peer, _ = listener.accept()
         transport.write(bytes(10 if is_all_taken else 2**24))
         while is_all_taken and not is_all_acknowledged(transport):
-            await asyncio.sleep(0.01)  # noqa: ASYNC110 - the kernel signals nothing
+            await asyncio.sleep(0.01)
         peer.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
         peer.close()
         return await verdict

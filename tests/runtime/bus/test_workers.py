@@ -329,7 +329,7 @@ def test_a_local_worker_restarts_into_the_group_of_a_member_that_its_folder_does
             if has_slot:
                 shutil.rmtree(tmp_path / "bus")
             async with worker:
-                assert not worker._knows_who_runs
+                assert worker.status().peers, "it has founded a second group"
                 await assert_all_hear_each_other([worker, other])
 
     asyncio.run(main())

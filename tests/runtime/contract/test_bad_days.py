@@ -142,16 +142,18 @@ async def test_a_restarted_subscriber_whose_clock_stands_still_for_a_while_loses
     await asyncio.sleep(8)
     bus = scene.groups["a"] = causalcast.Bus("a", listen="a:7400", join="a:7400", stack=scene.stack)
     messages = await (await bus.__aenter__()).subscribe(ROOM).__aenter__()
-    await asyncio.sleep(330)
-    cut_off(scene, "a")
+    await asyncio.sleep(40)
     await publish(publisher, [1])
+    await asyncio.sleep(400)
+    cut_off(scene, "a")
+    await publish(publisher, [2])
     await asyncio.sleep(40)
     # After a sleep, the member's start seems to lie behind what was published meanwhile.
-    sessions = host_of(group_of(bus))._sessions
+    sessions = host_of(group_of(bus)).mesh
     ((name, incarnation, _),) = sessions.me.starts
     sessions.me = replace(sessions.me, starts=((name, incarnation, time.monotonic()),))
     cut_off(scene, "")
-    assert await rest(messages, 90) == [1]
+    assert await rest(messages, 90) == [1, 2]
 
 
 @promise("join")

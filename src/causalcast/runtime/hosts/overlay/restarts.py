@@ -103,7 +103,7 @@ class Restarts:
         """
         for key, holder in self._holders.items():
             if holder.incarnation == hello.incarnation:
-                self._holders[key] = holder._replace(loss=_Mark(time.monotonic(), self._layer.position))
+                self._holders[key] = _Holder(hello.incarnation, loss=_Mark(time.monotonic(), self._layer.position))
 
     def met(self, hello: Hello, address: Address) -> None:
         """Take note of a peer that has said `hello`, and listens at `address`."""
