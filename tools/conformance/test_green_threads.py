@@ -82,7 +82,7 @@ def test_a_server_without_patching_refuses_each_visitor_and_does_not_hang(librar
 )
 def test_a_patched_process_keeps_asyncio_and_djangos_orm(library, call, tmp_path):
     script = f"""{PATCHES[library]}
-import asyncio, threading
+import asyncio, threading, time
 from asgiref.sync import async_to_sync
 from django.conf import settings
 from django.db import connection
@@ -92,16 +92,25 @@ settings.configure(DATABASES=dict(default=dict(ENGINE="django.db.backends.sqlite
 where = dict(folder={str(tmp_path)!r}, listen="{HOST}:{free_range(1)[0]}")
 layer = BusChannelLayer(**where)
 
+async def blocking():
+    task = asyncio.current_task()
+    time.sleep(0.6)  # the bus runs while this task is the current one
+    assert asyncio.current_task() is task
+    return await asyncio.sleep(0.05, "worked")
+
 def view():
     {call}
     connection.cursor().execute("select 1")
-    print(asyncio.run(asyncio.sleep(0.05, "worked")))
+    print(asyncio.run(blocking()))
 
 for _ in range(2):
     view()
     thread = threading.Thread(target=view)
     thread.start()
     thread.join()
+async_to_sync(layer.close)()
 """
-    done = subprocess.run([sys.executable, "-c", script], check=True, timeout=PATIENCE_S, stdout=subprocess.PIPE)
+    done = subprocess.run([sys.executable, "-c", script], check=False, timeout=PATIENCE_S, capture_output=True)
+    assert b"Traceback" not in done.stderr
+    assert done.returncode == 0
     assert done.stdout.split() == [b"worked"] * 4

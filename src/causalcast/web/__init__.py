@@ -9,5 +9,5 @@ extra of its name. Both stand on `process_bus`.
 | `outbox` | queues publications for the member's thread |
 | `post_office` | files a member's messages for all channel layers, in causal order |
 | `inboxes` | has one layer's channels and groups |
-| `green_threads` | refuses the uses of gevent and eventlet that cannot work |
+| `green_threads` | adapts to gevent and eventlet, and refuses the use of them that cannot work |
 """
