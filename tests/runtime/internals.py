@@ -320,3 +320,8 @@ def settings_of(group):
 def flush_if_connected(worker):
     """The wait of a back end in a process that only sends."""
     return worker._flush_if_connected(None)
+
+
+def related_groups(rivals):
+    """The ids of the groups that a member of TCB takes for its own deployment."""
+    return set(rivals._related)

@@ -48,3 +48,8 @@ def record_packets(server, packets):
         record(client, packet)
 
     server._send_eio_packet = record_async if server.is_asyncio_based() else record
+
+
+def finish_job(layer):
+    """Do what a child of `multiprocessing` does at its end."""
+    member_of(layer)._finish_job()

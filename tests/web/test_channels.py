@@ -23,7 +23,7 @@ from causalcast.web.outbox import OUTBOX_MESSAGES
 from causalcast.web.socketio import BusManager
 from harness.ports import HOST, free_range
 from tests.waiting import wait_until
-from tests.web.internals import channels_of, close_manager, member_of, stand_for_a_process
+from tests.web.internals import channels_of, close_manager, finish_job, member_of, stand_for_a_process
 
 
 @pytest.fixture
@@ -398,3 +398,13 @@ def test_a_sender_that_is_heard_warns_of_nothing_and_warns_again_when_it_is_alon
         for _ in range(2):
             async_to_sync(task.group_send)("room", {"n": 1})
         assert caplog.text.count("sends to nobody") == turn + 1
+
+
+def test_at_its_end_a_job_waits_for_a_close_only_if_it_has_received(layer):
+    sender, reader = layer(), layer()
+    async_to_sync(sender.group_send)("room", {"n": 0})
+    async_to_sync(reader.send)("own", {"n": 1})
+    assert async_to_sync(receive)(reader, "own") == 1
+    for job in (sender, reader):
+        finish_job(job)
+    assert [member_of(job).bus.status().phase for job in (sender, reader)] == ["member", "closed"]

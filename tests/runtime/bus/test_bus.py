@@ -8,6 +8,7 @@ import pytest
 from prometheus_client import CollectorRegistry
 
 import causalcast
+from causalcast.runtime.bus.topics import TopicTable
 from causalcast.runtime.metrics import GroupCollector
 from causalcast.testing import Cluster
 from harness.ports import free_address, reserved
@@ -128,3 +129,7 @@ def test_a_subscription_that_nobody_confirms_times_out_and_names_whom_it_awaits(
             cluster.run(a.subscribe("t").__aenter__())
         cluster.advance(30)
         assert a.status().topics == 0
+
+
+def test_a_subscription_that_completes_as_its_time_runs_out_still_gets_the_error_of_a_timeout():
+    assert isinstance(TopicTable(str, print).timeout_error(()), causalcast.SubscriptionTimeoutError)

@@ -15,7 +15,7 @@ from causalcast.runtime.descriptors import close_lock, try_lock
 from causalcast.runtime.slots import Slots
 from causalcast.testing import Cluster
 from harness.ports import free_address, free_range
-from tests.runtime.internals import crash_bus, group_of
+from tests.runtime.internals import crash_bus, group_of, settings_of
 
 STACKS = ("tcb-dynamic", "pc", "cptcast")
 
@@ -333,3 +333,55 @@ def test_a_local_worker_restarts_into_the_group_of_a_member_that_its_folder_does
                 await assert_all_hear_each_other([worker, other])
 
     asyncio.run(main())
+
+
+def test_a_worker_that_has_lost_the_race_for_a_vacant_first_slot_takes_it_later(tmp_path, monkeypatch):
+    take = shared_slots.SharedSlots.take
+    attempts = []
+
+    def lose_once(slots, number):
+        attempts.append(number)
+        return take(slots, number) if len(attempts) > 1 else None
+
+    async def story(machines):
+        first, second = await machines.start(), await machines.start()
+        await first.close()
+        await asyncio.sleep(120)
+        assert sorted(map(causalcast.member_name, second.status().members)) == ["one-0", "one-1"]
+        await second.close(0)
+
+    monkeypatch.setattr(shared_slots.SharedSlots, "take", lose_once)
+    play(story, tmp_path, "tcb-dynamic", ("one", "two"))
+    assert attempts == [0, 0]
+
+
+def test_a_running_worker_does_not_block_its_loop_for_a_lock_that_another_process_holds(tmp_path, monkeypatch):
+    pauses = []
+
+    async def story(machines):
+        bus = await machines.start()
+        lock = try_lock(tmp_path / "one/bus/lock")
+        monkeypatch.setattr(shared_slots.time, "sleep", pauses.append)
+        await asyncio.sleep(10)
+        monkeypatch.undo()
+        close_lock(lock)
+        await bus.close()
+
+    play(story, tmp_path, "tcb-dynamic")
+    assert pauses == []
+
+
+def test_a_worker_on_loopback_listens_for_its_group_only_when_it_joins_again(tmp_path):
+    async def story():
+        async with (
+            causalcast.WorkerBus(tmp_path, listen="127.0.0.1:7400") as one,
+            causalcast.WorkerBus(tmp_path, listen="127.0.0.1:7400") as two,
+        ):
+            assert settings_of(group_of(two)).listening_s == 0
+            group_of(one).evict(two.name)
+            await asyncio.sleep(20)
+            assert two.status().rejoins == 1
+            assert settings_of(group_of(two)).listening_s > 0
+
+    with Cluster(1) as cluster:
+        cluster.run(story())

@@ -191,6 +191,7 @@ def _pytest(product: Path, seconds: float, *arguments: str) -> subprocess.Comple
     """Run tests that need no child process with the package in `product`. Each fails after `seconds`."""
     line = [sys.executable, "-m", "pytest", "--quick", "-p", "no:cacheprovider", "--tb=no", f"--timeout={seconds}"]
     environment = environment_with(product) | {probes.REPORT_VARIABLE: str(product / "report")}
+    environment.pop("PYTHONDONTWRITEBYTECODE", None)  # each mutant's run would compile its test files again
     return subprocess.run([*line, *arguments], cwd=ROOT, env=environment, capture_output=True, text=True, check=False)
 
 
