@@ -80,9 +80,4 @@ COMPARED = [
 BUS_SEEDS = sorted({*range(examples(gate=70, full=700)), 108})
 """The further seed has the kind of fault that the first ones lack."""
 BUS_PLANS = sorted(file.stem for file in KEPT_BUS_PLANS.glob("*.json"))
-KNOWN_BUS_FAULTS = {
-    "a_side_closes_in_turn_during_a_cut": {"old message"},
-    "three_members_of_an_overlay_are_killed_during_a_cut": {"old message"},
-}
-"""By seed or plan of buses, the kinds of failure that it may show until the product is fixed. A release has none."""
 CASES = [(stack, name) for stack in LARGE_SIZES for name, day in DAYS.items() if stack.partition("(")[0] in day.systems]

@@ -13,7 +13,7 @@ from chaos.buses.plan import FAULTS, KEPT_PLANS, draw
 from chaos.groups.plan import SYSTEMS, named
 from harness.processes import ROOT
 from tests.groups.internals import BUS_FAULTS
-from tests.groups.runs import BUS_PLANS, BUS_SEEDS, KNOWN_BUS_FAULTS
+from tests.groups.runs import BUS_PLANS, BUS_SEEDS
 from tests.sites.simulator import simulating
 
 
@@ -24,24 +24,21 @@ def outcome_of(tmp_path_factory):
         yield function
 
 
-def check(run, outcome):
-    known = KNOWN_BUS_FAULTS.get(run, set())
-    assert {kind: text for kind, text in outcome["failures"].items() if kind not in known} == {}
+def check(outcome):
+    assert outcome["failures"] == {}
     assert outcome["counts"]["recoveries judged"] == 1
     assert outcome["counts"]["deliveries"] > 0
-    if outcome["failures"]:
-        pytest.xfail(", ".join(outcome["failures"]))
 
 
 @pytest.mark.parametrize("seed", BUS_SEEDS, ids=lambda seed: f"{seed}-{SYSTEMS[seed % len(SYSTEMS)]}")
 def test_buses_keep_their_promises_under_random_faults(outcome_of, seed):
-    check(seed, outcome_of(draw(seed)))
+    check(outcome_of(draw(seed)))
 
 
 @pytest.mark.parametrize("name", BUS_PLANS)
 def test_a_plan_of_buses_that_once_failed(outcome_of, name):
     (plan,) = named(str(KEPT_PLANS / f"{name}.json"))
-    check(name, outcome_of(plan))
+    check(outcome_of(plan))
 
 
 def test_the_gates_seeds_have_every_fault():

@@ -142,6 +142,7 @@ class World:
         life = Life(
             name, f"{name.removesuffix('.example.com')}#{self._starts[name]}", host, frozenset(listed), self.loop.time()
         )
+        life.is_restart = self._starts[name] > 1
         for former in self.record.lives:
             life.handled_before |= former.got if former.name == name else 0
         self.record.lives.append(life)

@@ -34,7 +34,7 @@ class Reader:
     repeatable: int = 0
     """What it has got before its last gap, and not since."""
 
-    may_get_old_messages: bool = False
+    began_in_a_cut: bool = False
 
     def __str__(self) -> str:
         return f"a reader of {' and '.join(self.topics)} at {self.life.label}"
@@ -52,8 +52,7 @@ class Readers:
     def begin(self, life: Life, topics: tuple[str, ...], *, is_lasting: bool) -> Reader:
         """Record that a subscription was entered."""
         reader = Reader(life, topics, self._record.now(), self._record.everything)
-        # See "Limits" in docs/systems/bus.md: such a subscription cannot learn where the others' messages begin.
-        reader.may_get_old_messages = self._record.plan.system == "vcube-ps" and not self._reach.reaches_all(life)
+        reader.began_in_a_cut = not self._reach.reaches_all(life)
         if is_lasting:
             self.lasting.append(reader)
         return reader
@@ -71,7 +70,7 @@ class Readers:
             record.fail("twice", f"{reader} got {record.describe(bit)} again")
         elif bit & reader.known & ~reader.announced:
             record.fail("order", f"{reader} got {record.describe(bit)} after a message that depends on it")
-        if bit & life.handled_before & ~reader.announced and not reader.may_get_old_messages:
+        if bit & life.handled_before & ~reader.announced and not self._may_get_old_messages(reader):
             record.fail("old message", f"{reader} got {record.describe(bit)}, which a former process has handled")
         if causes := publication.past & self._lacking(reader) & ~reader.announced:
             what = f"{record.describe(bit)}, and before it neither a gap nor {record.describe(causes)}"
@@ -132,6 +131,16 @@ class Readers:
         """Return whether a reader that ran on long after a time has got neither one of `publications` nor a gap."""
         staying = (each for each in self.lasting if min(each.life.closing_at, each.life.ended_at) > at + MEETING_S)
         return any(self._lacking(reader) & ~reader.announced & publications for reader in staying)
+
+    def _may_get_old_messages(self, reader: Reader) -> bool:
+        """Return whether one of the two cases under "Limits" in docs/systems/bus.md fits."""
+        system = self._record.plan.system
+        if system not in OVERLAYS:
+            return system == "vcube-ps" and reader.began_in_a_cut
+        restarted = [each.life for each in self.lasting if each.began_in_a_cut and each.life.is_restart]
+        fellows = (life for life in restarted if life is not reader.life)
+        now = self._record.now()
+        return reader.life in restarted and any(self._reach.have_met(reader.life, each, 0, now) for each in fellows)
 
     def _lacking(self, reader: Reader) -> int:
         return self._record.in_topics(reader.topics) & ~reader.earlier & ~reader.got

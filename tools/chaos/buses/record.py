@@ -43,6 +43,7 @@ class Life:
     """Whether it has closed while it reached all others."""
     is_frozen: bool = False
     woke_at: float = -math.inf
+    is_restart: bool = False
     handled_before: int = 0
     """What the former processes of its name have got."""
     own: int = 0
