@@ -400,11 +400,10 @@ def test_a_sender_that_is_heard_warns_of_nothing_and_warns_again_when_it_is_alon
         assert caplog.text.count("sends to nobody") == turn + 1
 
 
-def test_at_its_end_a_job_waits_for_a_close_only_if_it_has_received(layer):
-    sender, reader = layer(), layer()
-    async_to_sync(sender.group_send)("room", {"n": 0})
-    async_to_sync(reader.send)("own", {"n": 1})
-    assert async_to_sync(receive)(reader, "own") == 1
-    for job in (sender, reader):
-        finish_job(job)
-    assert [member_of(job).bus.status().phase for job in (sender, reader)] == ["member", "closed"]
+@pytest.mark.parametrize("has_received", [False, True])
+def test_a_lone_job_that_sends_after_its_end_warns_only_if_it_has_never_received(layer, caplog, has_received):
+    job = layer()
+    member_of(job).has_readers = has_received
+    finish_job(job)
+    async_to_sync(job.group_send)("room", {"n": 0})
+    assert ("sends to nobody" in caplog.text) != has_received

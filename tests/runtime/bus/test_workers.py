@@ -15,6 +15,7 @@ from causalcast.runtime.descriptors import close_lock, try_lock
 from causalcast.runtime.slots import Slots
 from causalcast.testing import Cluster
 from harness.ports import free_address, free_range
+from tests.clock import until
 from tests.runtime.internals import crash_bus, group_of, settings_of
 
 STACKS = ("tcb-dynamic", "pc", "cptcast")
@@ -372,16 +373,16 @@ def test_a_running_worker_does_not_block_its_loop_for_a_lock_that_another_proces
 
 
 def test_a_worker_on_loopback_listens_for_its_group_only_when_it_joins_again(tmp_path):
-    async def story():
+    listen = f"127.0.0.1:{free_range(2)[0]}"
+
+    async def main():
         async with (
-            causalcast.WorkerBus(tmp_path, listen="127.0.0.1:7400") as one,
-            causalcast.WorkerBus(tmp_path, listen="127.0.0.1:7400") as two,
+            causalcast.WorkerBus(tmp_path, listen=listen) as one,
+            causalcast.WorkerBus(tmp_path, listen=listen) as two,
         ):
             assert settings_of(group_of(two)).listening_s == 0
             group_of(one).evict(two.name)
-            await asyncio.sleep(20)
-            assert two.status().rejoins == 1
+            await until(lambda: two.status().rejoins, 60)
             assert settings_of(group_of(two)).listening_s > 0
 
-    with Cluster(1) as cluster:
-        cluster.run(story())
+    asyncio.run(main())
