@@ -5,12 +5,13 @@ from __future__ import annotations
 import itertools
 import math
 from collections import Counter
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import msgspec
 import pytest
 
 from causalcast.model import Roster, UnsupportedByStackError
+from causalcast.protocols import stack
 from causalcast.simulation import (
     NS_PER_MS,
     AnyWorkload,
@@ -21,12 +22,14 @@ from causalcast.simulation import (
     Network,
     Publications,
     Replies,
+    Simulator,
     Stream,
     Uniform,
     process_names,
     simulate,
 )
 from causalcast.simulation.simulator.publisher import subscriptions
+from causalcast.simulation.simulator.topology import RandomGraph
 from tests.simulation.memory import Memory
 
 if TYPE_CHECKING:
@@ -209,3 +212,26 @@ def test_who_cannot_begin_with_subscribers_says_so() -> None:
     steps: list[Step] = []
     with pytest.raises(InvalidModelError, match="leave them to ask"):
         simulate("vcube-ps", nodes=4, workload=Stream(1), record=steps.append)
+
+
+def test_an_opening_broadcast_forms_the_tree_before_many_senders_begin() -> None:
+    def payload_copies(opening_ns: int | None) -> int:
+        copies = []
+
+        class Counting(Simulator):
+            def send(self, sender: str, destinations: Any, message: Any) -> None:
+                copies.extend(destinations if getattr(message, "payload", None) else ())
+                super().send(sender, destinations, message)
+
+        workload = Broadcasts(1, Constant(0), senders=8, begin_ns=2000 * NS_PER_MS, opening_ns=opening_ns)
+        counters = Counting(stack("plumtree(printed=true)"), process_names(16), workload, overlay=RandomGraph(4)).run()
+        assert counters.deliveries == 15 * (8 if opening_ns is None else 9)
+        return len(copies)
+
+    assert payload_copies(1000 * NS_PER_MS) == 8 * 15 < payload_copies(None)
+
+
+@pytest.mark.parametrize("opening_ns", [-1, 5, 6])
+def test_an_opening_outside_the_time_before_the_beginning_is_refused(opening_ns: int) -> None:
+    with pytest.raises(InvalidModelError, match=f"opening_ns of {opening_ns}"):
+        Broadcasts(1, begin_ns=5, opening_ns=opening_ns)
