@@ -145,3 +145,11 @@ def test_a_sweep_over_senders_stays_within_the_nodes(tmp_path: Path) -> None:
 def test_quantiles_are_shown_in_ascending_order() -> None:
     names = ["count", "mean", "min", "p2", "p10", "median", "p99", "p99.5", "max"]
     assert sorted(set(names), key=reading_order) == names
+
+
+@pytest.mark.parametrize("name", [name for name in current_names() if any(a.cause_checks for a in load(name).answers)])
+def test_an_experiment_that_tests_causes_can_be_extended(name: str, tmp_path: Path) -> None:
+    """Its causes are about its own runs, so the file inherits neither the reasons nor their checks."""
+    file = tmp_path / "mine.toml"
+    file.write_text(f'extends = "{name}"', encoding="utf-8")
+    assert not any(answer.cause_checks for answer in load(str(file)).answers)

@@ -58,6 +58,11 @@ def make_safe(dissemination, peer, *, lazy):
         dissemination._lazy[peer] = None
 
 
+def make_eager(dissemination, peer):
+    """Put the link to `peer` into the tree, as a first copy from there does."""
+    del dissemination._lazy[peer]
+
+
 def all_kept(dissemination):
     """The messages that a process can send again, and the counts before them."""
     return dissemination._ledger.lacking(())

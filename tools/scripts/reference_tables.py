@@ -21,8 +21,8 @@ from causalcast.lab.metrics import PROBES
 from causalcast.lab.model.references import FORMULA, MEASUREMENT
 from causalcast.lab.reports import plots
 from causalcast.lab.sweeps import summary
-from causalcast.lab.verdicts.claims import MEASURED, NOT_MEASURED, ON_CHOSEN_DELAYS, claims
-from causalcast.lab.verdicts.compare import OUTCOMES, PaperComparison, compare
+from causalcast.lab.verdicts.claims import CONTRADICTED, HOLDS, OTHER_READING, UNEXPLAINED, claims
+from causalcast.lab.verdicts.compare import NOT_COMPARABLE, OUTCOMES, PaperComparison, compare
 from causalcast.lab.verdicts.figures import QUESTIONS, count, figures
 from causalcast.lab.works import WORKS
 from causalcast.protocols import PROPERTIES
@@ -184,15 +184,14 @@ def readme_figures(compared: PaperComparison, suite: summary.Summary) -> str:
     rows = [(title, performance.rate_of_fifty_members(stack), latency[title]) for title, stack in FIVE_SYSTEMS.items()]
     speed = table(("System", "Messages a second", "Mean latency (ms)"), rows)
     verdicts = Counter(claim.verdict for claim in claims(compared))
-    bases = Counter(claim.basis for claim in claims(compared) if claim.verdict == "holds")
-    others = f" We could not compare {left}." if (left := verdicts["not comparable"]) else ""
+    unmeasured = sum(claim.verdict == HOLDS and not claim.is_measured for claim in claims(compared))
     return (
         f"{speed}\n{performance.beside_nats()}\n\n"
         "We [repeat the papers' experiments](docs/research/reproduction.md). "
-        f"Of {verdicts.total()} claims that a language model drew from them, {verdicts['holds']} hold: "
-        f"{bases[MEASURED]} by measurements in our simulator, {bases[ON_CHOSEN_DELAYS]} on a file of delays that we "
-        f"chose, and {bases[NOT_MEASURED]} by formulas and examples alone. "
-        f"Another {verdicts['holds in part']} hold in part, and {verdicts['does not hold']} do not hold.{others}\n"
+        f"Of {verdicts.total()} claims that a language model drew from them, {verdicts[HOLDS]} hold at the paper's own "
+        f"setting, {unmeasured} of them by formulas and examples alone. Another {verdicts[OTHER_READING]} hold under "
+        f"another reading of the paper. In {verdicts[CONTRADICTED]} the paper contradicts itself or its own listing, "
+        f"{verdicts[UNEXPLAINED]} differ for an unknown cause, and {verdicts[NOT_COMPARABLE]} we could not compare.\n"
     )
 
 
@@ -224,14 +223,14 @@ def account(compared: PaperComparison, summaries: dict[str, summary.Summary]) ->
             each.says,
             each.where,
             each.verdict,
-            f"{each.agreeing} of {len(each.judged)}",
-            each.measurements,
-            each.basis,
-            each.cause,
+            f"{len(each.judged) - len(each.differing)} of {len(each.judged)}" if each.judged else "",
+            each.setting,
+            each.seeds if each.is_measured else "no measured value",
+            each.explanation,
         )
         for each in claims(compared)
     ]
-    heads = ("Work", "Claim", "Where", "Verdict", "Values that agree", "Measured values", "Rests on", "Cause")
+    heads = ("Work", "Claim", "Where", "Verdict", "Values that agree", "Judged at", "Fewest seeds", "Why")
     yield "the claims", table(heads, judged)
     printed = [each for each in figures(compared) if each.is_measured]
     answered = [(each.work.cited_as, f"{each.name}: {each.shows}", *map(str, each.answers)) for each in printed]

@@ -369,7 +369,7 @@ def _extended(table: dict[str, Any], file: str, *, earlier: bool) -> dict[str, A
         run["network"] = base.get("run", {}).get("network", {}) | msgspec.convert(run["network"], dict[str, Any])
     answers = {each["id"]: each for each in base.get("answers", ())}
     for answer in answers.values():
-        for field in ("explained", "tested", "mistake") if answer.get("checks") else ():
+        for field in ("explained", "tested", "mistake", "cause_checks") if answer.get("checks") else ():
             answer.pop(field, None)
     for answer in msgspec.convert(table.get("answers", ()), list[dict[str, Any]]):
         answers[str(answer.get("id"))] = answers.get(str(answer.get("id")), {}) | answer

@@ -18,7 +18,7 @@ from tests.lab.miniatures import BUNDLED
         ("locamu-causal", "LCM-22", "inferred value"),
         ("locamu-sizes", "LCM-08", "inferred value"),
         ("locamu-sizes", "LCM-03", "published"),
-        ("cptcast-redundancy", "CPT-09-1KB", "inferred bound"),
+        ("cptcast-latency", "CPT-09-1KB", "inferred bound"),
     ],
 )
 def test_a_mark_says_whose_number_it_is(name, row, label):

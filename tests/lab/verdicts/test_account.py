@@ -10,12 +10,12 @@ import msgspec
 import pytest
 from matplotlib.figure import Figure
 
-from causalcast.lab.experiment import CellSelection, ExperimentAnswer, Plot, current_names, load
+from causalcast.lab.experiment import CellSelection, ExperimentAnswer, Plot, current_names, load, matches
 from causalcast.lab.model.references import FORMULA, MEASUREMENT, references
 from causalcast.lab.reports import page, plots
 from causalcast.lab.sweeps import summary, task
-from causalcast.lab.sweeps.grid import runs
-from causalcast.lab.verdicts.claims import NOT_MEASURED, ON_CHOSEN_DELAYS, claims
+from causalcast.lab.sweeps.grid import cells, runs
+from causalcast.lab.verdicts.claims import CONTRADICTED, HOLDS, OTHER_READING, UNEXPLAINED, claims
 from causalcast.lab.verdicts.compare import compare
 from tests.lab.made_results import experiment, results, size
 from tests.lab.miniatures import BUNDLED
@@ -34,8 +34,11 @@ def compared():
     return compare(experiments, kept, everything=True)
 
 
-def test_no_measurement_agrees_that_is_off_by_more_than_a_fifth(compared) -> None:
-    """The range of our runs may still cover a value that was published from one run."""
+def test_only_one_measurement_agrees_that_is_off_by_more_than_a_fifth(compared) -> None:
+    """The range of our runs may still cover a value that was published from one run.
+
+    The exception is a count of a few among 1,024 members, and both the manual and its claim name it.
+    """
     assert {row.kind for row in compared.rows} == {MEASUREMENT, FORMULA}
     assert [
         row.id
@@ -44,7 +47,7 @@ def test_no_measurement_agrees_that_is_off_by_more_than_a_fifth(compared) -> Non
         if (row.kind, row.outcome, check.spread) == (MEASUREMENT, "agree", None)
         and isinstance(check.expected, int | float)
         and abs(check.measured - check.expected) > abs(check.expected) / 5
-    ] == []
+    ] == ["VCA-25"]
 
 
 def test_formulas_are_counted_apart_from_measurements() -> None:
@@ -63,8 +66,35 @@ def test_the_bundled_results_decide_every_claim_and_every_difference_has_a_reaso
     assert [row.id for row in compared.rows if row.verdict in {"missed", "unanswered"}] == []
 
 
-def test_a_claim_has_a_cause_exactly_if_it_does_not_simply_hold(compared) -> None:
-    assert [claim.says for claim in claims(compared) if bool(claim.found) == (claim.verdict == "holds")] == []
+def test_a_claim_is_explained_exactly_if_it_does_not_simply_hold(compared) -> None:
+    for claim in claims(compared):
+        assert bool(claim.reading) == (claim.verdict == OTHER_READING), claim.says
+        assert bool(claim.found or claim.inference) == (claim.verdict != HOLDS), claim.says
+        assert bool(claim.inference) == ("Our inference: " in claim.explanation), claim.says
+
+
+def test_a_reading_that_removes_a_difference_is_a_bundled_run(compared) -> None:
+    rows = [row for claim in claims(compared) if claim.verdict == OTHER_READING for row in claim.differing]
+    assert rows
+    for row in rows:
+        assert row.cause_checks, row.id
+        assert all(check.holds for check in row.cause_checks), row.id
+
+
+def test_no_claim_simply_holds_on_a_file_that_the_work_does_not_mention(compared) -> None:
+    rows = [row for claim in claims(compared) if claim.verdict == HOLDS for row in claim.rows]
+    assert {row.base_outcome for row in rows if load(row.experiment).needs} <= {"agree"}
+
+
+@pytest.mark.parametrize(("work", "nodes"), [("Dias 2020", 10_000), ("Santos 2019", 511), ("Younes 2023", 128)])
+def test_a_measurement_that_judges_a_claim_includes_the_works_largest_size(compared, work: str, nodes: int) -> None:
+    """The thesis's checker of TCB has no stated size."""
+    rows = [row for claim in claims(compared) if claim.work.cited_as == work for row in claim.judged]
+    for row in (row for row in rows if row.kind == MEASUREMENT and row.id != "TCB-47"):
+        described = load(row.experiment)
+        (answer,) = (answer for answer in described.answers if answer.id == row.id)
+        for check in answer.checks:
+            assert nodes in {cell["nodes"] for cell in cells(described) if matches(cell, check.where)}, row.id
 
 
 def test_a_cpu_time_decides_no_claim_but_a_ratio_of_two_does(compared) -> None:
@@ -72,35 +102,43 @@ def test_a_cpu_time_decides_no_claim_but_a_ratio_of_two_does(compared) -> None:
     assert left_out == [("TCB-44", "median ms more than classical vectors")]
     assert all(check.comparable for claim in claims(compared) for row in claim.judged for check in row.checks)
     (sooner,) = (claim for claim in claims(compared) if "30 times sooner" in claim.says)
-    assert sooner.verdict == "does not hold"
+    assert [row.id for row in sooner.differing] == ["TCB-37", "TCB-40"]
 
 
-@pytest.mark.parametrize(("tested", "label"), [("", "Our guess at the cause: "), ("a run", "The cause: ")])
-def test_a_cause_is_a_guess_if_the_comparison_says_so(tested: str, label: str) -> None:
-    answers = [
-        ExperimentAnswer(name, (size(tolerance="<1"),), explained="A reason.", tested=tested)
-        for name in ("TCB-37", "TCB-40")
-    ]
-    (claim,) = claims(compare({"made": experiment(*answers)}, {"made": results(a_4=[1.0])}, everything=True))
-    assert claim.cause == f"{claim.found} {label}{claim.reason}"
-
-
-def test_a_claim_says_what_it_rests_on(compared) -> None:
-    for claim in claims(compared):
-        assert (claim.basis == ON_CHOSEN_DELAYS) == any(load(row.experiment).needs for row in claim.rows)
-        assert (claim.basis == NOT_MEASURED) == all(row.kind == FORMULA for row in claim.rows)
+AGREES = {"checks": (size(tolerance="<2"),)}
+GUESSED = {"checks": (size(tolerance="<1"),), "explained": "A reason."}
+TESTED = GUESSED | {"cause_checks": (size(tolerance="<2"),)}
+REFUTED = GUESSED | {"cause_checks": (size(tolerance="<1"),)}
+MISTAKEN = GUESSED | {"mistake": True}
+SMALLER = AGREES | {"not_comparable": "Too small."}
 
 
 @pytest.mark.parametrize(
-    ("limits", "verdict"), [("<2 <2", "holds"), ("<2 <1", "holds in part"), ("<1 <1", "does not hold")]
+    ("one", "other", "verdict"),
+    [
+        (AGREES, AGREES, HOLDS),
+        (AGREES, TESTED, OTHER_READING),
+        (TESTED, MISTAKEN, CONTRADICTED),
+        (AGREES, GUESSED, UNEXPLAINED),
+        (TESTED, REFUTED, UNEXPLAINED),
+        (MISTAKEN, GUESSED, UNEXPLAINED),
+        (AGREES, SMALLER, "not comparable"),
+    ],
 )
-def test_a_claim_follows_its_values(limits: str, verdict: str) -> None:
-    answers = [
-        ExperimentAnswer(name, (size(tolerance=each),))
-        for name, each in zip(("TCB-11", "TCB-19"), limits.split(), strict=True)
-    ]
+def test_a_claim_follows_its_values(one: dict, other: dict, verdict: str) -> None:
+    answers = [ExperimentAnswer("TCB-11", **one), ExperimentAnswer("TCB-19", **other)]
     compared = compare({"made": experiment(*answers)}, {"made": results(a_4=[1.0])}, everything=True)
     assert [claim.verdict for claim in claims(compared)] == [verdict]
+
+
+def test_the_page_shows_a_value_with_and_without_its_cause_even_if_it_is_not_comparable() -> None:
+    cause = size("b", tolerance="<9", says="without the cause")
+    answer = ExperimentAnswer("TCB-07", **GUESSED, not_comparable="Too short.", cause_checks=(cause,))
+    described = {"made": experiment(answer)}
+    kept = {"made": results(a_4=[17.0], b_4=[5.5])}
+    text = re.sub("<.*?>", "", page.to_html(compare(described, kept, everything=False), described, kept))
+    assert ": 17, against" in text
+    assert "without the cause: 5.5, against" in text
 
 
 @pytest.mark.parametrize("limit", ["<2", "<1"])

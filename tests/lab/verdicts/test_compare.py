@@ -81,7 +81,7 @@ def test_the_regular_rows_of_the_references_need_no_numbers_of_their_own() -> No
         except InvalidToleranceError:
             continue
         regular += 1
-    assert len(references()) == 321
+    assert len(references()) == 322
     assert regular >= 100
 
 
@@ -171,7 +171,7 @@ def test_an_interval_needs_two_values_and_shrinks_with_more() -> None:
 def test_everything_has_all_rows_and_the_json_and_csv_say_the_same() -> None:
     compared = compare({"made": experiment(ExperimentAnswer("TCB-07", (size(tolerance="<11"),)))}, {}, everything=True)
     assert [row.id for row in compared.rows] == list(references())
-    assert compared.summary == {"met": 0, "missed": 0, "explained": 0, "unanswered": 321}
+    assert compared.summary == {"met": 0, "missed": 0, "explained": 0, "unanswered": 322}
     assert to_csv(compared).count("\nTCB-07,004,") == 1
 
 

@@ -72,7 +72,7 @@ def test_an_experiment_that_extends_another_decides_only_if_it_has_results():
     compared = compare(both, kept, everything=False)
     assert [(row.experiment, row.outcome, row.base_outcome) for row in compared.rows] == [("a", "agree", "differ")]
     assert "1 of 1 published measurements. For 1 of these" in compared.agreement
-    assert "Using only the settings that the works state, we match 0." in compared.agreement
+    assert "Without the file of delays that we chose, we match 0." in compared.agreement
     assert compare(both, {"b": kept["b"]}, everything=False).rows[0].experiment == "b"
 
 

@@ -1,4 +1,4 @@
-"""`printed=true`: CPTCast's DISCOVERY and PC-broadcast's retry by a ping; and Spray when contacts are not random."""
+"""`printed=true` follows the listings of CPTCast, Plumtree and PC-broadcast; and Spray with contacts of a choice."""
 
 from __future__ import annotations
 
@@ -12,12 +12,15 @@ import pytest
 import causalcast
 from causalcast import UnsupportedByStackError
 from causalcast.protocols import stack
+from causalcast.protocols.dissemination.cptcast import CPTCast
 from causalcast.protocols.dissemination.pc import PC
-from causalcast.simulation import NS_PER_MS, simulate
-from causalcast.simulation.world.steps import Suspect
+from causalcast.simulation import NS_PER_MS, Broadcasts, Constant, Network, Simulator, Uniform, process_names, simulate
+from causalcast.simulation.simulator.topology import RandomGraph
+from causalcast.simulation.world.steps import Receive, Suspect
 from causalcast.simulation.world.world import World
 from causalcast.testing import Cluster
 from tests.effort import examples
+from tests.protocols import internals
 from tests.protocols.overlay.drawn import Drawn, drawn
 from tests.protocols.overlay.figures import LINE, OVER_B, delivered, kinds
 from tests.protocols.overlay.judged import judged
@@ -51,6 +54,53 @@ def test_discovery_runs_among_few_senders_only_as_printed_and_keeps_order(name, 
         _, judge = judged(counting(stack(name), sent), 16, times=times, seed=seed)
         assert not judge.faults, judge.first
         assert bool(sent["Seek"]) == searches
+
+
+@pytest.mark.parametrize("name", ["cptcast(printed=true, discovery=false)", "plumtree(printed=true)"])
+def test_every_duplicate_is_answered_by_prune(name):
+    """Algorithm 11, line 10. Simultaneous senders bring many duplicates over links that are lazy at one end."""
+    sent = Counter()
+
+    class Counting(Simulator):
+        def send(self, sender, destinations, message):
+            sent["payload" if getattr(message, "payload", None) else type(message).__name__] += len(destinations)
+            super().send(sender, destinations, message)
+
+    workload = Broadcasts(5, Constant(20 * NS_PER_MS), senders=6)
+    network = Network(Uniform(NS_PER_MS, 12 * NS_PER_MS))
+    Counting(stack(name), process_names(16), workload, network=network, overlay=RandomGraph(4)).run()
+    duplicates = sent["payload"] - 6 * 5 * 15
+    assert sent["Prune"] == duplicates > 100
+
+
+@pytest.mark.parametrize(("printed", "follows"), [(True, "Announce"), (False, "A:2")])
+def test_what_waited_behind_an_answered_announcement_is_announced_as_printed(printed, follows):
+    """Algorithm 13, line 22. The lazy link from A to B becomes eager while A:2 waits on it."""
+    edges = (("A", "B"), ("A", "D"), ("B", "D"))
+    world = World(drawn("cptcast", edges, lazy=edges[:1], dissemination=partial(CPTCast, printed=printed)), "ABD")
+    world.broadcast("A")
+    world.broadcast("A")
+    internals.make_eager(world.processes["A"].dissemination, "B")
+    for link in ("AD", "DB", "BA"):
+        world.do(Receive(*link))
+    assert kinds(world, "A", "B")[-1] == follows
+    world.settle()
+    assert delivered(world, "B") == ["A:1", "A:2"]
+
+
+@pytest.mark.parametrize(
+    ("printed", "order"), [(True, ["Ack", "PathMessage", "Announce"]), (False, ["Announce", "PathMessage", "Ack"])]
+)
+def test_a_new_message_is_acknowledged_sent_and_announced_in_this_order_as_printed(printed, order):
+    """Algorithm 14. B gets the message from A, and has an eager link to C and a lazy one to D."""
+    sent = Counter()
+    edges = (("A", "B"), ("B", "C"), ("B", "D"))
+    entry = drawn("cptcast", edges, lazy=edges[2:], dissemination=partial(CPTCast, printed=printed))
+    world = World(counting(entry, sent), "ABCD")
+    world.broadcast("A")
+    sent.clear()
+    world.do(Receive("A", "B"))
+    assert list(sent) == order
 
 
 def test_pc_broadcast_as_printed_keeps_order_with_small_buffers():

@@ -15,6 +15,7 @@ from causalcast.lab.errors import MeasurementError
 from causalcast.lab.histogram import Histogram
 from causalcast.lab.metrics.base import Measured, Metric, Probe, numbers
 from causalcast.lab.metrics.metadata import Entries, Memory
+from causalcast.lab.metrics.readings import REPLAYED_READINGS
 from causalcast.lab.metrics.work import Cpu, Operations
 from causalcast.model import Delivered, Stable
 from causalcast.protocols import STACKS
@@ -32,7 +33,7 @@ if TYPE_CHECKING:
     from causalcast.simulation import Simulator
 
 SIMULATED_STACK: Final = "tcb"
-REPLAYED_STACKS: Final = (SIMULATED_STACK, *(twin.name for twin in TWIN_STACKS))
+REPLAYED_STACKS: Final = {each.name: each for each in (STACKS[SIMULATED_STACK], *TWIN_STACKS, *REPLAYED_READINGS)}
 
 _MESSAGE_OF_TAG: Final[dict[type[BroadcastMessage], Callable[[Tag], BroadcastMessage]]] = {
     TaggedMessage: lambda tag: TaggedMessage(tag.origin, tag.counter, tag.context, b""),
@@ -90,7 +91,7 @@ class MemberReplay(Probe):
 
     def result(self) -> Mapping[str, Measured]:
         samples = self._samples(lists_dots=True)
-        if any(issubclass(kind, VectorMessage) for kind in STACKS[self._stack].wire_types):
+        if any(issubclass(kind, VectorMessage) for kind in REPLAYED_STACKS[self._stack].wire_types):
             # The printed algorithms build no dots for a tag. Only the memory is that of the stack as it is.
             timed = self._samples(lists_dots=False)
             samples.update({metric.name: timed[metric.name] for metric in Cpu.metrics})
@@ -121,7 +122,7 @@ class _ReplayedMember:
     def __init__(self, name: ProcessId, stack: str, roster: Roster, *, lists_dots: bool) -> None:
         self.name = name
         self._queue: list[_MeteredEvent] = []
-        self._ordering: Any = STACKS[stack].process(cast("Port", self), roster).ordering
+        self._ordering: Any = REPLAYED_STACKS[stack].process(cast("Port", self), roster).ordering
         if isinstance(self._ordering, CBCAST):
             self._ordering.lists_dots = lists_dots
 

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from causalcast.lab.model.aliases import current_name
 from causalcast.lab.model.tolerance import band
 from causalcast.lab.verdicts import figures
-from causalcast.lab.verdicts.claims import ON_CHOSEN_DELAYS, claims
+from causalcast.lab.verdicts.claims import claims
 from causalcast.lab.works import WORKS
 
 if TYPE_CHECKING:
@@ -198,7 +198,6 @@ def to_html(
     return environment.get_template("compare.html").render(
         comparison=comparison,
         claims=claims(comparison),
-        on_chosen_delays=ON_CHOSEN_DELAYS,
         printed=printed,
         count=figures.count(each.figure for each in printed),
         questions=figures.QUESTIONS,

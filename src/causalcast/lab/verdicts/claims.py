@@ -9,30 +9,35 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from msgspec.structs import replace
 
 from causalcast.lab.model.references import MEASUREMENT
-from causalcast.lab.verdicts.compare import NOT_COMPARABLE
+from causalcast.lab.verdicts.compare import MISTAKE, NOT_COMPARABLE
 from causalcast.lab.works import WORKS, Work
 
 if TYPE_CHECKING:
     from causalcast.lab.verdicts.compare import ComparedRow, PaperComparison
 
-MEASURED: Final = "measurements"
-ON_CHOSEN_DELAYS: Final = "measurements on a file of delays that we chose"
-"""The rows are from an experiment that takes the place of the one with the stated network."""
-NOT_MEASURED: Final = "no measured value"
+HOLDS: Final = "holds"
+OTHER_READING: Final = "holds under another reading"
+CONTRADICTED: Final = "the work contradicts itself"
+UNEXPLAINED: Final = "differs, cause unknown"
+CLAIM_VERDICTS: Final = (HOLDS, OTHER_READING, CONTRADICTED, UNEXPLAINED, NOT_COMPARABLE)
 
 
 class PublishedClaim(NamedTuple):
-    """One claim. Its rows alone decide its verdict, which therefore follows the results."""
+    """One claim. Its verdict follows the results of its rows."""
 
     work: Work
     says: str
     where: str
     """The figure, table or section of the work."""
     rows: tuple[ComparedRow, ...]
+    setting: str
+    """The size and the setting of the runs or calculations that judge it."""
+    reading: str = ""
+    """How the work must be read for it to hold, if not as it stands."""
     found: str = ""
-    """What the bundled results show instead, if it does not simply hold."""
-    reason: str = ""
-    """Why they do, if we have an idea."""
+    """What the bundled results show, if it does not simply hold."""
+    inference: str = ""
+    """What we conclude about the authors' runs, and no run of ours can show."""
 
     @property
     def judged(self) -> tuple[ComparedRow, ...]:
@@ -41,40 +46,45 @@ class PublishedClaim(NamedTuple):
         return tuple(row for row in rows if row.is_judged)
 
     @property
-    def cause(self) -> str:
-        """What differs and why. The reason is labelled a guess if that of any value that differs is one."""
-        differing = [row for row in self.judged if not all(check.holds for check in row.checks)]
-        if not differing:
-            return ""
-        label = "Our guess at the cause" if any(row.guess for row in differing) else "The cause"
-        return f"{self.found} {f'{label}: {self.reason}' if self.reason else 'The cause is unknown.'}".strip()
+    def differing(self) -> tuple[ComparedRow, ...]:
+        """The judged rows of which a check fails."""
+        return tuple(row for row in self.judged if not all(check.holds for check in row.checks))
 
     @property
-    def basis(self) -> str:
-        """What the verdict rests on: `MEASURED`, `ON_CHOSEN_DELAYS` or `NOT_MEASURED`."""
-        if not self.measurements:
-            return NOT_MEASURED
-        return ON_CHOSEN_DELAYS if any(row.base_outcome for row in self.judged) else MEASURED
+    def is_measured(self) -> bool:
+        """Whether a row of this claim is a measurement, and not a formula or a worked example."""
+        return any(row.kind == MEASUREMENT for row in self.rows)
 
     @property
-    def agreeing(self) -> int:
-        """The number of this claim's judged rows that agree."""
-        return sum(all(check.holds for check in row.checks) for row in self.judged)
-
-    @property
-    def measurements(self) -> int:
-        """The number of this claim's judged rows that are measurements, and not formulas or worked examples."""
-        return sum(row.kind == MEASUREMENT for row in self.judged)
+    def seeds(self) -> int:
+        """The fewest seeds that any value of this claim rests on, with or without a cause."""
+        return min(check.repetitions for row in self.rows for check in (*row.checks, *row.cause_checks))
 
     @property
     def verdict(self) -> str:
-        """It `holds` if all rows agree, `does not hold` if none does, and otherwise `holds in part`.
+        """One of `CLAIM_VERDICTS`.
 
-        A claim none of whose rows is judged is `not comparable`.
+        One row that is not comparable, or one difference without a tested cause, decides for the whole claim. A claim
+        whose rows all agree still needs another reading if they agree only on a setting that the work does not state.
         """
-        if not self.judged:
+        if len(self.judged) < len(self.rows):
             return NOT_COMPARABLE
-        return "holds" if self.agreeing == len(self.judged) else "holds in part" if self.agreeing else "does not hold"
+        if any(row.outcome != MISTAKE and not row.tested for row in self.differing):
+            return UNEXPLAINED
+        if any(row.outcome == MISTAKE for row in self.differing):
+            return CONTRADICTED
+        needs_other_setting = any(row.base_outcome not in {"", "agree"} for row in self.rows)
+        return OTHER_READING if self.differing or needs_other_setting or self.reading else HOLDS
+
+    @property
+    def explanation(self) -> str:
+        """The reading, what we found and what we infer. It is empty if the claim simply holds."""
+        verdict = self.verdict
+        if verdict == HOLDS:
+            return ""
+        reading = f"The reading: {self.reading}" if self.reading and verdict == OTHER_READING else ""
+        inference = f"Our inference: {self.inference}" if self.inference else ""
+        return " ".join(filter(None, (reading, self.found, inference)))
 
 
 def claims(comparison: PaperComparison) -> list[PublishedClaim]:
@@ -89,8 +99,10 @@ def claims(comparison: PaperComparison) -> list[PublishedClaim]:
             each["says"],
             each["where"],
             tuple(rows[name] for name in each["rows"]),
+            each["setting"],
+            each.get("reading", ""),
             each.get("found", ""),
-            each.get("reason", ""),
+            each.get("inference", ""),
         )
         for work in WORKS
         for each in listed[work.key]

@@ -141,7 +141,7 @@ class PaperComparison(msgspec.Struct, frozen=True):
         ]
         if any(row.base_outcome for row in simulated):
             on_base = sum((row.base_outcome or row.outcome) == "agree" for row in simulated)
-            sentences.append(f"Using only the settings that the works state, we match {on_base}.")
+            sentences.append(f"Without the file of delays that we chose, we match {on_base}.")
         if timed:
             sentences.append(
                 f"We match {timed.count('agree')} of {len(timed)} comparisons of CPU time, "
@@ -194,7 +194,9 @@ def row(reference: Reference, answer: ExperimentAnswer, name: str, summary: Summ
     if answer.not_comparable:
         reason = f"{answer.not_comparable} {answer.explained}"
         found = _row(reference, "explained", reason, name, decides, checks, decides.repetitions)
-        return msgspec.structs.replace(found, outcome=NOT_COMPARABLE, tested=answer.tested, older=summary.older)
+        return msgspec.structs.replace(
+            found, outcome=NOT_COMPARABLE, tested=answer.tested, older=summary.older, cause_checks=cause_checks
+        )
     verdict: Verdict = "met" if not failed else "explained" if answer.explained else "missed"
     reason = "" if not failed else answer.explained or "; ".join(check.off for check in failed)
     explained = verdict == "explained"

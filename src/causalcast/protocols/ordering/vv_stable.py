@@ -13,7 +13,7 @@ column the row of its smallest count is kept, so that it is looked at again only
 | algorithm 6, dequeue | `take` |
 | algorithm 7, receive and deliver | `VV.receive` |
 | algorithm 7, updatestability | `_delivered_one` |
-| algorithm 7, calculateSV and stabilize | `_update` |
+| algorithm 7, calculateSV and stabilize | `_minima`, `_update` |
 | M; SV; SMap; Min; ctr | `_matrix`; `_stable`; `_unstable`; `_lowest`; `_deliveries` |
 
 Departures from the print:
@@ -119,24 +119,30 @@ class StableVV(VV):
 
     def _update(self, slot: int, row: Sequence[int]) -> None:
         """Set the row of the member `slot`, compute anew the minima that this may change, and report what is stable."""
-        matrix = self._matrix
-        lowest = self._lowest
         stable = self._stable
-        matrix[slot] = row
-        columns = [column for column, at in enumerate(lowest) if at == slot]
-        if lowest[slot] == self._my_slot != slot:
-            columns.append(slot)
-        self._meter.count += len(lowest) * (1 + len(columns))
+        self._matrix[slot] = row
         dots: list[tuple[int, int]] = []
-        for column in columns:
-            counts = list(map(itemgetter(column), matrix))
-            least = min(counts)
-            lowest[column] = counts.index(least)
+        for column, least in self._minima(slot):
             dots.extend((column, counter) for counter in range(stable[column] + 1, least + 1))
             stable[column] = least
         # In order of delivery, which extends causal order.
         for _, tag in sorted((self._unstable.pop(dot) for dot in dots), key=_number):
             self._port.stable(tag)
+
+    def _minima(self, slot: int) -> list[tuple[int, int]]:
+        """Return each column whose minimum the new row of the member `slot` may have changed, with that minimum."""
+        lowest = self._lowest
+        columns = [column for column, at in enumerate(lowest) if at == slot]
+        if lowest[slot] == self._my_slot != slot:
+            columns.append(slot)
+        self._meter.count += len(lowest) * (1 + len(columns))
+        minima = []
+        for column in columns:
+            counts = list(map(itemgetter(column), self._matrix))
+            least = min(counts)
+            lowest[column] = counts.index(least)
+            minima.append((column, least))
+        return minima
 
     def tables(self) -> dict[str, int]:
         """The sizes of what must be empty at rest."""
@@ -160,7 +166,11 @@ class StableVV(VV):
     def printed_words(self) -> int:
         """With the matrix, and K(2 + N) for the stable map: a dot and the vectors of each message not stable."""
         size = len(self._roster)
-        return super().printed_words() + size * size + len(self._unstable) * (2 + self._vectors * size)
+        return super().printed_words() + size * size + self._counted_messages() * (2 + self._vectors * size)
+
+    def _counted_messages(self) -> int:
+        """Return the K of `printed_words`."""
+        return len(self._unstable)
 
     def entries(self, message: BroadcastMessage) -> int:
         """The counts of its vectors; a phantom has one."""
