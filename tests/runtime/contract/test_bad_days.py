@@ -1,6 +1,7 @@
 """A bus keeps its promises through overlapping cuts, restarts and deploys, and its verdicts say what is known."""
 
 import asyncio
+import itertools
 import time
 from dataclasses import replace
 
@@ -9,6 +10,7 @@ import pytest
 import causalcast
 from causalcast import LastHolderError
 from causalcast.protocols.tree import locamu
+from causalcast.runtime.hosts.locamu.unattended import ROOT_RETURN_S
 from causalcast.runtime.limits import GRACE_S
 from causalcast.runtime.transport.frames import LinkError
 from tests.runtime.contract.readers import GAP, ROOM, publish, rest
@@ -223,6 +225,43 @@ async def test_no_bus_needs_the_smallest_name_and_that_one_returns_without_a_gap
             await publish(bus, [number])
             await asyncio.sleep(5)
         assert [await rest(each) for each in readers] == [[0, 1, 2]] * 3, way
+        await end_all(scene)
+
+
+@promise("subscribers", "join")
+async def test_a_deploy_in_which_a_trees_root_returns_last_loses_nothing_and_causes_no_gap(scene):
+    for way, is_killed, root_after_s in itertools.product(ways_in(scene), (False, True), (3, 9)):
+        a, b, c, d = await start(scene, "abcd", way=way)
+        readers = await readers_of([c, d])
+        await asyncio.sleep(5)
+        await asyncio.gather(crash_bus(a, scene.network) if is_killed else a.close(), b.close())
+        await asyncio.sleep(1)
+        starts = [scene.spawn(start(scene, "b", "abcd", way))]
+        for number in range(30):
+            if number == root_after_s:
+                starts.append(scene.spawn(start(scene, "a", "abcd", way)))
+            await publish(c, [number])
+            await asyncio.sleep(1)
+        case = (way, is_killed, root_after_s)
+        assert all(each.done() for each in starts), case
+        assert [await rest(each) for each in readers] == [[*range(30)]] * 2, case
+        (b,) = starts[0].result()
+        await publish(b, [30])
+        assert [await rest(each) for each in readers] == [[30]] * 2, case
+        await end_all(scene)
+
+
+@promise("subscribers", "join")
+async def test_a_tree_whose_root_stays_away_lets_a_bus_in_within_a_bound(scene):
+    for way, (away_s, bound_s) in itertools.product(ways_in(scene), ((0, 25), (ROOT_RETURN_S, 10))):
+        a, c = await start(scene, "ac", "abc", way)
+        (messages,) = await readers_of([c])
+        await a.close()
+        await asyncio.sleep(away_s)
+        (b,) = await asyncio.wait_for(start(scene, "b", "abc", way), bound_s)
+        await asyncio.sleep(5)
+        await publish(b, [1])
+        assert (await rest(messages))[-1] == 1, (way, away_s)
         await end_all(scene)
 
 

@@ -6,8 +6,9 @@ and any other node waits for its parent without a limit.
 
 A bus needs no root. If it is on its own list, which `peers` counts as, the first name among those that answer founds
 the tree. With `peers`, the others first wait `Settings.root_wait_s` for the smallest name. Among buses, a tree without
-its root is no tree: its nodes refuse a joiner of their list, which founds a tree at once, and then give way to that.
-Otherwise joiners would hang below each other, and each later leave could split the tree.
+its root is no tree: its nodes refuse a joiner of their list, which founds a tree, and then give way to that. Otherwise
+joiners would hang below each other, and each later leave could split the tree. A new tree costs every reader a gap, so
+the joiner waits while any of them says that the root may still be restarting, see `unattended.ROOT_RETURN_S`.
 
 A name without a dot does not tell its parent. If any node of a shared list let it in, a restart could move it, and its
 former position would stay silent for good. So a node passes a joiner with the same list on to its own parent, and all
@@ -48,6 +49,8 @@ A refusal is all that a caller gets, and it has no field besides its text and th
 """
 NO_ROOT: Final = ", since its tree has no root"
 """Follows `NOT_IN_YET` in the refusal of a bus that would give way to a new tree. Peers parse it, as `MAY_FOUND`."""
+ROOT_AWAY: Final = ", since its root may be restarting"
+"""Stands in place of `NO_ROOT` while the root has been away only briefly. Peers parse it, as `MAY_FOUND`."""
 JOINING_PARENT_S: Final = 0.4
 """The longest mean pause before a node asks a joining contact again. In a tree that starts, each level adds one."""
 
@@ -162,9 +165,7 @@ class TreeBootstrap:
             if all(isinstance(error, PeerClosedError) and error.code == REFUSED for error in self._errors.values()):
                 raise self._errors[addresses[0]]
             seekers = self._seekers()
-            self.rootless = {
-                member_name(seekers[at].name) for at in seekers if self._errors[at].reason.endswith(NO_ROOT)
-            }
+            self.rootless = self._who_said(seekers, NO_ROOT, ROOT_AWAY)
             in_a_tree = [each for each, error in self._errors.items() if error.code == EARLY and each not in seekers]
             candidates = [*seekers.values()]
             if settings.first_peer:
@@ -175,7 +176,8 @@ class TreeBootstrap:
                 limit.reschedule(None)
             names = {address: seeker.name for address, seeker in seekers.items()}
             has_heard_all = not self.rootless and self._contacts.all_have_answered(addresses, names)
-            founding = who_founds(candidates, all_have_answered=(is_listed_bus and not in_a_tree) or has_heard_all)
+            has_no_tree = not (in_a_tree or self._who_said(seekers, ROOT_AWAY))
+            founding = who_founds(candidates, all_have_answered=(is_listed_bus and has_no_tree) or has_heard_all)
             # The others must have been able to hear the claim during the whole round.
             has_claimed = any(each.is_me and each.claims for each in candidates)
             if (settings.is_root and not in_a_tree) or (founding.founds and has_claimed):
@@ -183,6 +185,10 @@ class TreeBootstrap:
                 return None
             self.refuse_links(claims=founding.claims)
             await (brisk if seekers else backoff).pause()
+
+    def _who_said(self, seekers: dict[Address, Seeker], *endings: str) -> set[str]:
+        """Return the names of those `seekers` whose last refusal has one of the `endings`."""
+        return {member_name(each.name) for at, each in seekers.items() if self._errors[at].reason.endswith(endings)}
 
     def _is_unanswered(self, address: Address) -> bool:
         return address in self._errors and not isinstance(self._errors[address], PeerClosedError)
