@@ -4,14 +4,16 @@ import asyncio
 import itertools
 import time
 from dataclasses import replace
+from unittest import mock
 
 import pytest
 
 import causalcast
 from causalcast import LastHolderError
 from causalcast.protocols.tree import locamu
+from causalcast.runtime.hosts.locamu.bootstrap import SAMPLED_PEERS
 from causalcast.runtime.hosts.locamu.unattended import ROOT_RETURN_S
-from causalcast.runtime.limits import GRACE_S
+from causalcast.runtime.limits import GRACE_S, REDIAL_MOST_S
 from causalcast.runtime.transport.frames import LinkError
 from tests.runtime.contract.readers import GAP, ROOM, publish, rest
 from tests.runtime.contract.scene import promise
@@ -274,6 +276,31 @@ async def test_a_cold_start_of_a_tree_with_peers_waits_a_minute_for_the_smallest
     async with c.subscribe(ROOM) as messages:
         await publish(b, [1])
         assert await rest(messages) == [1]
+
+
+@promise("subscribers", "join")
+async def test_buses_that_wait_for_the_smallest_name_ask_few_others_however_many_they_are(scene):
+    names = [f"n{each:02}" for each in range(12)]
+    starting = scene.spawn(start(scene, names[1:], names))
+    await asyncio.sleep(10)
+    with mock.patch.object(scene.network, "connect", wraps=scene.network.connect) as connect:
+        await asyncio.sleep(20)
+    rounds = len(names) * 20 / REDIAL_MOST_S
+    assert 0 < connect.call_count < 1.5 * rounds * (1 + SAMPLED_PEERS)
+    await start(scene, names[:1], names)
+    await asyncio.wait_for(starting, 5)
+
+
+@promise("subscribers", "join")
+async def test_a_bus_that_waits_for_the_smallest_name_finds_a_tree_that_has_another_root(scene):
+    a, c, _ = await start(scene, "acd", "abcdefgh")
+    await asyncio.gather(a.close(), c.close())
+    await start(scene, "c", "abcdefgh")
+    cut_off(scene, "b")
+    starting = scene.spawn(start(scene, "b", "abcdefgh"))
+    await asyncio.sleep(10)
+    cut_off(scene, "")
+    await asyncio.wait_for(starting, GRACE_S / 2)
 
 
 @promise("subscribers", "join")

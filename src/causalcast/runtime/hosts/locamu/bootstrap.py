@@ -53,6 +53,8 @@ ROOT_AWAY: Final = ", since its root may be restarting"
 """Stands in place of `NO_ROOT` while the root has been away only briefly. Peers parse it, as `MAY_FOUND`."""
 JOINING_PARENT_S: Final = 0.4
 """The longest mean pause before a node asks a joining contact again. In a tree that starts, each level adds one."""
+SAMPLED_PEERS: Final = 2
+"""A bus that waits for the smallest name of its `peers` asks so many others in each round, in case a tree runs."""
 
 
 class TreeBootstrap:
@@ -134,6 +136,7 @@ class TreeBootstrap:
         slow_at = -math.inf
         has_warned = False
         is_listed_bus = False
+        awaits_first_peer = False
         in_a_tree: list[Address] = []
         seekers: dict[Address, Seeker] = {}
         while True:
@@ -155,6 +158,8 @@ class TreeBootstrap:
             asked_at = now()
             is_short = (in_a_tree or (settings.unattended and seekers)) and asked_at - slow_at < HANDSHAKE_S
             asked = [each for each in addresses if not (is_short and self._is_unanswered(each))]
+            if awaits_first_peer and asked_at - began < settings.root_wait_s:
+                asked = self._few_of(asked, seekers)
             contact = await first_to_answer(asked, introduce, self._errors)
             if now() - asked_at >= HANDSHAKE_S:
                 slow_at = now()
@@ -170,6 +175,7 @@ class TreeBootstrap:
             candidates = [*seekers.values()]
             if settings.first_peer:
                 can_found = bool(self.rootless) or now() - began >= settings.root_wait_s
+                awaits_first_peer = not (can_found or in_a_tree)
                 candidates.append(Seeker(self._host.name, is_me=True, claims=self._claims, can_found=can_found))
             is_listed_bus = settings.unattended and any(each.is_me for each in candidates)
             if is_listed_bus:
@@ -184,7 +190,18 @@ class TreeBootstrap:
                 self._host.found_nobody = len(seekers) < len(addresses) and all(each.is_me for each in seekers.values())
                 return None
             self.refuse_links(claims=founding.claims)
-            await (brisk if seekers else backoff).pause()
+            is_imminent = any(each.claims for each in seekers.values()) if awaits_first_peer else bool(seekers)
+            await (brisk if is_imminent else backoff).pause()
+
+    def _few_of(self, addresses: list[Address], seekers: dict[Address, Seeker]) -> list[Address]:
+        """Return whom to ask while this node cannot found a tree: the smallest name, all claimants and a sample.
+
+        If all who wait asked each other in every round, the connections would grow with the square of their number.
+        """
+        first = self._contacts.addresses[:1]
+        likely = [each for each in addresses if each in first or (each in seekers and seekers[each].claims)]
+        others = [each for each in addresses if each not in likely]
+        return likely + self._host.random.sample(others, min(len(others), SAMPLED_PEERS))
 
     def _who_said(self, seekers: dict[Address, Seeker], *endings: str) -> set[str]:
         """Return the names of those `seekers` whose last refusal has one of the `endings`."""
