@@ -10,7 +10,8 @@ slows its senders. None of this applies beside a member that has a journal or a 
 
 Two sides of a partition may thus give each other up. When they meet, `giving_way` decides which joins the other. Who
 was first does not count: on TCB, a side that finds itself given up by a smaller one gives that one up in turn. A tree
-cannot take an eviction back, so there a node that hears fewer nodes than it misses waits much longer.
+cannot take an eviction back, so there a node that hears fewer nodes than it misses waits much longer, except for nodes
+that are known to have ended.
 
 For example, a deploy kills one of two workers without a goodbye. The other is no majority. It keeps the dead worker's
 messages for a minute, or until they fill its bound, and then evicts it.

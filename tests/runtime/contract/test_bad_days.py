@@ -90,6 +90,22 @@ async def test_a_smaller_side_never_evicts_a_larger_one_that_has_stayed_connecte
         await end_all(scene)
 
 
+@promise("subscribers", "join")
+async def test_a_trees_root_that_misses_most_nodes_gives_up_the_killed_ones_and_no_others(scene):
+    for killed in ("bcde", "bc"):
+        buses = dict(zip("abcde", await start(scene, "abcde", "a", way="join"), strict=True))
+        await readers_of(buses.values())
+        await asyncio.sleep(5)
+        for name in killed:
+            await crash_bus(buses[name], scene.network)
+        running = {*"bcde"} - {*killed}
+        cut_off(scene, running)
+        await publish(buses["a"], [1])
+        await asyncio.sleep(2 * GRACE_S)
+        assert {*host_of(group_of(buses["a"])).suspects} == running
+        await end_all(scene)
+
+
 @promise()
 async def test_a_busy_bus_that_is_cut_off_evicts_no_majority_and_keeps_a_bounded_amount(scene):
     scene.limits(**SMALL_BOUNDS)
