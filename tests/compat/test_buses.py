@@ -60,3 +60,28 @@ def test_buses_of_0_8_0_are_upgraded_one_at_a_time(stack, way):
             running[name] = start(name, None)
             assert running[name].stdout.readline() == "ready\n"
             exchange(f"after {name}")
+
+
+@pytest.mark.timeout(240)
+def test_a_tree_whose_root_is_not_the_smallest_name_goes_back_to_0_9_0():
+    old = environment_or_skip("0.9.0")
+    addresses = {name: f"127.0.0.1:{port}" for name, port in zip("abc", free_ports(3), strict=True)}
+
+    with ExitStack() as exits:
+
+        def start(name, environment, **way_in):
+            line = [sys.executable, SCRIPT, name, json.dumps({"listen": addresses[name], "stack": "locamu", **way_in})]
+            pipe = subprocess.PIPE
+            process = exits.enter_context(SyncChild(line, env=environment, stdin=pipe, stdout=pipe, text=True))
+            assert process.stdout.readline() == "ready\n", name
+            return process
+
+        # This makes c the root at once. With `peers`, it would first have to wait for a.
+        running = {"c": start("c", None, join=addresses["c"])}
+        running |= {name: start(name, None, peers=addresses) for name in "ab"}
+        for name in "acb":
+            running[name].stdin.close()
+            assert running[name].wait() == 0
+            running[name] = start(name, old, peers=addresses)
+        print("back", file=running["c"].stdin, flush=True)
+        assert [each.stdout.readline() for each in running.values()] == ["back\n"] * 3

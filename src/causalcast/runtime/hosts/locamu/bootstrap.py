@@ -41,6 +41,7 @@ if TYPE_CHECKING:
     from causalcast.runtime.hosts.locamu.mesh import TreeMesh
     from causalcast.runtime.hosts.locamu.older_tree import OlderTree
     from causalcast.runtime.transport.address import Address
+    from causalcast.runtime.transport.frames import Hello
 
 MAY_FOUND: Final = ", and may found it"
 """Follows `NOT_IN_YET` in the refusal of a node that claims to be the founder. Peers parse it, so never reword it.
@@ -85,6 +86,15 @@ class TreeBootstrap:
         settings = self._host.settings
         listed = (settings.first_peer,) if settings.first_peer else settings.contacts
         return 1 + zlib.crc32(",".join(sorted({*map(str, listed)})).encode())
+
+    def has_same_list(self, joiner: Hello) -> bool:
+        """Return whether `joiner` has this node's list.
+
+        In release 0.9.0, the smallest name of `peers` takes itself for the root, and its checksum covers its children.
+        """
+        settings = self._host.settings
+        is_first_peer = settings.first_peer is not None and member_name(joiner.sender) == settings.parent
+        return joiner.join_list == self.checksum or (joiner.version < 10 and is_first_peer)
 
     def refuse_links(self, *, claims: bool = True) -> None:
         """Tell all callers that this node is in no tree, and whether it `claims` to be the founder, if it can be."""
