@@ -172,6 +172,7 @@ class Excerpt(NamedTuple):
 FOUR_MEMBERS = "4 members, 8,000 messages: "
 FIVE_SYSTEMS = "(?:tcb-dynamic|pc|cptcast|vcube-ps|locamu)"
 BESIDE_PEERS = Excerpt(r"(?!.* of \d).*", ("lost", "net_cpu_us", "net_times_the_peer"), "Load and system")
+FEW_READERS = BESIDE_PEERS._replace(without=(*BESIDE_PEERS.without, "median_ms"))
 SIMULATOR_DETAILS = ("events", "peak_bytes", "cpu_seconds")
 
 EXCERPTS = {
@@ -179,8 +180,8 @@ EXCERPTS = {
     "peers_mesh": BESIDE_PEERS,
     "peers_overlays": BESIDE_PEERS,
     "peers_topics": BESIDE_PEERS,
-    "peers_few_of_12": BESIDE_PEERS,
-    "peers_few_of_40": BESIDE_PEERS,
+    "peers_few_of_12": FEW_READERS,
+    "peers_few_of_40": FEW_READERS,
     "delivery": Excerpt(
         FOUR_MEMBERS + "(tcb|tcb-dynamic, .*)", ("members", "messages", "us_per_delivery", "ratio_to_nats")
     ),
@@ -249,10 +250,13 @@ def beside_nats() -> str:
     bursts = Figure("peers_mesh", "times_the_peer", "bursts: tcb-dynamic, stable=False")
     steady = Figure("peers_mesh", "times_the_peer", "20 a second: tcb-dynamic, stable=False")
     quiet = Figure("quiet", "ratio_to_nats", "one sends, stable=False")
+    few = Figure("peers_few_of_40", "times_the_peer", "50 a second: tcb-dynamic")
+    routed = Figure("peers_few_of_40", "times_the_peer", r"50 a second: locamu\(routed=true\)")
     return (
         f"A group on TCB with a bus's setting, `stable=False`, takes {bursts.text()} times the CPU of NATS in bursts, "
         f"{steady.text()} times at 20 messages a second, and {quiet.text()} times when one of fifty members sends "
-        "once a second."
+        "once a second. Where each of 50 messages a second has one reader among forty buses, "
+        f"TCB takes {few.text()} times and a routed tree {routed.text()} times."
     )
 
 
