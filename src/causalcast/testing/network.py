@@ -124,7 +124,8 @@ class Wire(asyncio.Transport):
         self._reading = True
         self._writing = True
         self._closing = False
-        self._unacknowledged_at_reset = 0
+        self._never_acknowledged = 0
+        """The written bytes that were still on their way when the other end ended."""
         self._vanished = False
         """The machine lost power, so the other end was not told."""
         self._is_forgotten = False
@@ -171,7 +172,7 @@ class Wire(asyncio.Transport):
 
     def get_extra_info(self, name: str, default: Any = None) -> Any:
         if name == "kernel_queue_bytes":
-            return self.other._coming_bytes - self.get_write_buffer_size() + self._unacknowledged_at_reset
+            return self.other._coming_bytes - self.get_write_buffer_size() + self._never_acknowledged
         return super().get_extra_info(name, default)
 
     def pause_reading(self) -> None:
@@ -204,8 +205,6 @@ class Wire(asyncio.Transport):
 
     def reset(self) -> None:
         """Break the connection at both ends, and lose what is on its way."""
-        for end in (self, self.other):
-            end._unacknowledged_at_reset += end.other._count_unarrived()
         for end in (self, self.other):
             if not end._closing:
                 end._end(ConnectionResetError(errno.ECONNRESET, os.strerror(errno.ECONNRESET)))
@@ -241,6 +240,7 @@ class Wire(asyncio.Transport):
 
     def _end(self, error: Exception | None) -> None:
         self._closing = True
+        self.other._never_acknowledged += self._count_unarrived()
         self._coming.clear()
         self._coming_bytes = 0
         del self._network.wires[self]

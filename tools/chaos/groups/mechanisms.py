@@ -421,7 +421,7 @@ PLANTED: Final = (
     Planted(
         "tree-has-no-founder",
         "runtime/hosts/locamu/bootstrap.py",
-        'claim = MAY_FOUND if claims and not parent(name) else ""',
+        'claim = MAY_FOUND if self._claims else ""',
         'claim = ""',
         "start-with-one-list on locamu",
     ),
@@ -456,7 +456,7 @@ PLANTED: Final = (
     Planted(
         "tree-with-one-list-is-no-star",
         "runtime/hosts/locamu/bootstrap.py",
-        "join_list=self.checksum if has_choice else 0",
+        "join_list=self.checksum if has_choice and not takes_any_parent else 0",
         "join_list=0",
         "start-with-one-list on locamu",
     ),
