@@ -386,3 +386,12 @@ def test_a_worker_on_loopback_listens_for_its_group_only_when_it_joins_again(tmp
             assert settings_of(group_of(two)).listening_s > 0
 
     asyncio.run(main())
+
+
+def test_a_worker_with_the_settings_for_one_machine_runs_in_a_cluster(tmp_path):
+    async def main():
+        async with causalcast.WorkerBus(tmp_path, listen="127.0.0.1:7400") as bus:
+            await assert_all_hear_each_other([bus])
+
+    with Cluster(1) as cluster:
+        cluster.run(main())
