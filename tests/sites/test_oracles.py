@@ -19,6 +19,7 @@ from chaos.sites import calls, examples, mutants, probes
 from chaos.sites.commands import COUNT_THRESHOLDS, FORMS, GENERIC, NOT_DRAWN, Commands
 from chaos.sites.ledger import LAST_ROUND, Ledger
 from chaos.sites.merges import Change, merged
+from chaos.sites.oracle import FollowedStreams
 from chaos.sites.plan import draw
 from tests.store.world import World, upgraded
 
@@ -75,6 +76,25 @@ def test_a_fault_excuses_only_the_time_until_the_recovery():
     ledger.clock_jumps.append(3)
     assert [ledger.linearizable_until(f"h:{kind}:0") for kind in ("lock", "counter")] == [3, 7]
     assert [ledger.linearizable_until(f"h:lock:{name}") for name in (2, LAST_ROUND)] == [7, math.inf]
+
+
+@pytest.mark.parametrize(
+    ("earlier", "is_excused"),
+    [
+        ([("xread streams k 1-0", None), ("rename l k", "OK")], True),
+        ([("xread streams k 1-0", None), ("copy l k replace", 1)], True),
+        ([("xread streams k 1-0", None), ("copy l k", 0)], False),
+        ([("xread streams k 1-0", None), ("rename k l", "OK")], False),
+        ([("rename l k", "OK"), ("xread streams k 1-0", None)], False),
+    ],
+)
+def test_xread_may_give_lower_ids_only_if_the_stream_was_replaced_after_a_read(earlier, is_excused):
+    followed = FollowedStreams()
+    for request, reply in earlier:
+        assert followed.without_late_entries(request.split(), reply) == reply
+    lower, higher = ["9-0", ["f", "1"]], ["11-0", ["f", "2"]]
+    judged = followed.without_late_entries(["xread", "streams", "k", "10-0"], [["k", [lower, higher]]])
+    assert judged == [["k", [higher] if is_excused else [lower, higher]]]
 
 
 def test_mutants_are_drawn_from_every_area_and_compile():

@@ -224,6 +224,32 @@ def test_xread_from_another_id_is_redis_own(sites):
     assert words_of(first("xread count 5 streams k +")) == [b"early"]
 
 
+def test_xread_gets_a_late_entry_that_has_survived_a_concurrent_deletion(sites):
+    world, first, _ = sites
+    add_one_late(*sites)
+    early = first("xread streams k 0")[0][1][0][0]
+    first("del k")
+    world.exchange()
+    assert words_of(first("xread streams k", early)) == [b"late"]
+
+
+@pytest.mark.parametrize("replacement", [["rename l k"], ["copy l k replace"], ["del k", "xadd k 2-0 f lower"]])
+def test_xread_takes_the_lower_entries_of_a_replaced_stream_for_late_ones(replacement, sites):
+    _, first, _ = sites
+    first("xadd l 2-0 f lower")
+    first.flush()  # streams that begin in one message share a lane
+    first("xadd k 5-0 f old")
+    first.flush()
+    assert words_of(first("xread streams k 0")) == [b"old"]
+    for request in replacement:
+        first(request)
+        first.flush()
+    first("xadd k 7-0 f higher")
+    assert words_of(first("xread streams k 5-0")) == [b"lower", b"higher"]
+    assert words_of(first("xread streams k 7-0")) == []
+    assert words_of(first("xread streams k 5-0")) == [b"higher"]
+
+
 @pytest.mark.parametrize("way", ["rename", "copy", "restore"])
 def test_a_late_entry_is_not_lost_on_the_way_to_another_key(way, sites):
     world, first, _ = sites

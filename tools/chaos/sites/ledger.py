@@ -9,6 +9,7 @@ The checker makes the same exceptions to the store's promises as the manual:
   linearizable until all is healed. The calls before the first such fault are judged, and so are those on new keys
   afterwards.
 - Likewise, replies need not be Redis's from the first fault that may lose a write until all is healed.
+- XREAD may return lower IDs than Redis from a stream that was replaced after the connection had read it.
 - A write that a restored voter has decided may be only in an old journal.
 - Writes before an operator's choice in a conflict may be gone.
 - If a site has lost its identity or the backlog may be full, only the alarms are judged during an outage.

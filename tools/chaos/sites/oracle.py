@@ -16,7 +16,7 @@ import contextlib
 import math
 import random
 import socket
-from collections import deque
+from collections import defaultdict, deque
 from typing import TYPE_CHECKING, Any, Final
 
 from chaos.sites.churn import JudgedChurn
@@ -117,6 +117,36 @@ def in_substance(request: Command, reply: Any) -> Any:
     return reply
 
 
+class FollowedStreams:
+    """The streams that a connection has read with XREAD, for the one case in which it may get more than at Redis.
+
+    If such a stream is replaced, the lower entries of the new one count as late. The IDs that judged clients add only
+    rise, so only a renaming or a copy can bring lower ones.
+    """
+
+    def __init__(self) -> None:
+        self._read: set[object] = set()
+        self._replaced: set[object] = set()
+
+    def without_late_entries(self, request: Command, reply: Any) -> Any:
+        """Record a request, and return its reply without the late entries of a replaced stream."""
+        name = request[0]
+        if name in ("rename", "renamenx", "copy") and reply in ("OK", 1) and request[2] in self._read:
+            self._replaced.add(request[2])
+        if name != "xread":
+            return reply
+        key, after = request[-2:]  # judged clients read one stream at a time
+        self._read.add(key)
+        if key not in self._replaced or not isinstance(reply, list):
+            return reply
+        entries = [entry for entry in reply[0][1] if _entry_id(entry[0]) > _entry_id(str(after))]
+        return [[reply[0][0], entries]] if entries else None
+
+
+def _entry_id(text: str) -> list[int]:
+    return [int(part) for part in text.split("-")]
+
+
 class _RoundEndedError(Exception):
     """The client no longer knows what its keys hold."""
 
@@ -140,6 +170,7 @@ class JudgedClient:
         """A key of this round has had a short TTL."""
         self._keys: dict[str, None] = {}
         """The keys that this round has named, with those of the last request at the end."""
+        self._followed: defaultdict[Connection, FollowedStreams] = defaultdict(FollowedStreams)
         self._story: deque[tuple[str, Sequence[Command], Any]] = deque(maxlen=12)
         """The site, the requests and the last reply of the latest exchanges."""
 
@@ -185,6 +216,7 @@ class JudgedClient:
         self._prefix = VOTED if prefers_exact else chance.choice(plan.prefixes.replace(STRICT, ""))
         self._rests_on_clocks = False
         self._keys = {}
+        self._followed.clear()
         self._story.clear()
         families = chance.sample(_FAMILIES, chance.choice((1, 1, 2)))
         commands = Commands(chance, families, judged=True, small="maxmemory" in plan.features)
@@ -260,6 +292,7 @@ class JudgedClient:
     def _compare(self, request: Command, ours: Any, theirs: Any) -> None:
         ledger = self._ledger
         ledger.answers_at.append((ledger.now(), self._is_healed))
+        ours = self._followed[self._connection].without_late_entries(request, ours)
         if in_substance(request, ours) != in_substance(request, theirs):
             if ours is None and request[0] in _BLOCKING and self._may_wait_for_home:
                 raise _RoundEndedError
