@@ -12,7 +12,7 @@ A fault alone is no reason: the message must have passed a bound of what members
 | vcube-ps, When something fails | The member has subscribed during an outage, and nobody retains the message. |
 | the same | As before with an older message, and a member that has subscribed later cannot send it. |
 | the same | A backlog was lost with its member, or has overflowed, and no subscriber in reach retains the message. |
-| the same | A member with a backlog may have been silent for a minute, and nobody retains the message. |
+| the same | A member with a backlog may have been silent for a minute, and nobody in reach retains the message. |
 | the same | The only subscribers that have the message have held it back for a lost cause, until just now. |
 | the same | Its application was stuck while more was sent than its queue holds. |
 
@@ -185,12 +185,14 @@ class GapReasons:
         steps = len(sizes) + sum(at >= since for at in self.subscription_changes)
         may_lose_backlog = self._life_ended_at >= since or FRAMES_PER_STEP * steps >= limits.RESEND_FRAMES
         holders = [each for each in self.lives.values() if (each.has & ~each.doubtful) >> number & 1]
-        if may_lose_backlog:
+        has_waited_in_vain = self._has_waited_in_vain(sent)
+        if may_lose_backlog or has_waited_in_vain:
             holders = [each for each in holders if not self._were_just_apart(life.name, each.name)]
+        if may_lose_backlog:
             holders = [each for each in holders if not self._has_just_held_back(each, sent)]
         is_held = any(each.since.get(sent.topic, math.inf) <= number for each in holders)
         is_retained = is_held and age_s < CUBE_KEEPS_S and memory <= limits.RETAINED_BYTES
-        return (has_subscribed_in_outage or may_lose_backlog or self._has_waited_in_vain(sent)) and not is_retained
+        return (has_subscribed_in_outage or may_lose_backlog or has_waited_in_vain) and not is_retained
 
     def _was_outage_since(self, since: float) -> bool:
         """Return whether some members may have been out of each other's reach. Slow disks and readers do not count."""
