@@ -125,7 +125,7 @@ class Wire(asyncio.Transport):
         self._writing = True
         self._closing = False
         self._never_acknowledged = 0
-        """The written bytes that were still on their way when the other end ended."""
+        """The written bytes that were on their way when the other end ended, or that a reset answers."""
         self._vanished = False
         """The machine lost power, so the other end was not told."""
         self._is_forgotten = False
@@ -250,6 +250,7 @@ class Wire(asyncio.Transport):
     def _put(self, data: bytes) -> None:
         network = self._network
         if self._vanished and not self.is_severed:
+            self.other._never_acknowledged += len(data)
             network.loop.call_later(REDIAL_S, self.other.reset, context=self.other._context)
         if self._closing:
             return

@@ -436,6 +436,24 @@ async def test_the_last_bus_of_a_side_that_is_cut_off_warns_once_if_it_holds_a_p
             await end_all(scene)
 
 
+@promise()
+async def test_a_side_that_is_cut_off_and_closes_at_one_moment_is_not_silent(scene):
+    for way in ways_in(scene):
+        for side in ("xy", "wxyz"):
+            buses = await start(scene, "a" + side, way=way)
+            await readers_of(buses)
+            await asyncio.sleep(5)
+            silence(scene, side, "a")
+            await asyncio.sleep(20)
+            await publish(buses[-1], [1])
+            await asyncio.sleep(3)
+            scene.log.clear()
+            errors = await asyncio.gather(*(bus.close() for bus in buses[1:]), return_exceptions=True)
+            assert any(errors) or any(LAST_OF_A_SIDE in each for each in warnings(scene)), (way, side)
+            scene.network.mend_all()
+            await end_all(scene)
+
+
 @promise("join")
 async def test_a_crash_of_long_ago_does_not_make_an_orderly_close_of_all_warn(scene):
     buses = await start(scene, "abc", "a", way="join")

@@ -43,6 +43,8 @@ class Receipt(WireMessage, frozen=True, array_like=True, gc=False, tag=197):
     """Whether the sender's own leave is final."""
     has_backlog: bool = False
     """If it has left: whether it still has publications for other members."""
+    is_closing: bool = False
+    """Whether the sender is about to say goodbye. Release 0.9.0 does not tell."""
 
 
 WIRE_TYPES: Final = (Holders, FramesLost, AskReceipt, Receipt)
