@@ -12,7 +12,7 @@ import pytest
 import causalcast
 from causalcast import LastHolderError, WorkerBus
 from causalcast.testing import Cluster
-from tests.runtime.bus.test_workers import STACKS, assert_all_hear_each_other
+from tests.runtime.bus.workers import STACKS, assert_all_hear_each_other
 from tests.runtime.internals import crash_bus, flush_if_connected, group_of, settings_of
 
 SECRET = "django-insecure-3k!x%9#q&w_0123456789"

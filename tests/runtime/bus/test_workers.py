@@ -16,9 +16,8 @@ from causalcast.runtime.slots import Slots
 from causalcast.testing import Cluster
 from harness.ports import free_address, free_range
 from tests.clock import until
+from tests.runtime.bus.workers import STACKS, assert_all_hear_each_other
 from tests.runtime.internals import crash_bus, group_of, settings_of
-
-STACKS = ("tcb-dynamic", "pc", "cptcast")
 
 
 class Machines:
@@ -38,16 +37,6 @@ class Machines:
 def play(story, folder, stack, names=("one",)):
     with Cluster(1) as cluster:
         cluster.run(story(Machines(folder, stack, cluster.network, names)), 1000)
-
-
-async def assert_all_hear_each_other(buses):
-    for reader in buses:
-        async with reader.subscribe("check") as messages:
-            for sender in buses:
-                await sender.publish("check", sender.name.encode())
-            heard = [(await asyncio.wait_for(anext(messages), 30)).payload.decode() for _ in buses]
-            assert sorted(heard) == sorted(each.name for each in buses)
-        await asyncio.sleep(1)
 
 
 @pytest.mark.parametrize("stack", STACKS)

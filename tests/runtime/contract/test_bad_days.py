@@ -15,9 +15,9 @@ from causalcast.runtime.hosts.locamu.bootstrap import SAMPLED_PEERS
 from causalcast.runtime.hosts.locamu.unattended import ROOT_RETURN_S
 from causalcast.runtime.limits import GRACE_S, REDIAL_MOST_S
 from causalcast.runtime.transport.frames import LinkError
+from tests.runtime.contract.buses import SMALL_BOUNDS, bus_of, end_all, kill, now, start, warnings, ways_in
 from tests.runtime.contract.readers import GAP, ROOM, publish, rest
 from tests.runtime.contract.scene import promise
-from tests.runtime.contract.test_unattended import SMALL_BOUNDS, bus_of, end_all, kill, now, start, warnings, ways_in
 from tests.runtime.internals import crash_bus, group_of, host_of
 
 OVERLAYS = ("pc", "cptcast")

@@ -11,9 +11,9 @@ from causalcast import SyncBus
 from causalcast.protocols import stack as stack_named
 from harness.ports import free_ports
 from harness.processes import ROOT
+from tests.runtime.contract.buses import start
 from tests.runtime.contract.readers import GAP, ROOM, publish, rest
 from tests.runtime.contract.scene import SYSTEMS, promise
-from tests.runtime.contract.test_unattended import start
 from tests.runtime.internals import group_of
 
 
