@@ -51,6 +51,14 @@ def foreign_reason(one: ProcessId, other: ProcessId) -> str:
     )
 
 
+def namesake_reason(other: ProcessId, name: str) -> str:
+    """Return what a member logs if `name` is running both in its own group and in that of `other`."""
+    return (
+        f"does not give way to the group of {other} while each of the two has its own {name}. If that is another "
+        "deployment, correct the address that leads there, and give each deployment its own group name"
+    )
+
+
 class Deployment:
     """The entries of the lists by which one member knows its deployment. Each operation costs O(`MAX_ENTRIES`)."""
 

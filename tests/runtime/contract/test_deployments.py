@@ -272,6 +272,39 @@ def test_no_bus_gives_way_to_a_group_in_which_its_name_is_running(way, has_resta
     assert "out of its group" not in caplog.text
 
 
+@pytest.mark.parametrize("stack", ["TCB", "locamu"])
+@pytest.mark.parametrize("strangers", ["ab", "abcdefg", "bcdefg"], ids=["fewer", "more", "another root"])
+@pytest.mark.parametrize(("dead", "heir"), [("a", 0), ("a", 1), ("c", 0), ("c", 1)])
+def test_no_bus_gives_way_to_its_namesakes_if_both_lists_have_the_reused_address(dead, heir, strangers, stack, caplog):
+    """On a tree, "a" is the root. The strangers start behind a cut, so that they found a group of their own."""
+    addresses = {"prod": {each: f"{host_of('prod', each)}:7400" for each in "abcd"}}
+    addresses["test"] = {each: f"{host_of('test', each)}:7400" for each in strangers}
+    addresses["test"][strangers[heir]] = addresses["prod"][dead]
+
+    async def start(side):
+        for name, address in addresses[side].items():
+            buses[side, name] = causalcast.Bus(name, stack=stack, listen=address, peers=addresses[side])
+        await asyncio.gather(*(buses[side, name].__aenter__() for name in addresses[side]))
+
+    async def main():
+        try:
+            await start("prod")
+            await buses.pop(("prod", dead)).close()
+            cluster.network.divide({address.partition(":")[0]: 1 for address in addresses["test"].values()})
+            await start("test")
+            cluster.network.divide({})
+            await asyncio.sleep(PATIENCE_S + 30)
+            for side, name in buses:
+                has_namesake = ("prod", name) in buses and ("test", name) in buses
+                assert not has_namesake or f"{name} is out of its group" not in caplog.text, (side, name)
+        finally:
+            await asyncio.gather(*(bus.close(0) for bus in buses.values()), return_exceptions=True)
+
+    buses = {}
+    with Cluster(1) as cluster:
+        cluster.run(main(), 1000)
+
+
 @pytest.mark.parametrize("with_journals", [NAMES, ["r.a"]], ids=["all journals", "one journal"])
 def test_a_cube_with_a_journal_outlasts_larger_strangers_without_any(with_journals, tmp_path):
     def start(side, name):

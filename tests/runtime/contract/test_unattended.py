@@ -1,6 +1,7 @@
 """A bus needs no operator, and claims only what it has established. Each promise holds on all five systems."""
 
 import asyncio
+import itertools
 import re
 import time
 
@@ -98,6 +99,27 @@ async def test_two_sides_that_have_given_each_other_up_reunite_and_only_readers_
         assert not any(bus.status().conflict for bus in buses.values())
         await end_all(scene)
     assert_no_advice_for_an_operator(scene)
+
+
+@promise("join")
+async def test_a_majority_stays_in_its_group_if_the_first_name_restarts_on_the_other_side(scene):
+    for way, restarted in itertools.product(ways_in(scene), ("a", "ea")):
+        _, *majority, _ = await start(scene, "abcde", way=way)
+        async with majority[0].subscribe(ROOM) as at_b:
+            await asyncio.sleep(5)
+            scene.network.divide({"a": 1, "e": 1})
+            await publish(majority[1], [1])
+            for name in restarted:
+                await asyncio.sleep(10)
+                await scene.groups[name].close()
+                await start(scene, name, "abcde", way)
+            scene.network.divide({})
+            await asyncio.sleep(60)
+            await publish(scene.groups["a"], [2])
+            await publish(scene.groups["e"], [3])
+            assert sorted(await rest(at_b), key=str) == [1, 2, 3], (way, restarted)
+        assert [bus.status().rejoins for bus in majority] == [0, 0, 0], (way, restarted)
+        await end_all(scene)
 
 
 @promise("auto-evict")

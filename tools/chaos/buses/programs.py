@@ -131,6 +131,7 @@ class Process:
         self._world.reach.entered(life)
         while (messages := await self._subscribe(READ_TOPICS)) is None:
             pass
+        self.look_for_rejoins()  # one before the first subscription gives no gap
         self.do(self._read(self._world.readers.begin(life, READ_TOPICS, is_lasting=True), messages))
         self.is_ready = True
         self._member.changed.set()

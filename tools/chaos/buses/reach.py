@@ -8,9 +8,10 @@ These are the only reasons for an eviction, from "Absent members" in docs/system
 3. There was no majority while such a second group may have existed.
 4. Its tree has lost the root, and another is founded: by a process of another name that starts, or in a routed tree by
    a node whose subscription waits for the root.
+5. It was outside every majority while the root of its tree restarted. The new root may be unable to serve it in order.
 
-Such a process is *in doubt* until the network has been whole for `MEETING_S`. Except by the last reason, a member of a
-connected majority is never in doubt, whatever happens to the others.
+Such a process is *in doubt* until the network has been whole for `MEETING_S`. Except by the fourth reason, a member of
+a connected majority is never in doubt, whatever happens to the others.
 """
 
 from __future__ import annotations
@@ -152,6 +153,8 @@ class Reach:
         self.look()
         if self._lacks_a_root(life):
             self._doubt_all()
+        for each in self._outside if life.name in self._roots else ():
+            self._doubt(each)
 
     def joined_again(self) -> None:
         """Record that a bus has joined again. In a routed tree that has lost its root, any node may be the new one."""

@@ -83,7 +83,7 @@ class Readers:
         life.seen[order] = life.seen.get(order, 0) | publication.past | bit
 
     def took_gap(self, reader: Reader, reason: str, *, has_overflowed: bool) -> None:
-        """Judge a gap. It needs a full queue, or a process in doubt: this one, or one whose messages it may lack."""
+        """Judge a gap. It needs a full queue, a message without a holder, or a process in doubt that it concerns."""
         record = self._record
         record.counts["gaps"] += 1
         record.note(f"{reader} got a gap: {reason}")
@@ -145,9 +145,21 @@ class Readers:
     def _lacking(self, reader: Reader) -> int:
         return self._record.in_topics(reader.topics) & ~reader.earlier & ~reader.got
 
+    def _has_outlived_holders(self, reader: Reader) -> bool:
+        """Return whether the bus of `reader` lacks a message, and all processes have ended that knew it and had it."""
+        reach = self._reach
+        owed = sum(self._lacking(each) for each in self.lasting if each.life is reader.life)
+        ended = sum(life.own for life in self._record.lives if life.end)
+        return any(
+            not any(life.got & bit and reach.have_met(life, reader.life, 0, each.at) for life in reach.running)
+            for bit, each in self._record.each(owed & ended & self._record.in_topics(reader.topics))
+        )
+
     def _may_lack_something(self, reader: Reader) -> bool:
         record = self._record
         in_doubt = self._reach.in_doubt()
+        if reader.life in self._reach.ever_outside and self._has_outlived_holders(reader):
+            return True
         if reader.life in in_doubt or not in_doubt:
             return bool(in_doubt)
         # An overlay cannot tell the topic of a message that it lacks.

@@ -16,6 +16,9 @@ reports a conflict for as long as the calls go on, and is not ready. A child tha
 of its `join` list is never told to give way, and ends only a lone founder: the root may merely have got a former
 address of that child's root.
 
+A bus that is a root gives way in the same manner if it has joined on the smaller side of a cut. Its contact has then
+evicted the children that it could not serve, which may be the majority and have stayed connected.
+
 Only a child of release 0.7.0 or later can dial a tunnel. Any other caller causes a conflict.
 """
 
@@ -42,7 +45,7 @@ if TYPE_CHECKING:
 
     from causalcast.model import ProcessId
     from causalcast.protocols.tree.neighbourhood import Neighbourhood
-    from causalcast.runtime.hosts.durable import DurableHost
+    from causalcast.runtime.hosts.locamu.host import TreeHost
     from causalcast.runtime.hosts.locamu.mesh import TreeMesh
     from causalcast.runtime.links.rpc import Rpc
     from causalcast.runtime.transport.frames import Hello
@@ -62,7 +65,7 @@ CONFLICT_S: Final = 30.0
 class OlderTree:
     """What a root knows of a tree that had another root before; see the module. At other nodes it does nothing."""
 
-    def __init__(self, host: DurableHost, mesh: TreeMesh, tree: Callable[[], Neighbourhood]) -> None:
+    def __init__(self, host: TreeHost, mesh: TreeMesh, tree: Callable[[], Neighbourhood]) -> None:
         """`tree` returns the membership layer, which a recovery replaces."""
         self.contact: ProcessId = ""
         """The child through which this root is joining, if it is."""
@@ -166,8 +169,9 @@ class OlderTree:
         is_founder = self.is_alone or (self._host.name == name == self._tree().view.path and not parent(name))
         is_known = caller in mesh.gone or mesh.book.incarnation(caller) == hello.incarnation
         is_child = parent(path or member_name(caller)) == name
+        is_outnumbered = side is not None and self._host.is_unattended_root and self._loser(side) == "root"
         # A founder has admitted all its children, but need not have heard of the nodes below them.
-        if path == "" or not is_founder or is_known or not (is_child or self.is_alone):
+        if path == "" or not (is_founder or is_outnumbered) or is_known or not (is_child or self.is_alone):
             return "no older tree"
         can_admit = is_child and path is not None
         if mesh.closed_because is not None:
@@ -178,7 +182,7 @@ class OlderTree:
             if loser == "child":
                 return "gives way"
             if loser == "root":
-                self.end_tree(f"it has founded a second tree, and {caller} of the older one calls")
+                self.end_tree(f"it is the root of a second tree, and {caller} of the older one calls")
             elif can_admit or not self._will_call(hello):
                 self._report(caller)
         return "older tree"

@@ -39,6 +39,8 @@ class Locate(msgspec.Struct, frozen=True):
     """Asks for a tunnel instead. The reply is an empty `Chunk`, as soon as the tunnel leads to its target."""
     side: TreeSide | None = None
     """From release 0.8.0 on, if the sender asks at an address of its `join` list; see `older_tree`."""
+    running: tuple[tuple[str, int], ...] = ()
+    """From release 0.10.0 on: some of the near nodes that the sender reaches, with incarnations; see `namesakes`."""
 
 
 class Whereabouts(msgspec.Struct, frozen=True):
@@ -63,6 +65,8 @@ class Whereabouts(msgspec.Struct, frozen=True):
     """From release 0.9.0 on, if the sender is a root that would give way to a larger tree; see `unattended`."""
     is_rootless: bool = False
     """From release 0.10.0 on: whether the sender is a bus that has lost all its ancestors."""
+    namesake: str = ""
+    """From release 0.10.0 on: a name that runs in both trees. The answer then tells nothing else."""
 
 
 LOCATE: Final = msgspec.msgpack.Decoder(Locate)

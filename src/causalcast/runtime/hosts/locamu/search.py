@@ -161,9 +161,13 @@ class TreeSearch:
     async def _ask(self, address: Address) -> None:
         view = self._tree().view
         side = self._older.side if address in self._contacts.addresses else None
-        question = Locate(tuple(self._missing()), view.path if view.phase == "member" else "", side=side)
+        own_path = view.path if view.phase == "member" else ""
+        question = Locate(tuple(self._missing()), own_path, side=side, running=self._host.namesakes.listed())
         try:
             hello, answer = await self._mesh.locate(address, question)
+            if answer.namesake:
+                self._host.namesakes.met(hello.sender, answer.namesake)
+                return
             self._learn(BookEntry(hello.sender, *address, hello.incarnation), answer)
         except (LinkError, TimeoutError):
             # The links report why a node cannot be reached, but an idle one must first be used.
@@ -268,6 +272,9 @@ class TreeSearch:
     def _answer(self, rpc: Rpc, question: Locate) -> Whereabouts:
         mesh = self._mesh
         view = self._tree().view
+        if name := self._host.namesakes.among(rpc.hello, question):
+            self._host.namesakes.met(rpc.peer, name)
+            return Whereabouts((), (), "", knows_caller=False, namesake=name)
         caller = self._older.called_by(rpc.hello, question.path, question.side)
         witnesses = self._above() if parent(view.path) else view.near
         is_in_touch = any(map(self._is_reached, witnesses)) or (self._older.is_alone and mesh.closed_because is None)
