@@ -103,7 +103,7 @@ async def test_two_sides_that_have_given_each_other_up_reunite_and_only_readers_
 
 @promise("join")
 async def test_a_majority_stays_in_its_group_if_the_first_name_restarts_on_the_other_side(scene):
-    for way, restarted in itertools.product(ways_in(scene), ("a", "ea")):
+    for way, restarted in itertools.product(ways_in(scene), ("a", "ea", "ae")):
         _, *majority, _ = await start(scene, "abcde", way=way)
         async with majority[0].subscribe(ROOM) as at_b:
             await asyncio.sleep(5)

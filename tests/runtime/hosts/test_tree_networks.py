@@ -374,6 +374,22 @@ def test_of_two_trees_one_without_journals_gives_way(journals, older, stopped, t
     play(scene, "locamu", tmp_path)
 
 
+def test_children_that_nobody_can_introduce_to_a_new_root_are_told_so(tmp_path):
+    async def scene(plant):
+        await plant.start(*STAR)
+        for one, other in itertools.product(STAR[:2], STAR[2:]):
+            plant.cut(one, other)
+        for name in STAR[:2]:
+            await asyncio.sleep(10)
+            await plant.lose(name)
+            await plant.start(name)
+        plant.network.mend_all()
+        await asyncio.sleep(30)
+        assert sorted(plant.errors) == ["r.b", "r.c"]
+
+    play(scene, "locamu", tmp_path)
+
+
 def test_a_root_at_an_address_that_a_child_only_remembers_ends_no_tree(tmp_path):
     async def scene(plant):
         await plant.start("r", "r.a")

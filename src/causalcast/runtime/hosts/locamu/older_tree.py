@@ -16,8 +16,8 @@ reports a conflict for as long as the calls go on, and is not ready. A child tha
 of its `join` list is never told to give way, and ends only a lone founder: the root may merely have got a former
 address of that child's root.
 
-A bus that is a root gives way in the same manner if it has joined on the smaller side of a cut. Its contact has then
-evicted the children that it could not serve, which may be the majority and have stayed connected.
+A bus that is a root gives way in the same manner if it has joined on the smaller side of a cut. Its contact may have
+evicted the children behind the cut, or have gone before it could introduce them. They may be the majority.
 
 Only a child of release 0.7.0 or later can dial a tunnel. Any other caller causes a conflict.
 """
@@ -153,11 +153,12 @@ class OlderTree:
         }
 
     def called_by(
-        self, hello: Hello, path: str | None, side: TreeSide | None = None
+        self, hello: Hello, path: str | None, side: TreeSide | None = None, *, is_unmet: bool = False
     ) -> Literal["no older tree", "older tree", "gives way"]:
         """Take note of a node that looks for its ancestors, and return what it is, or that it must give way.
 
         `path` is its position: empty if it is no member, and `None` if it has not told. `side` is `Locate.side`.
+        `is_unmet` says that this root has heard of the caller, but that the two can never be introduced.
         """
         mesh = self._mesh
         name = member_name(self._host.name)
@@ -167,7 +168,7 @@ class OlderTree:
         if path != "" and self._is_outside and len(self._callers) < SESSIONS:
             self._callers[member_name(caller)] = self._now()
         is_founder = self.is_alone or (self._host.name == name == self._tree().view.path and not parent(name))
-        is_known = caller in mesh.gone or mesh.book.incarnation(caller) == hello.incarnation
+        is_known = caller in mesh.gone or (mesh.book.incarnation(caller) == hello.incarnation and not is_unmet)
         is_child = parent(path or member_name(caller)) == name
         is_outnumbered = side is not None and self._host.is_unattended_root and self._loser(side) == "root"
         # A founder has admitted all its children, but need not have heard of the nodes below them.

@@ -15,6 +15,8 @@ The node at the `join` address may be a new parent, whose introduction was lost 
 | knows this node | still has the grandparent among its near nodes | it follows the new parent, and loses nothing |
 | knows this node | has another near node that is not gone | it waits for that one's introduction |
 | any other case | | it is out of the tree, and says so with `EvictedError` |
+
+A new root whose contact has gone before it could introduce the two answers that it does not know this node.
 """
 
 from __future__ import annotations
@@ -275,14 +277,16 @@ class TreeSearch:
         if name := self._host.namesakes.among(rpc.hello, question):
             self._host.namesakes.met(rpc.peer, name)
             return Whereabouts((), (), "", knows_caller=False, namesake=name)
-        caller = self._older.called_by(rpc.hello, question.path, question.side)
+        is_unmet = self._host.name not in question.names and self._host.lacks_introduction_to(rpc.peer)
+        is_near = rpc.peer in view.near and mesh.book.incarnation(rpc.peer) in (0, rpc.hello.incarnation)
+        caller = self._older.called_by(rpc.hello, question.path, question.side, is_unmet=is_unmet)
         witnesses = self._above() if parent(view.path) else view.near
         is_in_touch = any(map(self._is_reached, witnesses)) or (self._older.is_alone and mesh.closed_because is None)
         return Whereabouts(
             tuple(mesh.book.entries(filter(self._is_reached, question.names))),
             tuple(name for name in question.names if mesh.gone.get(name, PARTED) != PARTED),
             view.path if view.phase == "member" and is_in_touch and caller == "no older tree" else "",
-            knows_caller=rpc.peer in view.near and mesh.book.incarnation(rpc.peer) in (0, rpc.hello.incarnation),
+            knows_caller=is_near and not is_unmet,
             waiting=self._relays.waiting_for(rpc.peer),
             root_contact=self._older.asked_contact or self._root_contact,
             replaced=self._older.replaced(question.names),
