@@ -6,9 +6,10 @@ It cannot tell this from a first start, which does get those messages. The survi
 incarnation under that name, or at that address.
 
 So a founder says in its hellos when it has started, and when the latest members have that have joined through it. For
-each of them that it knows to be a restart, a survivor answers with `Outdated`: its counts at the time at which it lost
-the predecessor, or at that start, whichever was earlier. No subscription of that member is older, so it is owed none
-of these messages. The protocol still gets them and passes them on. Only the host does not deliver them.
+each of them that it knows to be a restart, a survivor answers with `Outdated`: its counts at that start. No
+subscription of that member is older, so it is owed none of these messages. The protocol still gets them and passes them
+on. Only the host does not deliver them. For the founder, the loss of its predecessor counts if that was earlier. The
+survivor has called that address ever since, whereas a joiner may have run in between without being its neighbour.
 
 For example, a subscriber handles messages 1 to 10 and loses power. It is back after 3 s. The publisher notices the loss
 only when it sends message 11. It says that 10 messages are outdated, and the subscriber gets message 11 alone.
@@ -121,10 +122,11 @@ class Restarts:
         `greeted_at` is a `time.monotonic` before the hello was made, so that no start is estimated too late.
         """
         for member, incarnation, age_s in hello.starts[: STARTS + 1]:
-            keys = (member_name(member), address) if member == hello.sender else (member_name(member),)
+            is_founder = member == hello.sender
+            keys = (member_name(member), address) if is_founder else (member_name(member),)
             predecessors = [each for key in keys if (each := self._predecessor(key, incarnation))]
             started_at = greeted_at - age_s
-            losses = [each.loss for each in predecessors if each.loss and each.loss.time <= started_at]
+            losses = [each.loss for each in predecessors if is_founder and each.loss and each.loss.time <= started_at]
             at_start = [each for each in self._marks if each.time <= started_at] if predecessors else []
             # After a long absence, the messages since the loss are not all kept any more.
             found = (self._layer.counts_at(max(marks).position) for marks in (losses, at_start) if marks)
