@@ -113,7 +113,7 @@ PLANTED: Final = (
     Planted(
         "tcb-caller-vouches-for-anybody",
         "runtime/hosts/dynamic/rivals.py",
-        "standing.awaited == start_of(self._host.name, self._join_list)",
+        "standing.awaited in own_starts",
         "True",
         "strangers_listen_at_the_address_of_the_only_seed",
     ),

@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import itertools
 import shutil
 
 import pytest
@@ -25,6 +26,8 @@ class Supervisor:
         self.groups = {}
         self.options = {}
         self.evicted = []
+        self.renamed = set()
+        """The members that take a new name at each start."""
         self._tasks = {}
 
     async def start(self, *names, join=SEEDS, journal=False, **options):
@@ -37,8 +40,9 @@ class Supervisor:
         await until(lambda: all(name in self.groups for name in names))
 
     async def _serve(self, name):
-        while True:
-            group = causalcast.open(name, listen=f"{name}:7400", **self.options[name])
+        for start in itertools.count():
+            own_name = f"{name}-{start}" if name in self.renamed else name
+            group = causalcast.open(own_name, listen=f"{name}:7400", **self.options[name])
             with contextlib.suppress(causalcast.EvictedError):
                 self.groups[name] = await group.__aenter__()
                 async for _ in group:
@@ -339,14 +343,35 @@ def test_a_stranger_waits_its_minute_whatever_the_group_has_just_been_through(be
     play(story, tmp_path)
 
 
-def test_a_founder_without_a_list_that_has_given_way_after_its_minute_is_called_back(tmp_path):
+@pytest.mark.parametrize("renamed", [set(), {"s1"}], ids=["the same name", "a new name at each start"])
+def test_a_founder_without_a_list_that_has_given_way_after_its_minute_is_called_back(renamed, tmp_path):
     async def story(members):
+        members.renamed = renamed
         await members.start("old", join=[])
         await members.start("w1", "w2", join=["old", "s1"])
         await members.stop("old")
         await members.start("s1", join=[])
         await until(members.is_one_group, 2 * PATIENCE_S)
         assert members.evicted == ["s1"]
+
+    play(story, tmp_path)
+
+
+def test_a_stranger_without_a_list_is_not_taken_for_a_known_founder_that_has_given_way(tmp_path):
+    async def story(members):
+        await members.start("s1", join=[])
+        await members.start("w1", "w2", join=["s1"])
+        await asyncio.sleep(1)
+        await members.stop("s1")
+        members.network.divide({"s1": 1})
+        await members.start("s1", join=[])
+        members.network.divide({})
+        await until(lambda: members.evicted)
+        await members.stop("s1")
+        async with causalcast.open("stranger", listen="s1:7400") as stranger:
+            await asyncio.sleep(PATIENCE_S - 5)
+            await stranger.broadcast(b"still a member")
+            assert stranger.id != members.groups["w1"].id
 
     play(story, tmp_path)
 
