@@ -8,7 +8,7 @@ import pytest
 from causalcast.simulation.schedule import load, replay
 from tests.conftest import environment_or_skip
 
-RECORDER = """
+FAILURES = """
 from causalcast.protocols import STACKS
 from causalcast.simulation import NS_PER_MS as MS, Broadcasts, Crash, Exponential, Network, Simulator, Suspicion
 from causalcast.simulation.schedule import Schedule
@@ -23,11 +23,25 @@ for stack, faults in [("tcb-dynamic", evictions), ("vcube-ps", crashes), ("locam
     simulator.run(until_ns=3000 * MS)
     print(Schedule(stack, names, tuple(steps)).dump(), end="\\f")
 """
+PRINTED = """
+from causalcast.protocols import stack
+from causalcast.simulation import NS_PER_MS as MS, Broadcasts, Exponential, Simulator
+from causalcast.simulation.schedule import Schedule
+
+names = ("p0", "p1", "p2", "p3", "p4")
+for name in ("cptcast(printed=true)", "plumtree(printed=true)", "tcb-plumtree(printed=true)"):
+    steps = []
+    workload = Broadcasts(5, Exponential(5 * MS), begin_ns=2000 * MS)
+    Simulator(stack(name), names, workload, record=steps.append).run(until_ns=3000 * MS)
+    joiners = names[1:] if stack(name).dynamic else ()
+    print(Schedule(name, names[: 5 - len(joiners)], tuple(steps), joiners=joiners).dump(), end="\\f")
+"""
 
 
 @pytest.mark.parametrize("release", ["0.8.0", "0.9.0"])
-def test_schedules_in_which_two_members_fail_replay(release):
-    command = [sys.executable, "-c", RECORDER]
+@pytest.mark.parametrize("recorder", [FAILURES, PRINTED], ids=["two members fail", "the printed listings"])
+def test_schedules_replay(recorder, release):
+    command = [sys.executable, "-c", recorder]
     recorded = subprocess.run(command, env=environment_or_skip(release), capture_output=True, text=True, check=True)
     schedules = [*map(load, recorded.stdout.split("\f")[:-1])]
     assert len(schedules) == 3
