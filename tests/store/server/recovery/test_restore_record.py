@@ -1,13 +1,14 @@
 """A restored site restarts with the same settings, and a restore of anything else into its journal is refused."""
 
 import shutil
+import subprocess
 
 import pytest
 
 from causalcast.store.errors import StoreError
 from causalcast.store.migration.sources import KeySelection
 from causalcast.store.server.recovery import restore_record
-from causalcast.store.server.recovery.restore_record import RestoreRecord, publish_backup, record_file
+from causalcast.store.server.recovery.restore_record import RestoreRecord, end_record, publish_backup, record_file
 from causalcast.store.server.recovery.restoring import must_restore
 from harness.processes import RunError
 from harness.store_sites import Cluster
@@ -52,11 +53,11 @@ def test_the_record_of_a_removed_journal_does_not_speak_for_the_next(restored):
     assert is_refused(journal, [file]) is True
 
 
-def test_a_repeated_option_warns_and_after_a_start_without_it_the_own_backup_is_refused(restored, caplog):
+def test_a_repeated_option_warns_and_after_the_end_of_the_record_the_own_backup_is_refused(restored, caplog):
     journal, file = restored
     assert not must_restore(journal, [file], ALL)
     assert [(each.levelname, "were not replaced" in each.message) for each in caplog.records] == [("WARNING", True)]
-    assert not must_restore(journal, [], ALL)
+    end_record(journal)
     assert is_refused(journal, [file]) is True
     publish_backup(journal, file, [b"last night"], 1)
     assert is_refused(journal, [file]) is True
@@ -94,5 +95,26 @@ def test_a_site_that_was_restored_from_its_dump_file_restarts_with_its_later_wri
             site.start()
         site.kill()
         (tmp_path / "dump.rdb").write_bytes(b"another backup")
+        with pytest.raises(RunError, match=r"new\.journal holds one"):
+            site.start()
+
+
+def test_only_a_site_that_has_run_without_the_option_ends_the_record(tmp_path):
+    with Cluster(tmp_path, direct=True) as cluster:
+        old = cluster.add("old")
+        old.client.save()
+        old.kill()
+        cluster.sites.clear()
+        site = cluster.add("new", "--restore=dump.rdb")
+        with_option = site.line
+        without_option = [word for word in site.line if word != "--restore=dump.rdb"]
+        beside = subprocess.run(without_option, cwd=site.folder, env=site.environment, capture_output=True, check=False)
+        assert beside.returncode == 2
+        for line in (with_option, without_option):
+            site.kill()
+            site.line = line
+            site.start()
+        site.kill()
+        site.line = with_option
         with pytest.raises(RunError, match=r"new\.journal holds one"):
             site.start()

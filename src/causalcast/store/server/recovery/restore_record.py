@@ -2,11 +2,13 @@
 
 Supervisors repeat a process's settings. The file `JOURNAL.restored` tells such a repetition from the wish to restore
 something else, which must be refused. It has the SHA-256 of each file, so a restart with `--restore` reads them once.
-A start without `--restore` removes it, since the option is no repeated setting after that.
+A site that runs without `--restore` removes it, since the option is no repeated setting after that. A start that fails
+leaves it, because the site may be running in another process, whose supervisor will repeat the option.
 """
 
 from __future__ import annotations
 
+import contextlib
 import hashlib
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -78,6 +80,12 @@ class RestoreRecord(msgspec.Struct):
 def record_file(journal: Path) -> Path:
     """Return where the record of a journal lies."""
     return Path(f"{journal}.restored")
+
+
+def end_record(journal: Path) -> None:
+    """Remove the record of a journal, if it has one. The journal itself reports an unusable folder."""
+    with contextlib.suppress(OSError):
+        record_file(journal).unlink()
 
 
 def publish_backup(journal: Path, path: Path, pieces: Iterable[bytes], kept: int) -> None:
