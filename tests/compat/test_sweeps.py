@@ -100,3 +100,23 @@ def test_results_of_a_bundled_experiment_are_exported_after_it_has_changed(tmp_p
     assert (done.returncode, "had another form" in done.stderr) == (0, True)
     assert rows_of(tmp_path / "paper/runs.csv")
     assert not (tmp_path / "paper/compare.csv").exists()
+
+
+@pytest.mark.parametrize(
+    ("name", "digest_of_0_9_0"),
+    [
+        ("cptcast-latency", "7a3aedb0e22096cc847caf9a"),
+        ("tcb-constant-rate", "e97e0844a3612b70f5cf5664"),
+        ("tcb-slow-link", "7adf8aed077c9764dbab4994"),
+        ("tcb-vectors", "f8c78cfe0e81c9c47f01c683"),
+        ("vcube-ps-brokers", "977520e8edf38c72e33bad10"),
+        ("vcube-ps-order", "493195bfaabcc2ab374cf8bd"),
+        ("vcube-ps-topics", "8bdea69794cb99d0fa54ca9f"),
+    ],
+)
+def test_the_results_of_a_file_are_recognized_after_its_base_has_changed(name, digest_of_0_9_0, tmp_path):
+    file = tmp_path / "mine.toml"
+    file.write_text(f'title = "Mine"\nextends = "{name}"\n')
+    _, *earlier = forms(str(file))
+    described = (grid.runs(form, name, seeds=[1], are_built=False) for form, _ in earlier)
+    assert digest_of_0_9_0 in map(grid.experiment_digest, described)

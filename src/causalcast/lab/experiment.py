@@ -303,9 +303,9 @@ def forms(name_or_path: str) -> Iterator[tuple[Experiment, bytes]]:
     if name_or_path.endswith(".toml"):
         content = Path(name_or_path).read_bytes()
         yield experiment, content
-        if experiment.extends:
+        for release in _releases_with_a_form(experiment.extends):
             with contextlib.suppress(ExperimentInvalidError):  # It uses what only today's form has.
-                yield parse(content, name_or_path, earlier=True), content
+                yield parse(content, name_or_path, earlier=release), content
         return
     name = current_name(name_or_path)
     yield experiment, (EXPERIMENTS / f"{name}.toml").read_bytes()
@@ -314,10 +314,16 @@ def forms(name_or_path: str) -> Iterator[tuple[Experiment, bytes]]:
             yield parse(file.read_bytes(), file.name), file.read_bytes()
 
 
-def parse(content: bytes, file: str, *, earlier: bool = False) -> Experiment:
+def _releases_with_a_form(name: str) -> list[str]:
+    """Return the releases, such as `0.9`, whose form of the bundled experiment `name` is kept."""
+    found = (re.fullmatch(rf"{name}-(\d+\.\d+)\.toml", file.name) for file in (EXPERIMENTS / "bases").iterdir())
+    return sorted(each[1] for each in found if each)
+
+
+def parse(content: bytes, file: str, *, earlier: str = "") -> Experiment:
     """The experiment that `content` describes; `file` is named in errors. Raises `ExperimentInvalidError`.
 
-    With `earlier`, it extends the form that its base had in 0.8.0.
+    With `earlier`, such as `0.9`, it extends the form that its base had in that release.
     """
     try:
         table = _extended(tomllib.loads(content.decode("utf-8-sig")), file, earlier=earlier)
@@ -336,12 +342,12 @@ def parse(content: bytes, file: str, *, earlier: bool = False) -> Experiment:
     return experiment
 
 
-def _extended(table: dict[str, Any], file: str, *, earlier: bool) -> dict[str, Any]:
+def _extended(table: dict[str, Any], file: str, *, earlier: str) -> dict[str, Any]:
     """Return the table of a file, completed by that of the experiment which it `extends`, if any.
 
     The file's fields replace those of the other, also within `run` and `run.network`. The other's checks are kept. Its
     reasons for differences are not, since they are about other runs: the file gives its own, by `id`. Nor is its
-    prose, if the file changes a setting. `earlier` asks for the form of 0.8.0 of an experiment that has grown since.
+    prose, if the file changes a setting. `earlier` names a release whose form of that experiment is to be taken.
     """
     name = table.get("extends")
     if not name:
@@ -359,7 +365,7 @@ def _extended(table: dict[str, Any], file: str, *, earlier: bool) -> dict[str, A
             stacklevel=1,
         )
     if earlier and not released.is_file():
-        released = EXPERIMENTS / "bases" / f"{name}-0.8.toml"
+        released = EXPERIMENTS / "bases" / f"{name}-{earlier}.toml"
     source = released if released.is_file() else EXPERIMENTS / f"{name}.toml"
     base = tomllib.loads(source.read_text(encoding="utf-8"))
     if "extends" in base:
