@@ -7,7 +7,7 @@
 - a message takes more writes, or more objects remain;
 - the oracle finds a new fault.
 
-Without RUN, the programs of a web project and all kept plans run, and then fresh seeds of groups and buses in turn.
+Without RUN, all programs and kept plans run, and then fresh seeds of groups and buses in turn.
 A plan in which the oracle finds a fault on the older release, and none on the newer, is mended and is not compared.
 A break counts only if it shows under each of three timings of the network, since one run may be lucky.
 """
@@ -50,7 +50,7 @@ def _runs(options: argparse.Namespace) -> Iterator[str]:
         return
     kinds = options.kind or get_args(Kind)
     yield from (run for run in kept_runs() if run.partition(":")[0] in kinds)
-    drawn = [kind for kind in kinds if kind != "web"]
+    drawn = [kind for kind in kinds if kind in {"groups", "buses"}]
     deadline = time.monotonic() + options.seconds
     for seed in itertools.count(secrets.randbelow(10**9)):
         if not drawn or time.monotonic() >= deadline:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import subprocess
 import sys
+import tempfile
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from msgspec import json
@@ -97,7 +98,8 @@ def compare(trial: Trial, old: Player, new: Player) -> Comparison:
     breaks: dict[str, str] = {}
     cpu_s = 0.0
     for timing in range(TIMINGS):
-        before, after = (each.play(replace(trial, timing=timing)) for each in (old, new))
+        with tempfile.TemporaryDirectory() as folder:
+            before, after = (each.play(replace(trial, timing=timing, folder=folder)) for each in (old, new))
         cpu_s += before.cpu_s + after.cpu_s
         if before.failures and not after.failures:
             return Comparison({}, sorted(before.failures), 0, cpu_s)

@@ -16,20 +16,22 @@ if TYPE_CHECKING:
 SLACK_S: Final = 2.0
 """A release may be so much slower or quicker than the other, since the pauses between dials are random."""
 
-Kind: TypeAlias = Literal["groups", "buses", "web"]
+Kind: TypeAlias = Literal["groups", "buses", "web", "programs"]
 
 _SHARED: Final = type, types.ModuleType, types.FunctionType, types.BuiltinFunctionType, types.FrameType
 _SURROUNDINGS: Final = "causalcast.testing", "chaos", "asyncio", "_asyncio", "_contextvars", "logging", "threading"
 
 
 class Trial(Struct, frozen=True):
-    """One run of a plan, or of a program of a web project."""
+    """One run of a plan, or of a program."""
 
     kind: Kind
     plan: Plan | None = None
     program: str = ""
     timing: int = 0
     """Another number gives other delays of the network and other pauses between dials."""
+    folder: str = ""
+    """Both releases play with this folder, the older one first."""
 
 
 class Outcome(Struct, frozen=True):

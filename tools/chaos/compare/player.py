@@ -7,11 +7,12 @@ line is the version of causalcast. It runs on two releases, so it uses only what
 from __future__ import annotations
 
 import sys
+from pathlib import Path
 
 from msgspec import json
 
 import causalcast
-from chaos.compare import buses, groups, web
+from chaos.compare import buses, groups, programs, web
 from chaos.compare.outcome import Outcome, Trial
 from chaos.forking import run_forked
 from chaos.groups.plan import FIXED_LIMITS
@@ -20,6 +21,8 @@ from harness.limits import set_limits_by_path
 
 def play(trial: Trial) -> Outcome:
     """Run a trial. This changes the limits and the settings of this process for good."""
+    if trial.kind == "programs":
+        return programs.play(trial.program, Path(trial.folder))
     if trial.plan is None:
         return web.play(trial.program)
     if trial.kind == "buses":

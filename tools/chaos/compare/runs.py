@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from chaos.buses import plan as buses
+from chaos.compare import programs, web
 from chaos.compare.outcome import Kind, Trial
-from chaos.compare.web import PROGRAMS
 from chaos.groups import plan as groups
 
 if TYPE_CHECKING:
@@ -17,24 +17,28 @@ _SOURCES: Final[dict[Kind, tuple[Path, Callable[[int], groups.Plan]]]] = {
     "buses": (buses.KEPT_PLANS, buses.draw),
     "groups": (groups.KEPT_PLANS, groups.draw),
 }
+_PROGRAMS: Final[dict[str, Trial]] = {
+    **{f"web:{name}": Trial("web", program=name) for name in web.PROGRAMS},
+    **{f"programs:{name}": Trial("programs", program=name) for name in programs.PROGRAMS},
+}
 
 
 def kept_runs() -> Iterator[str]:
-    """Yield the names of the programs of a web project, and of all kept plans."""
-    yield from (f"web:{name}" for name in PROGRAMS)
+    """Yield the names of all programs, and of all kept plans."""
+    yield from _PROGRAMS
     for kind, (folder, _) in _SOURCES.items():
         yield from (f"{kind}:{file.stem}" for file in sorted(folder.glob("*.json")))
 
 
 def trials_of(run: str) -> Iterator[tuple[str, Trial]]:
     """Yield the trials that `run` names, each with a name of its own. Without a kind, a run is one of groups."""
-    given, _, what = run.rpartition(":")
-    if given == "web" and what in PROGRAMS:
-        yield run, Trial("web", program=what)
+    if run in _PROGRAMS:
+        yield run, _PROGRAMS[run]
         return
+    given, _, what = run.rpartition(":")
     kind = next((each for each in _SOURCES if each == (given or "groups")), None)
     if kind is None:
-        raise SystemExit(f"{run} is no run; give groups:SEED, buses:SEED, or web: and one of {', '.join(PROGRAMS)}")
+        raise SystemExit(f"{run} is no run; give groups:SEED, buses:SEED, or one of {', '.join(_PROGRAMS)}")
     folder, draw = _SOURCES[kind]
     kept = folder / f"{what}.json"
     for plan in groups.named(str(kept) if kept.is_file() else what, draw):

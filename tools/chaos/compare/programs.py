@@ -1,0 +1,170 @@
+"""Ordinary programs of groups, the store and the laboratory that no random plan draws.
+
+A program raises if it fails. One that stores something gets a folder, which the older release has used before.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import itertools
+import json
+import logging
+import subprocess
+import time
+import warnings
+from typing import TYPE_CHECKING, Final
+
+import causalcast
+from causalcast import protocols
+from causalcast.runtime.api.internals import GroupInternals
+from causalcast.simulation import NS_PER_MS, Broadcasts, Exponential, Simulator, schedule
+from causalcast.simulation.world.steps import JoinStep
+from causalcast.testing import Cluster
+from chaos.compare.outcome import Outcome
+from harness.limits import set_limits_by_path
+from harness.processes import RunError
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+    from pathlib import Path
+
+    from causalcast.simulation.world.steps import Step
+
+PATIENCE_S: Final = 300.0
+"""In virtual time."""
+READINGS: Final = 60
+
+
+def seed_with_new_names(_: Path) -> None:
+    """The only seed of TCB has no list, and a new name at each start. After a restart it gets back into its group."""
+
+    async def main() -> None:
+        async with contextlib.AsyncExitStack() as members:
+            async with causalcast.open("seed-0", listen="seed:7400"):
+                for name in "ab":
+                    member = causalcast.open(name, listen=f"{name}:7400", join="seed:7400")
+                    await members.enter_async_context(member)
+            for start in itertools.count(1):
+                with contextlib.suppress(causalcast.EvictedError):
+                    async with causalcast.open(f"seed-{start}", listen="seed:7400") as seed:
+                        if seed.id == member.id:
+                            return
+                        async for _ in seed:
+                            pass
+
+    with Cluster(1) as cluster:
+        cluster.run(main(), PATIENCE_S)
+
+
+def site_without_a_way_up(_: Path) -> None:
+    """A site with a label publishes beyond its bound while the root is cut off. The root gets everything afterwards."""
+    set_limits_by_path({"protocols.tree.locamu.KEPT_BYTES": 20_000, "runtime.hosts.locamu.host.OWN_BYTES": 40_000})
+
+    async def measure(site: causalcast.Group) -> None:
+        for _ in range(READINGS):
+            await site.broadcast(bytes(1000), topic="@/oslo")
+            await asyncio.sleep(0.2)
+
+    async def main() -> None:
+        async with contextlib.AsyncExitStack() as nodes:
+            root = await nodes.enter_async_context(causalcast.open("hq", listen="hq:7400", stack="locamu"))
+            for name in ("rome", "oslo"):
+                site = causalcast.open(f"hq.{name}", listen=f"{name}:7400", join="hq:7400", stack="locamu")
+                GroupInternals(site).set_interest(name)
+                await nodes.enter_async_context(site)
+            root.subscribe("@/oslo")
+            await asyncio.sleep(3)
+            cluster.network.divide({"hq": 1})
+            await asyncio.sleep(15)
+            measuring = asyncio.create_task(measure(site))
+            await asyncio.sleep(20)
+            cluster.network.divide({})
+            await measuring
+            readings = (event async for event in root if isinstance(event, causalcast.Delivered))
+            for _ in range(READINGS):
+                await anext(readings)
+
+    with Cluster(1) as cluster:
+        cluster.run(main(), PATIENCE_S)
+
+
+def start_beside_a_restored_site(folder: Path) -> None:
+    """A site's supervisor repeats `--restore`. A second start by hand lacks that and fails, and the site restarts."""
+    from harness import store_sites  # noqa: PLC0415 - the other trials need no client of Redis
+
+    own = folder / causalcast.__version__
+    own.mkdir()
+    with store_sites.Cluster(own, direct=True) as cluster:
+        first = cluster.add("first")
+        first.client.save()
+        first.kill()
+        cluster.sites.clear()
+        site = cluster.add("restored", "--restore=dump.rdb")
+        by_hand = [word for word in site.line if not word.startswith("--restore")]
+        subprocess.run(by_hand, cwd=own, capture_output=True, check=False)
+        site.kill()
+        site.start()
+
+
+def stored_schedules(folder: Path) -> None:
+    """The schedules of overlapping broadcasts replay, on the five systems and on the printed listings."""
+    names = ("p0", "p1", "p2", "p3", "p4")
+    printed = (f"{name}(printed=true)" for name in ("cptcast", "plumtree", "prc", "tcb-plumtree"))
+    for number, name in enumerate(("tcb-dynamic", "pc", "cptcast", "vcube-ps", "locamu", *printed)):
+        file = folder / f"{number}.schedule"
+        if not file.exists():
+            steps: list[Step] = []
+            workload = Broadcasts(5, Exponential(5 * NS_PER_MS), begin_ns=2000 * NS_PER_MS)
+            Simulator(protocols.stack(name), names, workload, record=steps.append).run(until_ns=3000 * NS_PER_MS)
+            joiners = tuple(step.process for step in steps if isinstance(step, JoinStep))
+            members = tuple(each for each in names if each not in joiners)
+            file.write_text(schedule.Schedule(name, members, tuple(steps), joiners=joiners).dump(), "utf-8")
+        schedule.replay(schedule.load(file.read_text("utf-8")))
+
+
+def stored_sweeps(folder: Path) -> None:
+    """For each bundled experiment, a user's file extends it. `lab export` recognizes the results of that file."""
+    from causalcast.lab import experiment  # noqa: PLC0415 - the other trials need no laboratory
+    from causalcast.lab.sweeps import grid  # noqa: PLC0415
+
+    def digests(name: str) -> list[str]:
+        file = folder / "mine.toml"
+        file.write_text(f'title = "Mine"\nextends = "{name}"\n', "utf-8")
+        forms = (form for form, _ in experiment.forms(str(file)))
+        return [grid.experiment_digest(grid.runs(each, str(file), seeds=[1], are_built=False)) for each in forms]
+
+    warnings.simplefilter("ignore")
+    stored = folder / "digests.json"
+    if not stored.exists():
+        made = {}
+        for name in experiment.current_names():
+            with contextlib.suppress(causalcast.CausalcastError):  # it needs a file, or extends another itself
+                made[name] = digests(name)[0]
+        stored.write_text(json.dumps(made), "utf-8")
+    elif unknown := [name for name, digest in json.loads(stored.read_bytes()).items() if digest not in digests(name)]:
+        raise RunError(f"experiments/bases lacks the earlier form of {', '.join(unknown)}")
+
+
+PROGRAMS: Final[dict[str, Callable[[Path], None]]] = {
+    each.__name__: each
+    for each in (
+        seed_with_new_names,
+        site_without_a_way_up,
+        start_beside_a_restored_site,
+        stored_schedules,
+        stored_sweeps,
+    )
+}
+
+
+def play(name: str, folder: Path) -> Outcome:
+    """Run one of the `PROGRAMS`. It counts as a delivery if it succeeds."""
+    logging.disable()
+    began = time.process_time()
+    try:
+        PROGRAMS[name](folder)
+    except (causalcast.CausalcastError, RunError, TimeoutError) as error:
+        return Outcome({"exception": repr(error)[-300:]}, cpu_s=time.process_time() - began)
+    done = {"the program": [name]}
+    return Outcome({}, {name: "its end"}, done, done, cpu_s=time.process_time() - began)
