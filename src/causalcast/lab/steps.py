@@ -120,6 +120,19 @@ class SweepPlan:
         except LoadError as error:
             raise ExperimentInvalidError(self.file, str(error)) from None
 
+    @property
+    def seed_warning(self) -> str:
+        """A sentence if the user has chosen the seeds, and `fewer` leaves some of them out; otherwise empty."""
+        is_users_variant = bool(self.experiment.extends) and name_of(self.file) != self.file
+        limits = filter(None, (self.experiment.repetitions_of(run.parameters) for run in self.runs))
+        least = min(limits, default=len(self.seeds))
+        if least >= len(self.seeds) or (self.given_seeds is None and not is_users_variant):
+            return ""
+        return (
+            f"Some expensive cells run only {least} of the {len(self.seeds)} seeds. "
+            "To run them all, write `fewer = []` in a file that extends the experiment."
+        )
+
     def check(self) -> None:
         """Raise `ExperimentInvalidError` for the mistakes that show without Spark."""
         runs = self.runs

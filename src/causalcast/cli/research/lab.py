@@ -205,6 +205,7 @@ def run(  # noqa: PLR0913, PLR0917 - the options of the command
         with showing(name) as show:
             show("checking the runs")
             plan.check()
+            _warn_of_seeds(plan.seed_warning)
             show("starting Spark")
             with spark_session(master, name=f"lab run {name}") as spark, connectors_of(spark):
                 before = _kept(results, name) if (quick or stacks) and not sockets else None
@@ -237,6 +238,11 @@ def run(  # noqa: PLR0913, PLR0917 - the options of the command
     violated = any(each.verdict != "pass" for each in outcome.audits)
     if outcome.swept.failures or violated or differs:
         raise typer.Exit(EXIT_FAILED)
+
+
+def _warn_of_seeds(warning: str) -> None:
+    if warning:
+        stderr_console().print(Text(warning), soft_wrap=True)
 
 
 def _warn_of_outdated(reason: str) -> None:
