@@ -169,7 +169,7 @@ class Examples:
             await self._send(site, [command for row in cast[site] for command in row.before])
         for site, other in (pair, pair[::-1]):
             (token,) = await self._send(site, [["causal", "token"]])
-            await self._send(other, [["causal", "after", token, "1000"]])
+            await self._send(other, [["causal", "after", token, str(1000 + self._ledger.plan.fetching_ms)]])
 
     async def _write_apart(self, pair: list[str], cast: dict[str, list[Row]]) -> None:
         """Make the concurrent writes that wait for no deadline."""

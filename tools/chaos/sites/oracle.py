@@ -255,7 +255,8 @@ class JudgedClient:
         token = None if self._is_exact else await self._ask(("causal", "token"))
         self._connection.close()
         self._connection = Connection(self._world, self._other_site())
-        if token is not None and await self._ask(("causal", "after", token, AFTER_MS)) != "OK":
+        after_ms = AFTER_MS + (self._ledger.plan.fetching_ms if self._is_healed else 0)
+        if token is not None and await self._ask(("causal", "after", token, after_ms)) != "OK":
             raise _RoundEndedError
         keys = list(self._keys)[-LOOKED_KEYS:]
         requests: list[Command] = []

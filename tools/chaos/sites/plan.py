@@ -104,6 +104,8 @@ LIMITS: Final[dict[str, tuple[float, ...]]] = {
     "store.engine.remote.requests.MAX_REQUEST_COMMANDS": (2,),
 }
 """Small values that make rare paths common. A plan has some of them."""
+FETCHING_MS: Final = 1500
+"""The pause of a site that fetches writes: a second for the repair's timer, and some time to probe its links."""
 REMEMBERED_KEYS: Final = 400
 """More than the clients write between a WATCH and its EXEC, which would fail otherwise."""
 FIXED_LIMITS: Final[dict[str, float]] = {
@@ -194,6 +196,16 @@ class Plan(Struct, frozen=True):
     def locks_expire(self) -> bool:
         """Whether locks have a TTL. The policies for `maxmemory` may evict such a lock, and no other."""
         return "maxmemory" not in self.features
+
+    @property
+    def fetching_ms(self) -> int:
+        """By how much a write may be late without any fault, because a burst has overflowed a link.
+
+        The sender then stops sending, and the receiver fetches the rest. If a fetched write overtakes its cause, the
+        receiver pauses before it asks again. The clients' bursts overflow only the small links of `LIMITS`.
+        """
+        has_small_links = any(name.startswith("runtime.limits.RESEND_") for name in self.limits)
+        return FETCHING_MS if has_small_links else 0
 
     def pattern(self, prefix: str) -> str:
         """Return the pattern by which the keys with this first letter have their home or place."""
