@@ -115,6 +115,11 @@ def strangers_of(mesh):
     return list(mesh._strangers)
 
 
+def dialling_host(connection):
+    """Return the host of the member that has dialled `connection`."""
+    return connection._owner.address.host
+
+
 def transport_of(connection):
     return connection._transport
 

@@ -322,6 +322,24 @@ def test_nodes_with_one_join_list_keep_their_places_whoever_answers_first(stack,
     play(scene, stack, tmp_path)
 
 
+def test_a_new_root_says_whether_it_waits_for_a_call_or_for_the_child_that_has_called(tmp_path):
+    async def scene(plant):
+        await plant.start(*LINE[:2])
+        await plant.lose("r")
+        plant.network.latency_s[host("r.h"), host("r")] = 0.1
+        root = causalcast.open("r", listen=f"{host('r')}:7400", stack="locamu")
+        entering = asyncio.create_task(root.__aenter__())
+        waits = []
+        while not entering.done():
+            await asyncio.sleep(0.02)
+            waits.append(root.status().waiting)
+        plant.nodes["r"] = await entering
+        assert "a call from a child" in waits[0]
+        assert any("r.h to let it into the older tree" in each for each in waits)
+
+    play(scene, "locamu", tmp_path)
+
+
 def test_a_new_root_listens_on_while_a_grandchild_dials_it(tmp_path):
     async def scene(plant):
         await plant.start(*LINE[:3])

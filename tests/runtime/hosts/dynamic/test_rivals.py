@@ -1,10 +1,14 @@
-"""Which caller a process that starts takes for its own deployment, although their lists have no entry in common."""
+"""Rules of `Rivals` that whole groups reach only with an earlier release, or in a narrow race."""
 
+import asyncio
+import contextlib
 from types import SimpleNamespace
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
 from causalcast.runtime.hosts.dynamic.rivals import Rivals
+from causalcast.runtime.journal.inputs import Ousted
 from causalcast.runtime.links.rpc import GroupStanding
 from causalcast.runtime.transport.address import Address
 from tests.runtime.internals import related_groups
@@ -26,3 +30,23 @@ def test_a_caller_must_await_this_start_or_in_release_0_9_have_met_another_group
     rivals = Rivals(host, holds_a_seed=bool, ask_seeds=bool)
     rivals.called_by(Address("w1", 7400), GroupStanding("caller", True, 2, ("seed:7400",), **says), version)
     assert related_groups(rivals) == ({"caller"} if is_related else set())
+
+
+@pytest.mark.parametrize("ends_meanwhile", [False, True])
+def test_a_member_that_ends_while_it_tells_its_fellows_of_a_rival_is_not_ousted_too(ends_meanwhile):
+    host = Mock(is_member=True, settings=SimpleNamespace(contacts=[]))
+    host.name = "b"
+    host.protocol.listened.return_value = ["c"]
+    host.protocol.delivered.return_value = 0
+
+    @contextlib.asynccontextmanager
+    async def call_to_the_fellow(*_):
+        host.is_member = not ends_meanwhile
+        yield AsyncMock()
+
+    host.mesh.rpc = call_to_the_fellow
+    host.mesh.is_connected.return_value = True
+    larger_side = GroupStanding("group", True, 3, (), bus_rank="a")
+    answer = SimpleNamespace(identity="a", group_id="group", standing=larger_side, namesake=None)
+    asyncio.run(Rivals(host, holds_a_seed=bool, ask_seeds=bool).settle(Address("a", 7400), answer))
+    assert [type(call.args[0]) for call in host.perform.call_args_list] == ([] if ends_meanwhile else [Ousted])

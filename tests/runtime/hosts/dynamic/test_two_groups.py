@@ -9,7 +9,7 @@ import pytest
 
 import causalcast
 from causalcast.protocols.deployments import PATIENCE_S
-from causalcast.runtime.limits import GRACE_S, SILENCE_S
+from causalcast.runtime.limits import DISPUTE_S, GRACE_S, SILENCE_S
 from causalcast.testing import Cluster
 from tests.runtime.contract.scene import until
 
@@ -249,6 +249,20 @@ def test_two_groups_that_both_have_something_to_lose_wait_for_an_operator(kept, 
         await asyncio.sleep(GRACE_S)
         assert members.evicted == []
         assert all("another group of the same name" in each.status().conflict for each in members.groups.values())
+
+    play(story, tmp_path)
+
+
+def test_a_conflict_ends_when_the_other_group_has_stopped_for_good(tmp_path):
+    async def story(members):
+        await members.start(*SEEDS)
+        await members.start("w1", journal=True)
+        await members.split_by_restarting_the_seeds(["w1"], journal=True)
+        await until(lambda: members.groups["w1"].status().conflict)
+        await members.kill(*SEEDS)
+        await asyncio.sleep(DISPUTE_S - 10)
+        assert members.groups["w1"].status().conflict
+        await until(lambda: not members.groups["w1"].status().conflict, 20)
 
     play(story, tmp_path)
 
