@@ -191,6 +191,12 @@ def test_a_break_counts_only_under_all_timings(unlucky, is_break):
     assert bool(comparing.compare(trial_of("1"), before, after).breaks) == is_break
 
 
+@pytest.mark.parametrize(("failure", "is_break"), [("split", False), (outcome.NO_RESULT, True)])
+def test_a_fault_of_both_releases_is_no_break_unless_nothing_was_compared(failure, is_break):
+    player = comparing.Player("both", lambda _: outcome.Outcome({failure: ""}))
+    assert bool(comparing.compare(trial_of("1"), player, player).breaks) == is_break
+
+
 def outcomes_in(environment, folder):
     """Run all programs, and return the release that has run them and the outcome of each case."""
     line = [sys.executable, "-m", "tests.compat.everyday"]

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from msgspec import json
 from msgspec.structs import replace
 
-from chaos.compare.outcome import SLACK_S, Outcome, Trial
+from chaos.compare.outcome import NO_RESULT, SLACK_S, Outcome, Trial
 from harness.processes import ROOT, RunError, SyncChild
 
 if TYPE_CHECKING:
@@ -69,6 +69,8 @@ def worse(old: Outcome, new: Outcome, least_slack_s: float = SLACK_S) -> dict[st
     A call may take `least_slack_s` longer, and beyond that twice as long, but never over `SLACK_S` longer.
     """
     found = {f"the oracle finds {kind!r}": text for kind, text in new.failures.items() if kind not in old.failures}
+    if NO_RESULT in new.failures:  # a crash on both releases has compared nothing
+        found[f"the oracle finds {NO_RESULT!r}"] = new.failures[NO_RESULT]
     for name, keys in old.settled.items():
         lacking = set(keys).difference(new.got.get(name, ()))
         found |= {f"{name} lacks the message of {key}": old.messages[key] for key in keys if key in lacking}

@@ -15,6 +15,8 @@ if TYPE_CHECKING:
 
 SLACK_S: Final = 2.0
 """A release may be so much slower or quicker than the other, since the pauses between dials are random."""
+NO_RESULT: Final = "no result"
+"""The failure of a trial that has crashed or hung."""
 
 Kind: TypeAlias = Literal["groups", "buses", "web", "programs"]
 

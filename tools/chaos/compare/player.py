@@ -13,7 +13,7 @@ from msgspec import json
 
 import causalcast
 from chaos.compare import buses, groups, programs, web
-from chaos.compare.outcome import Outcome, Trial
+from chaos.compare.outcome import NO_RESULT, Outcome, Trial
 from chaos.forking import run_forked
 from chaos.groups.plan import FIXED_LIMITS
 from harness.limits import set_limits_by_path
@@ -36,7 +36,7 @@ def main() -> None:
     # This finds the modules of each limit once, and not in every child.
     set_limits_by_path(FIXED_LIMITS, assign=lambda *_: None)
     trials = (json.decode(line, type=Trial) for line in sys.stdin)
-    for outcome in run_forked(trials, play, 1, lambda _, why: Outcome({"no result": why})):
+    for outcome in run_forked(trials, play, 1, lambda _, why: Outcome({NO_RESULT: why})):
         print(json.encode(outcome).decode(), flush=True)
 
 

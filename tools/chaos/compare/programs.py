@@ -11,8 +11,10 @@ import itertools
 import json
 import logging
 import subprocess
+import tempfile
 import time
 import warnings
+from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 import causalcast
@@ -27,7 +29,6 @@ from harness.processes import RunError
 
 if TYPE_CHECKING:
     from collections.abc import Callable
-    from pathlib import Path
 
     from causalcast.simulation.world.steps import Step
 
@@ -93,8 +94,7 @@ def start_beside_a_restored_site(folder: Path) -> None:
     """A site's supervisor repeats `--restore`. A second start by hand lacks that and fails, and the site restarts."""
     from harness import store_sites  # noqa: PLC0415 - the other trials need no client of Redis
 
-    own = folder / causalcast.__version__
-    own.mkdir()
+    own = Path(tempfile.mkdtemp(dir=folder))
     with store_sites.Cluster(own, direct=True) as cluster:
         first = cluster.add("first")
         first.client.save()
