@@ -31,9 +31,11 @@ _FOUNDING_TESTS: Final = (
     *_BUS_TESTS,
     *(f"protocols/test_{name}.py" for name in ("founding", "giving_way")),
     *(f"runtime/contract/test_{name}.py" for name in ("deployments", "ids", "networks", "starts")),
-    *(f"runtime/hosts/dynamic/test_{name}.py" for name in ("forks", "founders", "members", "two_groups")),
+    "runtime/api/test_redelivery.py",
+    *(f"runtime/hosts/dynamic/test_{name}.py" for name in ("forks", "founders", "founding", "members", "rivals")),
+    *(f"runtime/hosts/dynamic/test_{name}.py" for name in ("transfer", "two_groups")),
     *(f"runtime/hosts/overlay/test_{name}.py" for name in ("healing", "lost_seeds")),
-    *(f"runtime/hosts/test_{name}.py" for name in ("tree", "tree_networks")),
+    *(f"runtime/hosts/test_{name}.py" for name in ("late_returns", "tree", "tree_networks")),
     "runtime/transport/test_join_list.py",
 )
 AREAS: Final = {
