@@ -153,8 +153,6 @@ async def test_a_restarted_subscriber_gets_nothing_again_and_all_that_is_new(sce
 
 @promise("join")
 async def test_a_restarted_subscriber_whose_clock_stands_still_for_a_while_loses_nothing_unannounced(scene):
-    if scene.stack not in OVERLAYS:
-        return
     first, publisher = await start(scene, "ab", "a", way="join")
     await publish(publisher, [0])
     await asyncio.sleep(5)
@@ -168,10 +166,11 @@ async def test_a_restarted_subscriber_whose_clock_stands_still_for_a_while_loses
     cut_off(scene, "a")
     await publish(publisher, [2])
     await asyncio.sleep(40)
-    # After a sleep, the member's start seems to lie behind what was published meanwhile.
-    sessions = host_of(group_of(bus)).mesh
-    ((name, incarnation, _),) = sessions.me.starts
-    sessions.me = replace(sessions.me, starts=((name, incarnation, time.monotonic()),))
+    if scene.stack in OVERLAYS:
+        # After a sleep, the start that the member tells seems to lie behind what was published meanwhile.
+        sessions = host_of(group_of(bus)).mesh
+        ((name, incarnation, _),) = sessions.me.starts
+        sessions.me = replace(sessions.me, starts=((name, incarnation, time.monotonic()),))
     cut_off(scene, "")
     assert await rest(messages, 90) == [1, 2]
 
