@@ -39,10 +39,10 @@ def named(client: Client, pattern: bytes) -> Place:
 
 
 def held(client: Client, names: Iterable[Name]) -> Iterator[Name]:
-    """Yield the names of the keys that exist and that this site holds."""
+    """Yield the names of the keys that exist, that this site holds, and that the running request may see."""
     live = filter(client.db.live, names)
     places = client.engine.places.directory
-    return filter(places.has, live) if places.active else live
+    return filter(places.may_list, live) if places.active else live
 
 
 @command("causal|places", 2, _ADMIN, NO_KEYS)
@@ -103,7 +103,7 @@ def _scan_places(client: Client, args: Arguments) -> Reply:
         return Wait(partial(engine.places.forwarding.ask_about, client, elsewhere[0], args), finite=True)
     cursor, names = engine.cursors.scan_shards(client.db.number, client.db.values.dicts, cursor, SCANNED_AT_ONCE)
     wanted = set(asked)
-    keys = [key_of(name) for name in held(client, names) if engine.places.directory.of_name(name) in wanted]
+    keys = [key_of(name) for name in filter(client.db.live, names) if engine.places.directory.of_name(name) in wanted]
     return [b"%d" % cursor, keys, engine.core.run_id.encode()]
 
 

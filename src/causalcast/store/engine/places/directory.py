@@ -65,6 +65,8 @@ class PlaceDirectory:
         self.running: Place | None = None
         """The place of the request that was routed last. A script of that request may use only keys with the same
         holders."""
+        self.is_forwarded = False
+        """Whether the request that was routed last has come to this site as its home or holder."""
         self._frozen: list[PlaceTable] = []
         """For each change in the stage `FROZEN`, the table that it will make."""
         row = replica.own_rows.get(PLACES_ROW)
@@ -191,6 +193,17 @@ class PlaceDirectory:
         """
         return not self.active or self.holds(self.table.of_name(name))
 
+    def may_list(self, name: Name) -> bool:
+        """Whether KEYS, SCAN and RANDOMKEY show a key to the running request.
+
+        The reply to a forwarded request leaves this site, and that of a home reaches all sites. So such a request sees
+        a key with a place only if it could also `require` it.
+        """
+        place = self.table.of_name(name)
+        if place is not None and self.is_forwarded and (place.strict or place.holders != _holders(self.running)):
+            return False
+        return self.holds(place)
+
     def is_public(self, name: Name) -> bool:
         """Whether every site may hear of a key."""
         return not self.active or not (self.table.of_name(name) or self._flagged.of_name(name))
@@ -286,6 +299,8 @@ class PlaceDirectory:
                     f"CROSSPLACE '{shown(key)}' is kept at {where}, and the keys that the request names at {own}: "
                     "name a key of that place, and use no other"
                 )
+            if place is not None and place.strict and self.is_forwarded:
+                raise AbortError(served_elsewhere(place))
             if writes and self.is_frozen(key):
                 raise self.frozen_error(key)
 
@@ -318,6 +333,11 @@ def _is_private(table: PlaceTable, row: str) -> bool:
 
 def _holders(place: Place | None) -> tuple[str, ...]:
     return place.holders if place else ()
+
+
+def served_elsewhere(place: Place) -> str:
+    """Return the error for a client that uses a strict place through a site that does not hold it."""
+    return f"ELSEWHERE '{shown(place.pattern)}' is served only at {','.join(place.sites)}: connect there"
 
 
 def describe(place: Place) -> str:

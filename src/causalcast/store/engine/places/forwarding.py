@@ -21,6 +21,7 @@ from causalcast.store.commands.common import timeout_seconds
 from causalcast.store.commands.types.streams import MAX_FOLLOWED_STREAMS, ReadRequest, has_block_option
 from causalcast.store.data.operations import LACKS_SCRIPT, NEVER, Name, Place
 from causalcast.store.engine.client import Block, Wait
+from causalcast.store.engine.places.directory import served_elsewhere
 from causalcast.store.engine.places.session import PlacedWrite, PlaceSession, asked_holders, note_write, session_of
 from causalcast.store.engine.remote.calls import CLIENT_GONE, MOVED, Execute, Result, dump_followed, load_followed
 from causalcast.store.engine.remote.pops import POPS, Popped, takes
@@ -106,7 +107,7 @@ class PlaceForwarding:
         """Return what stands in for running a command or transaction here. Raises `ReplyError`."""
         sites = ",".join(place.sites)
         if place.strict:
-            raise ReplyError(f"ELSEWHERE '{shown(place.pattern)}' is served only at {sites}: connect there")
+            raise ReplyError(served_elsewhere(place))
         if not client.id:
             raise ReplyError(f"TRYAGAIN '{shown(place.pattern)}' has got a place meanwhile; nothing was written")
         if client.queued is not None and any(entry.local and not concerns_connection(entry) for entry, _ in steps):

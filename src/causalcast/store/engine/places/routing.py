@@ -15,6 +15,7 @@ from causalcast.store.engine.client import Wait
 from causalcast.store.engine.places.forwarding import PlaceForwarding, request_of
 from causalcast.store.engine.places.serving import Guest, PlaceServing, turn_away
 from causalcast.store.engine.places.session import PlacedWrite, note_write
+from causalcast.store.engine.remote.execution import RemoteClient
 from causalcast.waiting import QUICK_POLL_S, poll_until
 
 if TYPE_CHECKING:
@@ -52,6 +53,7 @@ class PlaceRouter:
         watched = list(client.watched) if client.queued is not None and not client.doomed else []
         place = self._places.place_of(steps, watched)
         self._places.running = place
+        self._places.is_forwarded = isinstance(client, RemoteClient)
         if self._places.has_frozen_keys and (key := self._places.frozen_key(steps)) is not None:
             if not client.id:
                 raise self._places.frozen_error(key)
