@@ -85,3 +85,27 @@ def test_a_tree_whose_root_is_not_the_smallest_name_goes_back_to_0_9_0():
             running[name] = start(name, old, peers=addresses)
         print("back", file=running["c"].stdin, flush=True)
         assert [each.stdout.readline() for each in running.values()] == ["back\n"] * 3
+
+
+@pytest.mark.timeout(240)
+def test_a_bus_starts_although_the_root_is_away_and_a_bus_of_0_9_0_hangs_below_a_sibling():
+    old = environment_or_skip("0.9.0")
+    addresses = {name: f"127.0.0.1:{port}" for name, port in zip("abcd", free_ports(4), strict=True)}
+
+    with ExitStack() as exits:
+
+        def start(name, environment):
+            options = {"listen": addresses[name], "stack": "locamu", "join": [*addresses.values()]}
+            line = [sys.executable, SCRIPT, name, json.dumps(options)]
+            pipe = subprocess.PIPE
+            process = exits.enter_context(SyncChild(line, env=environment, stdin=pipe, stdout=pipe, text=True))
+            assert process.stdout.readline() == "ready\n", name
+            return process
+
+        running = {name: start(name, None) for name in "ab"}
+        running["a"].stdin.close()
+        assert running.pop("a").wait() == 0
+        running["c"] = start("c", old)
+        running["d"] = start("d", None)
+        print("in", file=running["d"].stdin, flush=True)
+        assert "in\n" in iter(running["b"].stdout.readline, "")

@@ -269,6 +269,41 @@ async def test_a_deploy_in_which_a_trees_root_returns_last_loses_nothing_and_cau
 
 
 @promise("subscribers", "join")
+async def test_a_short_cut_loses_nothing_although_the_first_name_and_another_bus_restart_meanwhile(scene):
+    for way, second in itertools.product(ways_in(scene), "bc"):
+        *_, d = await start(scene, "abcd", way=way)
+        stayer = scene.groups["c" if second == "b" else "b"]
+        readers = await readers_of([stayer, d])
+        await asyncio.sleep(5)
+        cut_off(scene, "d")
+        await publish(stayer, [1])
+        for name in ("a", second):
+            await scene.groups[name].close()
+            await start(scene, name, "abcd", way)
+        await asyncio.sleep(10)
+        cut_off(scene, "")
+        await asyncio.sleep(30)
+        await publish(d, [2])
+        got = [await rest(each) for each in readers]
+        # The new root of a routed tree needs all children, so its contact evicts a silent one.
+        assert got == [[1, 2], [GAP, 2] if "routed" in scene.stack else [1, 2]], (way, second)
+        await end_all(scene)
+
+
+@promise("subscribers", "join")
+async def test_a_bus_that_restarts_while_the_first_name_is_away_reports_no_conflict(scene):
+    for way, down_s in itertools.product(ways_in(scene), (0.5, 1, 2, 3)):
+        a, b, _ = await start(scene, "abc", way=way)
+        await a.close()
+        await asyncio.sleep(30)
+        await crash_bus(b, scene.network)
+        await asyncio.sleep(down_s)
+        (b,) = await start(scene, "b", "abc", way)
+        assert not b.status().conflict, (way, down_s)
+        await end_all(scene)
+
+
+@promise("subscribers", "join")
 async def test_a_tree_whose_root_stays_away_lets_a_bus_in_within_a_bound(scene):
     for way, (away_s, bound_s) in itertools.product(ways_in(scene), ((0, 25), (ROOT_RETURN_S, 10))):
         a, c = await start(scene, "ac", "abc", way)

@@ -1,4 +1,4 @@
-"""Ordinary programs of groups, the store and the laboratory that no random plan draws.
+"""Ordinary programs of groups, buses, the store and the laboratory that no random plan draws.
 
 A program raises if it fails. One that stores something gets a folder, which the older release has used before.
 """
@@ -90,6 +90,55 @@ def site_without_a_way_up(_: Path) -> None:
         cluster.run(main(), PATIENCE_S)
 
 
+def _tree_bus(name: str) -> causalcast.Bus:
+    return causalcast.Bus(name, listen=f"{name}:7400", join=[f"{each}:7400" for each in "abcd"], stack="locamu")
+
+
+def deploy_during_a_cut(_: Path) -> None:
+    """A tree's root and one more bus restart while a third is cut off briefly. That one loses nothing."""
+
+    async def main(second: str, stayer: str) -> None:
+        buses = {name: _tree_bus(name) for name in "abcd"}
+        await asyncio.gather(*(bus.__aenter__() for bus in buses.values()))
+        async with buses["d"].subscribe("news") as messages:
+            await asyncio.sleep(5)
+            cluster.network.divide({"d": 1})
+            await buses[stayer].publish("news", b"during the cut")
+            for name in ("a", second):
+                await buses[name].close()
+                buses[name] = await _tree_bus(name).__aenter__()
+            cluster.network.divide({})
+            await asyncio.sleep(30)
+            await buses["a"].publish("news", b"after the cut")
+            for _ in range(2):
+                await anext(messages)
+        await asyncio.gather(*(bus.close(0) for bus in buses.values()))
+
+    for second, stayer in ("bc", "cb"):
+        with Cluster(1) as cluster:
+            cluster.run(main(second, stayer), PATIENCE_S)
+
+
+def restart_without_the_root(_: Path) -> None:
+    """A tree's root has left, and another bus restarts after a crash. It reports no conflict."""
+
+    async def main() -> None:
+        a, b, *others = await asyncio.gather(*(_tree_bus(name).__aenter__() for name in "abcd"))
+        await a.close()
+        await asyncio.sleep(30)
+        cluster.network.divide({"b": 1})
+        await b.close(0)
+        cluster.network.divide({})
+        async with _tree_bus("b") as restarted:
+            if conflict := restarted.status().conflict:
+                raise RunError(conflict)
+        await asyncio.gather(*(bus.close(0) for bus in others))
+
+    for seed in range(4):
+        with Cluster(seed) as cluster:
+            cluster.run(main(), PATIENCE_S)
+
+
 def start_beside_a_restored_site(folder: Path) -> None:
     """A site's supervisor repeats `--restore`. A second start by hand lacks that and fails, and the site restarts."""
     from harness import store_sites  # noqa: PLC0415 - the other trials need no client of Redis
@@ -151,6 +200,8 @@ PROGRAMS: Final[dict[str, Callable[[Path], None]]] = {
     for each in (
         seed_with_new_names,
         site_without_a_way_up,
+        deploy_during_a_cut,
+        restart_without_the_root,
         start_beside_a_restored_site,
         stored_schedules,
         stored_sweeps,

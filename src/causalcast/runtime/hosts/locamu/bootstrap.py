@@ -52,6 +52,8 @@ NO_ROOT: Final = ", since its tree has no root"
 """Follows `NOT_IN_YET` in the refusal of a bus that would give way to a new tree. Peers parse it, as `MAY_FOUND`."""
 ROOT_AWAY: Final = ", since its root may be restarting"
 """Stands in place of `NO_ROOT` while the root has been away only briefly. Peers parse it, as `MAY_FOUND`."""
+THROUGH_PARENT: Final = " joins through its parent "
+"""Precedes the parent's path in the refusal of a node that passes a joiner on. Peers parse it, as `MAY_FOUND`."""
 JOINING_PARENT_S: Final = 0.4
 """The longest mean pause before a node asks a joining contact again. In a tree that starts, each level adds one."""
 SAMPLED_PEERS: Final = 2
@@ -160,7 +162,8 @@ class TreeBootstrap:
             addresses = self._contacts.addresses
             self._errors = {address: error for address, error in self._errors.items() if address in addresses}
             has_choice = (len(addresses) > 1 or settings.first_peer) and not parent(self._host.name)
-            takes_any_parent = self.rootless and not (is_listed_bus or in_a_tree)
+            may_not_found = all(map(self._is_below_rootless, in_a_tree)) if in_a_tree else not is_listed_bus
+            takes_any_parent = self.rootless and may_not_found
             introduce = partial(
                 self._mesh.introduce, join_list=self.checksum if has_choice and not takes_any_parent else 0
             )
@@ -216,6 +219,16 @@ class TreeBootstrap:
     def _who_said(self, seekers: dict[Address, Seeker], *endings: str) -> set[str]:
         """Return the names of those `seekers` whose last refusal has one of the `endings`."""
         return {member_name(each.name) for at, each in seekers.items() if self._errors[at].reason.endswith(endings)}
+
+    def _is_below_rootless(self, address: Address) -> bool:
+        """Return whether the node at `address` has passed this one on to a branch whose top has lost the root.
+
+        A bus of release 0.9.0 that starts while the root is down hangs below a sibling. No new tree is founded beside
+        it: it would let its former parent in again when that gives way, and the two could take turns without end.
+        """
+        reason = self._errors[address].reason if address in self._errors else ""
+        _, _, path = reason.partition(THROUGH_PARENT)
+        return not self.rootless.isdisjoint(path.split(".")[1:])
 
     def _is_unanswered(self, address: Address) -> bool:
         return address in self._errors and not isinstance(self._errors[address], PeerClosedError)

@@ -201,8 +201,16 @@ class OlderTree:
         return "child" if gives_way(child, root) else None
 
     def _will_call(self, hello: Hello) -> bool:
-        """Return whether a node that dials is a child whose call is still to come, and may settle the matter."""
-        return hello.version >= 8 and parent(member_name(hello.sender)) == member_name(self._host.name)
+        """Return whether a node that dials has a call still to come, which may settle the matter.
+
+        That is a child. Beside a bus it is also any node of release 0.10.0 or later without a journal, such as a former
+        sibling whose root this bus has replaced. `unattended` makes it give way.
+        """
+        is_child = hello.version >= 8 and parent(member_name(hello.sender)) == member_name(self._host.name)
+        is_fellow_bus = (
+            hello.version >= 10 and self._host.settings.unattended and not is_expected_back(hello.incarnation)
+        )
+        return is_child or is_fellow_bus
 
     def end_tree(self, reason: str) -> None:
         """End this tree. Its other nodes must stop too, or they would call the next root as an older tree."""

@@ -16,7 +16,8 @@ The node at the `join` address may be a new parent, whose introduction was lost 
 | knows this node | has another near node that is not gone | it waits for that one's introduction |
 | any other case | | it is out of the tree, and says so with `EvictedError` |
 
-A new root whose contact has gone before it could introduce the two answers that it does not know this node.
+A new root whose contact has gone before it could introduce the two answers that it does not know this node, once no
+sibling is left that passes messages between them.
 """
 
 from __future__ import annotations
@@ -277,7 +278,7 @@ class TreeSearch:
         if name := self._host.namesakes.among(rpc.hello, question):
             self._host.namesakes.met(rpc.peer, name)
             return Whereabouts((), (), "", knows_caller=False, namesake=name)
-        is_unmet = self._host.name not in question.names and self._host.lacks_introduction_to(rpc.peer)
+        is_unmet = self._host.name not in question.names and self._host.is_parted_from(rpc.peer)
         is_near = rpc.peer in view.near and mesh.book.incarnation(rpc.peer) in (0, rpc.hello.incarnation)
         caller = self._older.called_by(rpc.hello, question.path, question.side, is_unmet=is_unmet)
         witnesses = self._above() if parent(view.path) else view.near
