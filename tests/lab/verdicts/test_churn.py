@@ -6,7 +6,22 @@ from msgspec.structs import replace
 from causalcast.lab.model.spec import RunSpec
 from causalcast.lab.sweeps import grid, judge, task
 from causalcast.lab.sweeps.observe import prepare
-from causalcast.simulation import NS_PER_MS, Broadcasts, Churn, Constant, Join, Leave, Network, Uniform
+from causalcast.model import Roster
+from causalcast.simulation import (
+    NS_PER_MS,
+    Broadcasts,
+    Churn,
+    Constant,
+    Exponential,
+    Join,
+    Leave,
+    Network,
+    Publications,
+    Stream,
+    Uniform,
+    process_names,
+)
+from causalcast.simulation.simulator.stream import LEAVES, PUBLISHES, SUBSCRIBES, plan
 from causalcast.trace import ParquetWriter
 
 SECOND = 10**9
@@ -78,3 +93,39 @@ def test_a_blind_joiner_does_not_wait_for_a_join_that_may_never_end():
     simulator = prepare(run_of("tcb-dynamic", Constant(SECOND), *faults).spec, 1)
     simulator.run(until_ns=BEGIN + 2 * NS_PER_MS)
     assert simulator.hosts["new"].absent
+
+
+HALF_SECOND = Constant(SECOND // 2)
+SESSION = Exponential(8 * SECOND)
+
+
+def run_with_sessions(stack, workload, seed):
+    spec = RunSpec(stack, 32, workload, Network(Constant(100 * NS_PER_MS)))
+    return grid.LabRun("", {}, seed, spec, {}, (), {}, {}, ())
+
+
+@pytest.mark.parametrize("stack", ["vcube-ps", "srpt-s"])
+@pytest.mark.parametrize(
+    "workload",
+    [
+        Stream(20, HALF_SECOND, subscribers=12, session=SESSION),
+        Publications(1, 8, HALF_SECOND, subscribers=12, subscribers_only=True, session=SESSION, until_ns=10 * SECOND),
+    ],
+    ids=["stream", "publications"],
+)
+def test_a_subscriber_is_owed_nothing_once_it_has_asked_to_go(stack, workload):
+    runs = [task.judged(run_with_sessions(stack, workload, seed)) for seed in range(1, 6)]
+    assert {(run.verdict, run.has_faults) for run in runs} == {("pass", True)}
+
+
+@pytest.mark.parametrize("is_first", [True, False])
+def test_a_subscriber_that_comes_or_goes_is_still_owed_what_had_time_to_arrive(is_first, tmp_path):
+    stream = Stream(60, HALF_SECOND, subscribers=12, session=Constant(20 * SECOND))
+    run = run_with_sessions("vcube-ps", stream, 1)
+    assert task.judged(run).verdict == "pass"
+    only_act = LEAVES if is_first else SUBSCRIBES
+    acts = plan(stream, Roster(process_names(run.spec.nodes)), run.seed).acts
+    name = next(name for name, own in acts.items() if {act.what for act in own} - {PUBLISHES} == {only_act})
+    with ParquetWriter(tmp_path / "trace.parquet") as sink:
+        record = task.measure(run, Deaf(sink, name))
+    assert judge.verdict_of(run, tmp_path / "trace.parquet", record) == "lost"

@@ -11,7 +11,7 @@ from causalcast.lab.model.roles import DrawnRoles
 from causalcast.model import Roster
 from causalcast.protocols import Stack, parameters, stack
 from causalcast.runtime.limits import DENSE_MEMBERS
-from causalcast.simulation import Churn, ChurnTrace, Crash, Join, Leave, Turnover, process_names
+from causalcast.simulation import Churn, ChurnTrace, Crash, Join, Leave, Publications, Stream, Turnover, process_names
 from causalcast.simulation.model.faults import plan_faults
 from causalcast.simulation.simulator.scenario import Scenario
 
@@ -30,8 +30,9 @@ class RunSpec(Scenario, frozen=True, forbid_unknown_fields=True):
 
     @property
     def has_faults(self) -> bool:
-        """Whether anything goes wrong, or anybody comes or goes."""
-        return bool(self.faults or self.network.lossy or self.network.duplication)
+        """Whether anything goes wrong, or any member or subscriber comes or goes."""
+        has_sessions = isinstance(self.workload, Publications | Stream) and self.workload.session is not None
+        return has_sessions or bool(self.faults or self.network.lossy or self.network.duplication)
 
     @property
     def lacks_joins(self) -> bool:

@@ -79,7 +79,7 @@ def verdict_of(run: LabRun, trace: Path, record: RunRecord) -> str:
         return INCONCLUSIVE
     else:
         found = set(result.counts)
-        is_decided = _is_decided(result)
+        is_decided = _is_decided(result, facts.unsubscribed)
     if record.measured.get(ENDED.name) == "until" and (spec.until_ns or 0) - facts.last_ns < AT_REST_NS:
         found -= set(FAILURES["lost"])
     # The audit excuses a loss that the member was told of. In a comparison of costs it is still work left undone.
@@ -94,9 +94,14 @@ def verdict_of(run: LabRun, trace: Path, record: RunRecord) -> str:
 
 
 def _grace_s(trace: Path, record: RunRecord) -> float:
-    """Return the time that a message may need to reach a member which is coming or going."""
+    """Return the time that a message may need to reach a member which is coming or going.
+
+    A subscriber takes nothing from the moment at which it asks to go, but the trace has only the moment at which it is
+    gone. The grace therefore also covers the longest time between the two. In VCube-PS that is several round trips,
+    since the subscriber's own publications are acknowledged first.
+    """
     longest_ns = max(GRACE_HOPS * record.slowest_copy_ns, GRACE_DELIVERIES * _slowest_delivery_ns(trace))
-    return max(GRACE_S, longest_ns / 1e9)
+    return max(GRACE_S, longest_ns / 1e9) + record.slowest_unsubscription_ns / 1e9
 
 
 def _slowest_delivery_ns(trace: Path) -> int:
@@ -120,13 +125,15 @@ def _slowest_delivery_ns(trace: Path) -> int:
     return slowest_ns
 
 
-def _is_decided(result: AuditResult) -> bool:
+def _is_decided(result: AuditResult, unsubscribed: frozenset[str]) -> bool:
     """Return whether the audit has found nothing, and no absent message may have been lost.
 
     The audit doubts a member that has delivered nothing, since its subscription may never have worked. In a run, one
-    that has left without a finding has left within the grace of its first message, and so it was owed nothing.
+    that has left or `unsubscribed` without a finding has gone within the grace of its first message, and so it was owed
+    nothing.
     """
-    leavers = {each.process for each in result.processes if each.fate == "left" and not each.deliveries}
+    gone = unsubscribed | {each.process for each in result.processes if each.fate == "left"}
+    leavers = {each.process for each in result.processes if each.process in gone and not each.deliveries}
     of_leavers = sum(each.undecided for each in result.entitlements if each.process in leavers)
     has_other_doubts = len(result.log_doubts) > bool(result.uncompared)
     return not result.counts and not has_other_doubts and result.entitlement_total.undecided == of_leavers
@@ -141,6 +148,8 @@ class _TraceFacts(NamedTuple):
     has_gaps: bool
     """Whether a member was told that it has missed messages. On an overlay it then leaves, and joins again."""
     has_departures: bool
+    unsubscribed: frozenset[str]
+    """The processes that have ended a subscription."""
 
 
 def _facts_of(trace: Path) -> _TraceFacts:
@@ -156,4 +165,5 @@ def _facts_of(trace: Path) -> _TraceFacts:
         max((row["time_ns_max"] for row in last if row["event"] in {"broadcast", "deliver"}), default=0),
         any(row["peer"] == GAP for row in last) or any(joined.get(name, 0) > seq for name, seq in left.items()),
         any(row["event"] in {"leave", "evict"} for row in last),
+        frozenset(row["process"] for row in last if row["event"] == "unsubscribe"),
     )

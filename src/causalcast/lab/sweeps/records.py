@@ -58,6 +58,8 @@ class RunRecord(msgspec.Struct, frozen=True):
     lacks_joins: bool = False
     slowest_copy_ns: int = 0
     """See `Simulator.slowest_copy_ns`."""
+    slowest_unsubscription_ns: int = 0
+    """See `Simulator.slowest_unsubscription_ns`."""
 
 
 class Audited(msgspec.Struct, frozen=True):

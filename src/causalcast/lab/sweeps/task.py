@@ -123,6 +123,7 @@ def measure(run: LabRun, trace: TraceSink | None = None, events: TraceSink | Non
     by_probe = {"": measured}
     has_altered = False
     slowest_copy_ns = 0
+    slowest_unsubscription_ns = 0
     if run.spec is not None:
         asked = {run.marks[name]: probe(name, options) for name, options in run.probes.items()}
         standard = {mark: Spare(name) for name, mark in run.standard.items()}
@@ -132,6 +133,7 @@ def measure(run: LabRun, trace: TraceSink | None = None, events: TraceSink | Non
         measured[ENDED.name] = simulator.ended
         has_altered = simulator.has_altered
         slowest_copy_ns = simulator.slowest_copy_ns
+        slowest_unsubscription_ns = simulator.slowest_unsubscription_ns
         by_probe |= {mark: checked(each) for mark, each in asked.items()}
         for mark, each in standard.items():
             found = dict(each.result())
@@ -150,6 +152,7 @@ def measure(run: LabRun, trace: TraceSink | None = None, events: TraceSink | Non
         is_simulated=run.spec is not None,
         lacks_joins=run.spec is not None and run.spec.lacks_joins,
         slowest_copy_ns=slowest_copy_ns,
+        slowest_unsubscription_ns=slowest_unsubscription_ns,
     )
 
 
