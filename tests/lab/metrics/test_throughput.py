@@ -2,7 +2,9 @@
 
 import pytest
 
+from causalcast.lab.experiment import load
 from causalcast.lab.metrics.tree import DOT_BYTES, PAYLOAD_BYTES, measured_throughput
+from causalcast.lab.sweeps import grid, task
 
 NODES = 7
 
@@ -25,3 +27,11 @@ def test_a_saturated_tree_delivers_what_its_busiest_node_can_send():
 def test_rounds_that_cannot_be_numbered_are_refused(rounds):
     with pytest.raises(ValueError, match=f"rounds: {rounds} must be"):
         measured(1, 100, rounds)
+
+
+def test_each_seed_of_a_sweep_draws_other_publishers():
+    name = "locamu-throughput"
+    run = grid.runs(load(name), name)[0]
+    small = run._replace(parameters=run.parameters | {"nodes": NODES, "publishers": 3})
+    rates = [task.measure(small._replace(seed=seed)).measured["measured_throughput"] for seed in (1, 2, 1)]
+    assert rates[0] == rates[2] != rates[1]

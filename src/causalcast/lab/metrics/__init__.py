@@ -132,11 +132,12 @@ def probe(name: str, options: Mapping[str, Any]) -> Probe:
         raise MetricOptionsError(f"probes.{name}: {error}") from None
 
 
-def arguments(name: str, parameters: Mapping[str, Any]) -> dict[str, Any]:
-    """What the calculation called `name` takes of the parameters of a cell. Raises `MetricOptionsError`."""
+def arguments(name: str, parameters: Mapping[str, Any], seed: int = 1) -> dict[str, Any]:
+    """What the calculation `name` takes of a cell's parameters and a run's `seed`. Raises `MetricOptionsError`."""
+    offered = {"seed": seed, **parameters}
     chosen = {}
     for parameter in inspect.signature(CALCULATIONS[name]).parameters:
-        if parameter not in parameters:
+        if parameter not in offered:
             raise MetricOptionsError(f"calculate: {name!r} needs a parameter called {parameter!r}")
-        chosen[parameter] = parameters[parameter]
+        chosen[parameter] = offered[parameter]
     return chosen

@@ -67,9 +67,9 @@ class _Publishers:
     """The workload, and the application of every node. The first byte of a payload is its round."""
 
     def __init__(
-        self, names: tuple[ProcessId, ...], publishers: int, rate: int, rounds: int, *, subtrees: bool
+        self, names: tuple[ProcessId, ...], publishers: int, rate: int, rounds: int, *, subtrees: bool, seed: int
     ) -> None:
-        self._random = random.Random(1)
+        self._random = random.Random(seed)
         self._paths = layout(names, 2).paths
         self._scopes = {parent(path) for path in self._paths.values() if path.count(".") > 1} if subtrees else set()
         drawn = sorted(names, key=lambda _: self._random.random())
@@ -180,17 +180,19 @@ def tree_load(  # noqa: PLR0913 - each is a parameter of the experiment
     link_ms: int,
     *,
     rounds: int = 0,
+    seed: int = 1,
 ) -> Load:
     """One run. `groups` is `one` or `subtrees`; `rate` is each publisher's messages a second, 0 as fast as it can.
 
     Each publisher sends `rounds` messages. With 0, it sends as few as a calculation needs.
+    The `seed` draws the publishers, their phases and their topics.
     """
     if rounds % 2 or not 0 <= rounds <= MOST_ROUNDS:
         raise ValueError(f"rounds: {rounds} must be an even number up to {MOST_ROUNDS}")
     if system not in SYSTEMS or groups not in {"one", "subtrees"}:
         raise ValueError(f"{system!r} must be one of {', '.join(SYSTEMS)}, and {groups!r} one or subtrees")
     names = tuple(process_names(nodes))
-    workload = _Publishers(names, publishers, rate, rounds, subtrees=groups == "subtrees")
+    workload = _Publishers(names, publishers, rate, rounds, subtrees=groups == "subtrees", seed=seed)
     network = Network(Constant(link_ms * NS_PER_MS), bits_per_second=mbps * 10**6)
     return _Metered(stack(SYSTEMS[system], f=f), names, workload, network=network).load(workload, mbps * 10**6 / 8)
 
@@ -203,17 +205,37 @@ def aggregated_throughput(
 
 
 def measured_throughput(  # noqa: PLR0913, PLR0917 - each is a parameter of the experiment
-    system: str, nodes: int, groups: str, publishers: int, rate: int, mbps: int, f: int, link_ms: int, rounds: int
+    system: str,
+    nodes: int,
+    groups: str,
+    publishers: int,
+    rate: int,
+    mbps: int,
+    f: int,
+    link_ms: int,
+    rounds: int,
+    seed: int = 1,
 ) -> float | None:
     """Deliveries a second at all nodes together, from the first publication to the last delivery in virtual time."""
-    return tree_load(system, nodes, groups, publishers, rate, mbps, f, link_ms, rounds=rounds).measured_per_second
+    load = tree_load(system, nodes, groups, publishers, rate, mbps, f, link_ms, rounds=rounds, seed=seed)
+    return load.measured_per_second
 
 
 def calculated_throughput(  # noqa: PLR0913, PLR0917 - each is a parameter of the experiment
-    system: str, nodes: int, groups: str, publishers: int, rate: int, mbps: int, f: int, link_ms: int, rounds: int
+    system: str,
+    nodes: int,
+    groups: str,
+    publishers: int,
+    rate: int,
+    mbps: int,
+    f: int,
+    link_ms: int,
+    rounds: int,
+    seed: int = 1,
 ) -> float:
     """What `aggregated_throughput` calculates from the sizes in the run of `measured_throughput`."""
-    return tree_load(system, nodes, groups, publishers, rate, mbps, f, link_ms, rounds=rounds).deliveries_per_second
+    load = tree_load(system, nodes, groups, publishers, rate, mbps, f, link_ms, rounds=rounds, seed=seed)
+    return load.deliveries_per_second
 
 
 def individual_throughput(

@@ -51,7 +51,9 @@ def replay(
     _play(_in_causal_order(calls), watching, task.joined(trace, events), view, spec)
     view.ended = reports[0].ended
     errors = {report.task: report.clock.error_ns for report in reports}
-    own: dict[str, Measured] = {name: CALCULATIONS[name](**arguments(name, run.parameters)) for name in run.calculate}
+    own: dict[str, Measured] = {
+        name: CALCULATIONS[name](**arguments(name, run.parameters, run.seed)) for name in run.calculate
+    }
     own |= {ENDED.name: view.ended, CLOCK_ERROR.name: float(sum(sorted(errors.values())[-2:]))}
     late_ns = sorted(each for log in logs for each in log.late_ns)
     own[LATENESS.name] = float(late_ns[len(late_ns) * 9 // 10]) if late_ns else None

@@ -118,7 +118,7 @@ def measure(run: LabRun, trace: TraceSink | None = None, events: TraceSink | Non
     """Carry out a run in this process, and return what was measured. `events` gets the trace and the link rows."""
     started = time.process_time()
     measured: dict[str, Measured] = {
-        name: CALCULATIONS[name](**arguments(name, run.parameters)) for name in run.calculate
+        name: CALCULATIONS[name](**arguments(name, run.parameters, run.seed)) for name in run.calculate
     }
     by_probe = {"": measured}
     has_altered = False
