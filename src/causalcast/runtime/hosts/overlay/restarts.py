@@ -21,7 +21,7 @@ from __future__ import annotations
 
 import math
 import time
-from collections import deque
+from array import array
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from causalcast.model import Gap
@@ -78,7 +78,9 @@ class Restarts:
         self.outdated: dict[ProcessId, int] = {}
         """By origin, the last message that this member is not to deliver. An entry goes when a later one comes."""
         self._layer = layer
-        self._marks: deque[_Mark] = deque(maxlen=MARKS)
+        self._times = array("d")
+        self._positions = array("q")
+        """The two fields of the latest `MARKS` marks. Arrays take far less memory than tuples."""
         self._next_mark_at = -math.inf
         self._holders: dict[Address | str, _Holder] = {}
 
@@ -87,15 +89,19 @@ class Restarts:
     def mark(self) -> None:
         """Note the time of the messages that have come since the last call."""
         position = self._layer.position
-        marks = self._marks
-        if marks and marks[-1].position == position:
+        times = self._times
+        positions = self._positions
+        if positions and positions[-1] == position:
             return
         now = time.monotonic()
         if now < self._next_mark_at:
-            marks[-1] = _Mark(now, position)
+            times[-1] = now
+            positions[-1] = position
         else:
             self._next_mark_at = now + MARK_S
-            marks.append(_Mark(now, position))
+            times.append(now)
+            positions.append(position)
+            del times[:-MARKS], positions[:-MARKS]
 
     def lost(self, hello: Hello) -> None:
         """Take note that the neighbour that has said `hello` has left or failed.
@@ -127,7 +133,8 @@ class Restarts:
             predecessors = [each for key in keys if (each := self._predecessor(key, incarnation))]
             started_at = greeted_at - age_s
             losses = [each.loss for each in predecessors if is_founder and each.loss and each.loss.time <= started_at]
-            at_start = [each for each in self._marks if each.time <= started_at] if predecessors else []
+            latest = map(_Mark, self._times, self._positions)
+            at_start = [each for each in latest if each.time <= started_at] if predecessors else []
             # After a long absence, the messages since the loss are not all kept any more.
             found = (self._layer.counts_at(max(marks).position) for marks in (losses, at_start) if marks)
             if counts := next(filter(None, found), None):
