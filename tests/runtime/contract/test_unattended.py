@@ -122,6 +122,25 @@ async def test_a_majority_stays_in_its_group_if_the_first_name_restarts_on_the_o
         await end_all(scene)
 
 
+@promise()
+async def test_a_side_that_starts_afresh_during_a_cut_meets_the_other_whichever_is_larger(scene):
+    for way, restarted in itertools.product(ways_in(scene), ("c", "ab", "bc")):
+        await start(scene, "abc", way=way)
+        await asyncio.sleep(5)
+        scene.network.divide(dict.fromkeys(restarted, 1))
+        await asyncio.sleep(20)
+        for name in restarted:
+            await scene.groups[name].close()
+        await start(scene, restarted, "abc", way)
+        scene.network.divide({})
+        await asyncio.sleep(60)
+        async with scene.groups["a"].subscribe(ROOM) as at_a:
+            await publish(scene.groups["b"], [1])
+            await publish(scene.groups["c"], [2])
+            assert sorted(await rest(at_a), key=str) == [1, 2], (way, restarted)
+        await end_all(scene)
+
+
 @promise("auto-evict")
 async def test_two_sides_reunite_although_their_only_seed_is_gone(scene):
     await start(scene, "a", way="join")
