@@ -129,8 +129,10 @@ def test_a_home_that_is_off_stops_no_other_home_while_the_root_is_down_too(tmp_p
     simulate(scene, tmp_path, BELOW_A_HUB, settings=prefixes(BELOW_A_HUB))
 
 
-@pytest.mark.parametrize(("neighbour", "prefix"), [("hq.rome", b"rome/"), ("hq.oslo.shed", b"oslo/shed/")])
-def test_a_home_without_a_way_up_loses_no_reading_although_it_hears_a_neighbour(tmp_path, limits, neighbour, prefix):
+@pytest.mark.parametrize(
+    "neighbours", [("hq.rome",), ("hq.oslo.shed",), ("hq.rome", "hq.oslo.shed")], ids=["sibling", "child", "child off"]
+)
+def test_a_home_without_a_way_up_loses_no_reading_although_it_hears_a_neighbour(tmp_path, limits, neighbours):
     limits(locamu, KEPT_BYTES=20_000)
     limits(host, OWN_BYTES=40_000)
     readings = [b"%4d" % number * 250 for number in range(60)]
@@ -140,10 +142,11 @@ def test_a_home_without_a_way_up_loses_no_reading_although_it_hears_a_neighbour(
             await sensor.publish(b"level", reading)
             await asyncio.sleep(0.2)
 
-    async def scene(network, root, oslo, _):
+    async def scene(network, root, oslo, _, *off):
         await root.client("office", b"oslo/#")
         sensor = await oslo.client("sensor")
-        await root.stop()
+        for node in (*off, root):
+            await node.stop()
         await asyncio.sleep(15)
         measuring = asyncio.create_task(measure(sensor))
         await asyncio.sleep(20)
@@ -152,8 +155,9 @@ def test_a_home_without_a_way_up_loses_no_reading_although_it_hears_a_neighbour(
         office = await root.client("office")
         assert await office.payloads(len(readings)) == readings
 
-    settings = {"hq.oslo": {"prefix": b"oslo/"}, neighbour: {"prefix": prefix}}
-    simulate(scene, tmp_path, ("hq", "hq.oslo", neighbour), settings=settings)
+    names = ("hq", "hq.oslo", *neighbours)
+    settings = {name: {"prefix": name[3:].replace(".", "/").encode() + b"/"} for name in names[1:]}
+    simulate(scene, tmp_path, names, settings=settings)
 
 
 @pytest.mark.parametrize("prefix", [b"rome/", b"rome/shed/", b"oslo/", b""])
