@@ -30,7 +30,7 @@ from causalcast.protocols.tree.shape import fork, is_within, on_way, parent
 from causalcast.runtime.hosts.locamu.questions import LOCATE, Locate, Whereabouts
 from causalcast.runtime.hosts.locamu.relays import DIRECT_S, TreeRelays
 from causalcast.runtime.journal import inputs
-from causalcast.runtime.limits import HANDSHAKE_S, SEARCHED_ADDRESSES
+from causalcast.runtime.limits import HANDSHAKE_S, SEARCH_S, SEARCHED_ADDRESSES
 from causalcast.runtime.transport.address import Address
 from causalcast.runtime.transport.address_book import BookEntry
 from causalcast.runtime.transport.frames import PARTED, LinkError
@@ -77,6 +77,7 @@ class TreeSearch:
         """The ancestor that has answered last, and where, unless that address has failed since."""
         self._has_failed = False
         """Whether the last question to an ancestor that has a connection has failed."""
+        self._next_sample_at = 0.0
         self._root_contact: ProcessId = ""
         """`Whereabouts.root_contact` of the last answer, to be passed on to the nodes below."""
 
@@ -159,6 +160,13 @@ class TreeSearch:
         chosen = self._host.random.sample(addresses, min(len(addresses), SEARCHED_ADDRESSES))
         # Of many `peers`, the smallest name is usually the root, and a new root listens only briefly.
         usual = addresses[0] if self._host.settings.first_peer and self._host.settings.parent else None
+        if usual is not None:
+            # Only a root needs the quick pace. The other peers are asked once in `SEARCH_S`.
+            now = asyncio.get_running_loop().time()
+            if now < self._next_sample_at:
+                chosen = [*filter(None, map(self._mesh.address_of, self._above()))]
+            else:
+                self._next_sample_at = now + SEARCH_S
         return [*dict.fromkeys(filter(None, (upward, usual, *chosen)))]
 
     async def _ask(self, address: Address) -> None:
