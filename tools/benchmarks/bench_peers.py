@@ -2,7 +2,7 @@
 
 | Comparison | Systems | Peers | Group |
 |---|---|---|---|
-| `mesh` | `tcb-dynamic`, also without `Stable` or with a journal | NATS, pyzmq | four processes, which all send |
+| `mesh` | `tcb-dynamic`, also as a `Bus` or with a journal | NATS, pyzmq | four processes, which all send |
 | `overlays` | `pc`, `cptcast` | hashicorp/memberlist | thirty members in one process, which all send |
 | `topics` | `vcube-ps`, `locamu` | NATS, Mosquitto at QoS 0 | a publisher, two subscribers and a hub, each a process |
 | `few_of_12`, `few_of_40` | buses of all five, and of the routed tree | NATS | so many members in one process |
@@ -104,7 +104,7 @@ def _few_readers(members: int) -> Comparison:
 
 COMPARISONS: Final = {
     "mesh": Comparison(
-        ("nats", "pyzmq", "tcb-dynamic", "tcb-dynamic, stable=False", "tcb-dynamic, journal", "tcb-dynamic" + OLDER),
+        ("nats", "pyzmq", "tcb-dynamic", "tcb-dynamic, bus", "tcb-dynamic, journal", "tcb-dynamic" + OLDER),
         4,
         4,
         range(4),

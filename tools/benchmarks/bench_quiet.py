@@ -40,14 +40,14 @@ IDLE: Final = "idle"
 LOADS: Final = (ALL_AT_ONCE, ALL_SPREAD, ONE, IDLE)
 OPTIONS: Final[dict[str, dict[str, Any]]] = {"ack_delay=5": {"ack_delay": 5}, "stable=False": {"stable": False}}
 """The further arguments of `causalcast.open` with which the load `ONE` is repeated."""
+BUS: Final = "bus"
+"""The load `ONE` is also repeated with a `Bus` for each member."""
 SECONDS: Final = 12
 SETTLE_S: Final = 6
 """The pause before each load, in which what the last one has left behind ends."""
 PROCESSES: Final = multiprocessing.get_context("fork")
 
 _counts: Final[Counter[str]] = Counter()
-_options: Final[dict[str, Any]] = {}
-"""Further arguments of `causalcast.open`, which the forked members inherit."""
 
 
 def _count_writes() -> None:
@@ -60,9 +60,13 @@ def _count_writes() -> None:
     socket.socket.send = counted  # type: ignore[assignment, method-assign]
 
 
-async def _connect(index: int, address: str, exits: AsyncExitStack) -> tuple[str, Callable[[], Awaitable[object]]]:
+async def _connect(
+    system: str, index: int, address: str, exits: AsyncExitStack
+) -> tuple[str, Callable[[], Awaitable[object]]]:
     """Join the group, or connect to NATS. Returns the address for the next member, and the call that sends."""
-    if address.startswith("nats:"):
+    name = f"m{index:03}"
+    join = [address] if address else []
+    if system == "nats":
 
         async def count(_: object) -> None:
             _counts["deliveries"] += 1
@@ -72,20 +76,31 @@ async def _connect(index: int, address: str, exits: AsyncExitStack) -> tuple[str
         await client.flush()
         return address, lambda: client.publish(SUBJECT, PAYLOAD)
 
+    if system == BUS:
+
+        async def read() -> None:
+            async for message in messages:
+                _counts["deliveries"] += message.tag.origin != name
+
+        bus = await exits.enter_async_context(causalcast.Bus(name, listen="127.0.0.1:0", join=join))
+        messages = await exits.enter_async_context(bus.subscribe(SUBJECT))
+        exits.callback(asyncio.create_task(read()).cancel)
+        return address or bus.address, lambda: bus.publish(SUBJECT, PAYLOAD)
+
     async def take() -> None:
         async for event in group:
             _counts["deliveries"] += type(event) is causalcast.Delivered
             _counts["stable"] += type(event) is causalcast.Stable
 
-    group = causalcast.open(f"m{index:03}", listen="127.0.0.1:0", join=[address] if address else [], **_options)
+    group = causalcast.open(name, listen="127.0.0.1:0", join=join, **OPTIONS.get(system, {}))
     await exits.enter_async_context(group)
     exits.callback(asyncio.create_task(take()).cancel)
     return address or group.address, lambda: group.broadcast(PAYLOAD)
 
 
-async def _member(index: int, size: int, address: str, control: Connection) -> None:
+async def _member(system: str, index: int, size: int, address: str, control: Connection) -> None:
     async with AsyncExitStack() as exits:
-        address, send = await _connect(index, address, exits)
+        address, send = await _connect(system, index, address, exits)
         control.send(address)
         while True:
             load, start = await asyncio.to_thread(control.recv)
@@ -101,7 +116,7 @@ async def _member(index: int, size: int, address: str, control: Connection) -> N
             control.send({**_counts, "cpu_s": time.process_time() - cpu_before})
 
 
-def _measure(size: int, loads: list[str], *, with_nats: bool) -> dict[str, dict[str, float]]:
+def _measure(system: str, size: int, loads: list[str]) -> dict[str, dict[str, float]]:
     """Return, for each load, the counts and the CPU time of all processes."""
     causalcast.open("unused", listen="127.0.0.1:0")  # imports the runtime once, for all members
     logging.disable()  # members that are killed one by one would report each other
@@ -110,12 +125,12 @@ def _measure(size: int, loads: list[str], *, with_nats: bool) -> dict[str, dict[
     gc.freeze()
     results = {}
     with ExitStack() as exits:
-        server = exits.enter_context(nats_server()) if with_nats else None
+        server = exits.enter_context(nats_server()) if system == "nats" else None
         address = server.url if server else ""
         controls = []
         for index in range(size):
             mine, theirs = PROCESSES.Pipe()
-            process = PROCESSES.Process(target=_run_member, args=(index, size, address, theirs))
+            process = PROCESSES.Process(target=_run_member, args=(system, index, size, address, theirs))
             process.start()
             exits.callback(process.join)
             exits.callback(process.kill)
@@ -135,8 +150,8 @@ def _measure(size: int, loads: list[str], *, with_nats: bool) -> dict[str, dict[
     return results
 
 
-def _run_member(index: int, size: int, address: str, control: Connection) -> None:
-    asyncio.run(_member(index, size, address, control))
+def _run_member(system: str, index: int, size: int, address: str, control: Connection) -> None:
+    asyncio.run(_member(system, index, size, address, control))
 
 
 def _measured(system: str, size: int, loads: Sequence[str] = LOADS) -> Any:
@@ -150,19 +165,20 @@ def main() -> None:
     """Measure and report."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--members", type=int, default=50)
-    parser.add_argument("--only", choices=("this", *OPTIONS, "last", "nats"), help="print the raw counts of one system")
+    parser.add_argument(
+        "--only", choices=("this", *OPTIONS, BUS, "last", "nats"), help="print the raw counts of one system"
+    )
     parser.add_argument("--loads", nargs="+", choices=LOADS, default=LOADS, help="with --only")
     options = parser.parse_args()
-    _options.update(OPTIONS.get(options.only, {}))
     if options.only:
-        print(json.dumps(_measure(options.members, options.loads, with_nats=options.only == "nats")))
+        print(json.dumps(_measure(options.only, options.members, options.loads)))
         return
     ours = _measured("this", options.members)
     last = _measured("last", options.members, [ONE, IDLE])
     theirs = _measured("nats", options.members, [ALL_AT_ONCE, ALL_SPREAD, ONE])
     cases = []
     rows = [(load, load, counts) for load, counts in ours.items()]
-    rows += [(f"{ONE}, {option}", ONE, _measured(option, options.members, [ONE])[ONE]) for option in OPTIONS]
+    rows += [(f"{ONE}, {option}", ONE, _measured(option, options.members, [ONE])[ONE]) for option in (*OPTIONS, BUS)]
     for name, load, counts in rows:
         figures = {"percent_of_a_core": 100 * counts["cpu_s"] / (SECONDS + 1)}
         if load in last:

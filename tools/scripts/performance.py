@@ -247,13 +247,13 @@ def rate_of_fifty_members(stack: str) -> str:
 
 def beside_nats() -> str:
     """The README's sentence on TCB against NATS, from its best measured case to its worst."""
-    bursts = Figure("peers_mesh", "times_the_peer", "bursts: tcb-dynamic, stable=False")
-    steady = Figure("peers_mesh", "times_the_peer", "20 a second: tcb-dynamic, stable=False")
-    quiet = Figure("quiet", "ratio_to_nats", "one sends, stable=False")
+    bursts = Figure("peers_mesh", "times_the_peer", "bursts: tcb-dynamic, bus")
+    steady = Figure("peers_mesh", "times_the_peer", "20 a second: tcb-dynamic, bus")
+    quiet = Figure("quiet", "ratio_to_nats", "one sends, bus")
     few = Figure("peers_few_of_40", "times_the_peer", "50 a second: tcb-dynamic")
     routed = Figure("peers_few_of_40", "times_the_peer", r"50 a second: locamu\(routed=true\)")
     return (
-        f"A group on TCB with a bus's setting, `stable=False`, takes {bursts.text()} times the CPU of NATS in bursts, "
+        f"A bus on TCB takes {bursts.text()} times the CPU of NATS in bursts, "
         f"{steady.text()} times at 20 messages a second, and {quiet.text()} times when one of fifty members sends "
         "once a second. Where each of 50 messages a second has one reader among forty buses, "
         f"TCB takes {few.text()} times and a routed tree {routed.text()} times."

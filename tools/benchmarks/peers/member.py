@@ -46,7 +46,7 @@ class Members:
     async def start(self, place: int) -> None:
         """Start one member. All that follow it in the group have started."""
         peers = {"nats": self._open_nats, "mosquitto": self._open_mosquitto, "pyzmq": self._open_pyzmq}
-        own = self._open_bus if self._has_one_reader else self._open_group
+        own = self._open_bus if self._has_one_reader or self._system.endswith(", bus") else self._open_group
         self._send[place] = await peers.get(self._system, own)(place)
 
     def _topic_read_by(self, place: int) -> str:
@@ -134,14 +134,19 @@ class Members:
 
     async def _open_bus(self, place: int) -> Send:
         peers = {f"m{each:02}": address for each, address in enumerate(self._addresses)}
-        bus = causalcast.Bus(f"m{place:02}", listen=self._addresses[place], peers=peers, stack=self._system)
+        stack = self._system.removesuffix(", bus")
+        bus = causalcast.Bus(f"m{place:02}", listen=self._addresses[place], peers=peers, stack=stack)
         self._buses[place] = bus
         self._connecting.append(asyncio.create_task(bus.__aenter__()))
-        return lambda payload: bus.publish(self._topic_of(payload), payload)
+        if self._has_one_reader:
+            return lambda payload: bus.publish(self._topic_of(payload), payload)
+        return lambda payload: bus.publish(TOPIC, payload)
 
     async def _read_bus(self, place: int, messages: causalcast.Subscription) -> None:
+        name = self._buses[place].name
         async for message in messages:
-            self._arrived(place, message.payload)
+            if message.tag.origin != name:  # no other system gives a sender its own messages
+                self._arrived(place, message.payload)
 
     async def _open_group(self, place: int) -> Send:
         addresses = self._addresses
