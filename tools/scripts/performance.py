@@ -253,10 +253,10 @@ def beside_nats() -> str:
     few = Figure("peers_few_of_40", "times_the_peer", "50 a second: tcb-dynamic")
     routed = Figure("peers_few_of_40", "times_the_peer", r"50 a second: locamu\(routed=true\)")
     return (
-        f"A bus on TCB takes {bursts.text()} times the CPU of NATS in bursts, "
-        f"{steady.text()} times at 20 messages a second, and {quiet.text()} times when one of fifty members sends "
+        f"The CPU time of a bus on TCB, as a multiple of that of NATS, is {bursts.text()} in bursts, "
+        f"{steady.text()} at 20 messages a second, and {quiet.text()} when one of fifty members sends "
         "once a second. Where each of 50 messages a second has one reader among forty buses, "
-        f"TCB takes {few.text()} times and a routed tree {routed.text()} times."
+        f"it is {few.text()} on TCB and {routed.text()} on a routed tree."
     )
 
 
