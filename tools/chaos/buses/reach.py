@@ -7,7 +7,7 @@ These are the only reasons for an eviction, from "Absent members" in docs/system
 2. It has started without finding the others, or outside their majority, so it may be in a second group.
 3. There was no majority while such a second group may have existed.
 4. Its tree has lost the root, and another is founded: by a process of another name that starts, or in a routed tree by
-   a node whose subscription waits for the root.
+   a node whose subscription waits for a root that has ended, or has been cut off for `GRACE_S`.
 5. It was outside every majority while the root of its tree restarted. The new root may be unable to serve it in order.
 
 Such a process is *in doubt* until the network has been whole for `MEETING_S`. Except by the fourth reason, a member of
@@ -185,7 +185,11 @@ class Reach:
         lives = [life for life in self._record.lives if life.name == name and life.entered_at < math.inf]
         if not lives:
             return False
-        return self._record.now() > lives[-1].ended_at + ROOTLESS_S or lives[-1] in self._outside & self._in_doubt
+        now = self._record.now()
+        root = lives[-1]
+        cut = self._separations.get((root, None))
+        is_cut_off = cut is not None and min(now, cut.ended) + RECONNECTING_S > cut.began + GRACE_S
+        return now > root.ended_at + ROOTLESS_S or is_cut_off or root in self._outside & self._in_doubt
 
     def _doubt_all(self) -> None:
         for life in self.running:
