@@ -17,7 +17,7 @@ from causalcast.runtime.limits import GRACE_S, REDIAL_MOST_S
 from causalcast.runtime.transport.frames import LinkError
 from tests.runtime.contract.buses import SMALL_BOUNDS, bus_of, end_all, kill, now, start, warnings, ways_in
 from tests.runtime.contract.readers import GAP, ROOM, publish, rest
-from tests.runtime.contract.scene import promise
+from tests.runtime.contract.scene import promise, until
 from tests.runtime.internals import crash_bus, group_of, host_of
 
 OVERLAYS = ("pc", "cptcast")
@@ -502,6 +502,28 @@ async def test_a_side_that_is_cut_off_and_closes_at_one_moment_is_not_silent(sce
             assert any(errors) or any(LAST_OF_A_SIDE in each for each in warnings(scene)), (way, side)
             scene.network.mend_all()
             await end_all(scene)
+
+
+@promise()
+async def test_the_last_holder_of_a_leavers_publication_does_not_close_in_silence_just_after_a_cut_ends(scene):
+    for delay_s in (0, 0.3, 2, 4):
+        a, x, y = await start(scene, "axy")
+        at_a, *_ = await readers_of([a, x, y])
+        await asyncio.sleep(5)
+        silence(scene, "xy", "a")
+        await asyncio.sleep(20)
+        for number in (1, 2, 3):
+            await publish(y, [number])
+            await asyncio.sleep(1)
+        await y.close()
+        scene.log.clear()
+        scene.network.mend_all()
+        await until(lambda x=x: any(each.startswith("a") for each in group_of(x).connected()))
+        await asyncio.sleep(delay_s)
+        await x.close()
+        got = await rest(at_a, 90)
+        assert got == [1, 2, 3] or GAP in got or any(LAST_OF_A_SIDE in each for each in warnings(scene)), delay_s
+        await end_all(scene)
 
 
 @promise("join")
