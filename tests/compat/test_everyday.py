@@ -19,6 +19,7 @@ from msgspec.structs import replace
 
 from causalcast.runtime import limits
 from chaos.compare import comparing, outcome
+from chaos.compare.intended import CHANGES, Change
 from chaos.compare.outcome import SLACK_S
 from chaos.compare.runs import trials_of
 from chaos.groups.mechanisms import Planted
@@ -164,6 +165,8 @@ BEFORE = outcome.Outcome(
     [
         ({"got": {"a": ["turn 1"]}}, ["a lacks the message of turn 2"]),
         ({"got": {"a": ["turn 2", "turn 3"]}}, []),
+        ({"got": {"a": ["turn 1"]}, "sent": ["turn 1", "turn 2"]}, ["a lacks the message of turn 2"]),
+        ({"got": {"a": ["turn 1"]}, "sent": ["turn 1"]}, []),
         ({"errors": {"a gets F": [10]}}, ["a gets F"]),
         ({"errors": {"a gets E": [10, 50, 90]}}, ["a gets E"]),
         ({"errors": {"a gets E": [10, 45]}}, ["a gets E"]),
@@ -189,6 +192,26 @@ def test_a_break_counts_only_under_all_timings(unlucky, is_break):
     before = comparing.Player("old", lambda _: BEFORE)
     after = comparing.Player("new", lambda trial: replace(BEFORE, got={}) if trial.timing in unlucky else BEFORE)
     assert bool(comparing.compare(trial_of("1"), before, after).breaks) == is_break
+
+
+@pytest.mark.parametrize("change", CHANGES, ids=lambda change: change.name)
+def test_an_intended_change_needs_its_cause_and_hides_no_fault_error_or_lost_warning(change):
+    assert not change.has_cause(BEFORE, BEFORE)
+    others = ("the oracle finds 'lost'", "a gets JoinError", "it has gone that a is told", "objects that remain")
+    assert [each for each in others if re.match(change.breaks, each)] == []
+
+
+@pytest.mark.parametrize(("with_cause", "knows_changes"), [({0, 1, 2}, True), ({0, 2}, True), ({0, 1, 2}, False)])
+def test_a_change_accounts_for_a_break_only_if_it_has_its_cause_under_all_timings(
+    with_cause, knows_changes, monkeypatch
+):
+    change = Change("new", "a lacks", lambda _, new: bool(new.circumstances), "")
+    monkeypatch.setattr("chaos.compare.intended.CHANGES", (change,))
+    before = comparing.Player("old", lambda _: BEFORE)
+    after = comparing.Player("new", lambda at: replace(BEFORE, got={}, circumstances=["x"] * (at.timing in with_cause)))
+    verdict = comparing.compare(trial_of("1"), before, after, knows_changes=knows_changes)
+    is_intended = knows_changes and len(with_cause) == comparing.TIMINGS
+    assert (bool(verdict.breaks), verdict.intended) == ((False, ("new",)) if is_intended else (True, ()))
 
 
 @pytest.mark.parametrize(("failure", "is_break"), [("split", False), (outcome.NO_RESULT, True)])
@@ -221,7 +244,7 @@ def test_ordinary_programs_behave_as_on_the_last_release(last_release, tmp_path_
 def test_each_intended_difference_has_its_line_under_upgrading():
     page = (ROOT / "docs/operate/upgrading.md").read_text("utf-8")
     section = page.partition(f"\n## From {LAST_RELEASE}\n")[2].partition("\n## ")[0]
-    assert [each.upgrading for each in INTENDED if each.upgrading not in section] == []
+    assert [each.upgrading for each in (*INTENDED, *CHANGES) if each.upgrading not in section] == []
     assert {each.run for each in INTENDED if isinstance(each, IntendedInPlan)} <= set(COMPARED)
 
 

@@ -81,6 +81,9 @@ class Reach:
         self._whole_since = 0.0
         self.ever_in_doubt: set[Life] = set()
         self.ever_outside: set[Life] = set()
+        self.has_needed_a_root = False
+        """Whether the fourth reason has ever held."""
+        self.was_root_outside = False
 
     @property
     def running(self) -> list[Life]:
@@ -192,6 +195,7 @@ class Reach:
         return now > root.ended_at + ROOTLESS_S or is_cut_off or root in self._outside & self._in_doubt
 
     def _doubt_all(self) -> None:
+        self.has_needed_a_root = True
         for life in self.running:
             self._doubt(life)
         self._whole_since = max(self._whole_since, self._record.now())
@@ -210,6 +214,7 @@ class Reach:
                 inside.update(group)
         self._outside = set(members) - inside
         self.ever_outside |= self._outside
+        self.was_root_outside |= any(life.name in self._roots for life in self._outside)
         separated: set[tuple[Life, Life | None]] = {(life, None) for life in self._outside}
         separated.update(two for two in itertools.permutations(members, 2) if frozenset(two) not in pairs)
         for key in separated:

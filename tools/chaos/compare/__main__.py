@@ -10,6 +10,7 @@
 Without RUN, all programs and kept plans run, and then fresh seeds of groups and buses in turn.
 A plan in which the oracle finds a fault on the older release, and none on the newer, is mended and is not compared.
 A break counts only if it shows under each of three timings of the network, since one run may be lucky.
+A plan of buses that is worse only by an intended change (see intended.py) is reported as CHANGED, and is no break.
 """
 
 from __future__ import annotations
@@ -41,6 +42,7 @@ def _parser() -> argparse.ArgumentParser:
     add("--kind", action="append", choices=get_args(Kind), help="without RUN: play only this kind; repeatable")
     add("--old", default=LAST_RELEASE, metavar="RELEASE", help="a release or a commit; by default the last release")
     add("--new", metavar="RELEASE", help="a release or a commit; by default this code")
+    add("--strict", action="store_true", help="count the intended changes as breaks, and print their details")
     return parser
 
 
@@ -62,15 +64,17 @@ def main() -> int:
     """Run the command, and return its exit status."""
     options = _parser().parse_args()
     verdicts: list[Comparison] = []
+    knows_changes = options.old == LAST_RELEASE and not (options.new or options.strict)
     with (
         player(environment_of(options.old)) as old,
         player(environment_of(options.new) if options.new else os.environ) as new,
     ):
         for run, trial in itertools.chain.from_iterable(map(trials_of, _runs(options))):
-            verdict = compare(trial, old, new)
+            verdict = compare(trial, old, new, knows_changes=knows_changes)
             verdicts.append(verdict)
             words = [
-                "BREAKS" if verdict.breaks else "ok",
+                "BREAKS" if verdict.breaks else "CHANGED" if verdict.intended else "ok",
+                *verdict.intended,
                 *([] if trial.plan is None else [trial.plan.stack]),
                 f"mended ({', '.join(verdict.mended)})" if verdict.mended else f"{verdict.deliveries} deliveries",
                 f"{verdict.cpu_s:.1f} s of CPU",
@@ -81,7 +85,10 @@ def main() -> int:
             sys.stdout.flush()
     broken = sum(bool(each.breaks) for each in verdicts)
     mended = sum(bool(each.mended) for each in verdicts)
+    changed = sum(bool(each.intended) for each in verdicts)
     print(f"of {len(verdicts)} runs, {broken} show a break since {old.version}, and {mended} are mended")
+    if changed:
+        print(f"{changed} are worse by a change that docs/operate/upgrading.md names; --strict shows how")
     return int(bool(broken))
 
 

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 import causalcast
 from chaos.buses.run import run_world
-from chaos.compare.outcome import SLACK_S, Outcome, count_objects
+from chaos.compare.outcome import NEW_ROOT, ROOT_CUT_OFF, SLACK_S, Outcome, count_objects
 
 if TYPE_CHECKING:
     from chaos.buses.members import World
@@ -29,6 +29,8 @@ def play(plan: Plan, timing: int) -> Outcome:
     history = world.record.history
     outcome = Outcome(result.failures, errors=history.errors, waits=history.waits, costs=costs, cpu_s=result.cpu_s)
     outcome = replace(outcome, missing_calls=[] if hasattr(causalcast.Bus, "flush") else ["flush"])
+    facts = {NEW_ROOT: world.reach.has_needed_a_root, ROOT_CUT_OFF: world.reach.was_root_outside}
+    outcome = replace(outcome, circumstances=[fact for fact, holds in facts.items() if holds])
     return _with_warnings(_with_messages(outcome, world), world)
 
 
@@ -48,7 +50,7 @@ def _with_messages(outcome: Outcome, world: World) -> Outcome:
                 ended = min(min(one.closing_at, one.ended_at) for one in (life, each.life))
                 if began + SLACK_S < each.at < ended - SLACK_S:
                     settled[life.name].append(each.key)
-    return replace(outcome, messages=messages, got=got, settled=settled)
+    return replace(outcome, messages=messages, got=got, settled=settled, sent=[*messages])
 
 
 def _with_warnings(outcome: Outcome, world: World) -> Outcome:

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from msgspec import json
 from msgspec.structs import replace
 
+from chaos.compare.intended import changes_behind
 from chaos.compare.outcome import NO_RESULT, SLACK_S, Outcome, Trial
 from harness.processes import ROOT, RunError, SyncChild
 
@@ -41,6 +42,8 @@ class Comparison(NamedTuple):
     deliveries: int
     """How many deliveries of the older release the newer had to match."""
     cpu_s: float
+    intended: tuple[str, ...] = ()
+    """The names of the intended changes that account for further breaks."""
 
 
 @contextlib.contextmanager
@@ -73,6 +76,8 @@ def worse(old: Outcome, new: Outcome, least_slack_s: float = SLACK_S) -> dict[st
         found[f"the oracle finds {NO_RESULT!r}"] = new.failures[NO_RESULT]
     for name, keys in old.settled.items():
         lacking = set(keys).difference(new.got.get(name, ()))
+        if new.sent is not None:
+            lacking.intersection_update(new.sent)
         found |= {f"{name} lacks the message of {key}": old.messages[key] for key in keys if key in lacking}
     for error, times in new.errors.items():
         if error.endswith(tuple(old.missing_calls)):
@@ -95,9 +100,13 @@ def _listed(times: list[float]) -> str:
     return f"{', '.join(f'{each:.1f}' for each in times)} s"
 
 
-def compare(trial: Trial, old: Player, new: Player) -> Comparison:
-    """Play `trial` on both, and again under further timings for as long as something is worse under all."""
+def compare(trial: Trial, old: Player, new: Player, *, knows_changes: bool = False) -> Comparison:
+    """Play `trial` on both, and again under further timings for as long as something is worse under all.
+
+    With `knows_changes`, a break for which a change of `intended` accounts under every timing is reported as that.
+    """
     breaks: dict[str, str] = {}
+    changes: dict[str, list[str]] = {}
     cpu_s = 0.0
     for timing in range(TIMINGS):
         with tempfile.TemporaryDirectory() as folder:
@@ -107,6 +116,10 @@ def compare(trial: Trial, old: Player, new: Player) -> Comparison:
             return Comparison({}, sorted(before.failures), 0, cpu_s)
         found = worse(before, after, SLACK_S if trial.kind == "groups" else PROMPT_SLACK_S)
         breaks = {key: text for key, text in breaks.items() if key in found} if timing else found
+        accounted = [what for what in breaks if knows_changes and (not timing or what in changes)]
+        changes = {what: names for what in accounted if (names := changes_behind(what, before, after))}
         if not breaks:
             break
-    return Comparison(breaks, [], sum(map(len, before.settled.values())), cpu_s)
+    unintended = {what: details for what, details in breaks.items() if what not in changes}
+    intended = tuple(sorted({names[0] for names in changes.values()}))
+    return Comparison(unintended, [], sum(map(len, before.settled.values())), cpu_s, intended)

@@ -17,6 +17,8 @@ SLACK_S: Final = 2.0
 """A release may be so much slower or quicker than the other, since the pauses between dials are random."""
 NO_RESULT: Final = "no result"
 """The failure of a trial that has crashed or hung."""
+NEW_ROOT: Final = "a bus has needed the root of its tree while that was away"
+ROOT_CUT_OFF: Final = "the root of a tree was cut off"
 
 Kind: TypeAlias = Literal["groups", "buses", "web", "programs"]
 
@@ -56,6 +58,10 @@ class Outcome(Struct, frozen=True):
     """The phrases of that form which do not hold, although the trouble was there."""
     costs: dict[str, float] = {}
     """Counts of what the programs have used, such as writes to sockets."""
+    sent: list[str] | None = None
+    """In a plan of buses, the keys of all messages. Its steps follow each other, so a quicker run sends other ones."""
+    circumstances: list[str] = []
+    """Which of `NEW_ROOT` and `ROOT_CUT_OFF` the faults of a plan of buses have brought about."""
     missing_calls: list[str] = []
     """The methods that the release does not have. Their errors on a newer one break nothing."""
     cpu_s: float = 0
