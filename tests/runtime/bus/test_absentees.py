@@ -7,7 +7,7 @@ import pytest
 from causalcast import MembershipChanged
 from causalcast.runtime.bus.absentees import Absentees
 
-LONE_HOST = SimpleNamespace(peers=SimpleNamespace(reachable=tuple), missing=())
+LONE_HOST = SimpleNamespace(peers=SimpleNamespace(reachable=tuple), missing=(), gives_joiners_its_backlog=True)
 
 
 @pytest.mark.parametrize(

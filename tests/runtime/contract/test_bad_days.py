@@ -526,6 +526,25 @@ async def test_the_last_holder_of_a_leavers_publication_does_not_close_in_silenc
         await end_all(scene)
 
 
+@promise()
+async def test_a_deploy_of_the_side_that_is_cut_off_loses_nothing_in_silence(scene):
+    a, _, x, y = await start(scene, "abxy")
+    at_a, *_ = await readers_of([a, x, y])
+    await asyncio.sleep(5)
+    silence(scene, "xy", "ab")
+    await asyncio.sleep(15)
+    await publish(x, [1])
+    await publish(y, [2])
+    await asyncio.gather(x.flush(), y.flush())
+    scene.log.clear()
+    for name in "xy":
+        await scene.groups[name].close()
+        await start(scene, name, "abxy")
+    scene.network.mend_all()
+    got = await rest(at_a, 90)
+    assert {*got} == {1, 2} or GAP in got or any(LAST_OF_A_SIDE in each for each in warnings(scene))
+
+
 @promise("join")
 async def test_a_crash_of_long_ago_does_not_make_an_orderly_close_of_all_warn(scene):
     buses = await start(scene, "abc", "a", way="join")

@@ -73,7 +73,8 @@ async def test_a_member_that_came_by_join_is_given_up_after_the_grace_period_wit
     await publish(a, [2])
     await a.close()
     assert warnings(scene) == [
-        "a: closes while it hears nobody; if b, c still run, they may lack the last publications"
+        "a: closes while it hears nobody who could pass its messages on; "
+        "if b, c still run, they may lack the last publications"
     ]
 
 

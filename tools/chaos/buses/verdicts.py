@@ -10,6 +10,8 @@ import math
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from chaos.buses.reach import GRACE_S, RECONNECTING_S, SETTLING_S
+from chaos.buses.readers import OVERLAYS
+from chaos.buses.record import READ_TOPICS
 
 if TYPE_CHECKING:
     from chaos.buses.reach import Reach
@@ -136,9 +138,10 @@ class Verdicts:
         others = self._others(call)
         if life.contacts - {life.host} and not any(reach.have_met(life, each, 0, call.began) for each in others):
             # A member that joins during the wait may have been sent publications in topics that it does not read.
-            may_be_sent = self._record.plan.has_peers and any(
-                reach.have_met(life, each, 0, math.inf) for each in others
-            )
+            plan = self._record.plan
+            is_merged = plan.system in OVERLAYS and self._record.last(call.own).topic not in READ_TOPICS
+            has_met = any(reach.have_met(life, each, 0, math.inf) for each in others)
+            may_be_sent = (plan.has_peers or is_merged) and has_met
             return "" if may_be_sent else "it had reached nobody on its list, and nobody has its last publication"
         sent_at = self._record.last(call.own).at
         if self._is_alone_since(call, sent_at - TRAVEL_S) and not reach.in_doubt():

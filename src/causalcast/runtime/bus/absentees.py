@@ -30,6 +30,8 @@ class Absentees:
         self._silent: list[ProcessId] = []
         self._given_up: dict[ProcessId, float] = {}
         """The members that were evicted while they were silent, and when."""
+        self._newcomers: set[str] = set()
+        """The names of those that have joined while a member was silent, if they lack the messages that it lacks."""
         self._side = 1
         """How many members this one has heard at the last event, itself included."""
 
@@ -48,14 +50,19 @@ class Absentees:
         self._given_up = {name: at for name, at in [*given_up.items()][-GIVEN_UP:] if member_name(name) not in returned}
         self._silent = [name for name in silent[-GIVEN_UP:] if member_name(name) not in returned]
         self._side = 1 + len(heard)
+        if not (self._silent or self._given_up):
+            self._newcomers.clear()
+        elif not host.gives_joiners_its_backlog:
+            self._newcomers.update(map(member_name, event.joined))
 
     def watch_close(self, host: BaseHost, *, waits: bool) -> Callable[[], set[ProcessId]]:
         """Call this before `host` closes. Afterwards, the result returns whom it has missed, if it was the last to go.
 
-        A member that closes at the same time, or does not answer a close that `waits`, passes nothing on.
+        A member that closes at the same time, or does not answer a close that `waits`, passes nothing on. Nor does one
+        that has joined during the cut without a backlog, as the successors in a deploy of a cube do.
         """
         began = time.monotonic()
-        heard = host.peers.reachable()
+        heard = [peer for peer in host.peers.reachable() if member_name(peer) not in self._newcomers]
         missed = {*host.missing, *self._given_up}
 
         def missed_by_last() -> set[ProcessId]:
