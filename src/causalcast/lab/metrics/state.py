@@ -178,7 +178,9 @@ def _length_of(value: Any, kind: type) -> int:
 def _parts_of(value: Any, kind: type) -> list[object]:
     """Return what `value` refers to, without its class."""
     # Whether the attributes lie in a dict depends on the version of Python. After `vars` they do.
-    attributes = vars(value) if kind.__dictoffset__ else {}
+    attributes = {}
+    with contextlib.suppress(TypeError):  # A `TypeVar` of Python 3.14 has room for a dict, and does not show it.
+        attributes = vars(value) if kind.__dictoffset__ else {}
     parts = [each for each in gc.get_referents(value) if each is not kind and each is not attributes]
     # The collector skips what cannot be part of a cycle, and the fields of a message with `gc=False`.
     if issubclass(kind, dict):
@@ -187,6 +189,9 @@ def _parts_of(value: Any, kind: type) -> list[object]:
         parts = entries + [each for each in parts if id(each) not in known]
     elif issubclass(kind, msgspec.Struct):
         parts = list(msgspec.structs.astuple(value))
+    elif issubclass(kind, BytesIO):
+        # `_length_of` counts its content, which the collector of Python 3.14 names too.
+        parts = [each for each in parts if type(each) is not bytes]
     elif hasattr(kind, "__array_interface__") and getattr(value, "dtype", None) == "object":
         parts += value.flat
     return parts + [each for name, each in attributes.items() if not _is_pythons(name)]
