@@ -10,8 +10,8 @@ import math
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from chaos.buses.reach import GRACE_S, RECONNECTING_S, SETTLING_S
-from chaos.buses.readers import OVERLAYS
 from chaos.buses.record import READ_TOPICS
+from chaos.groups.plan import OVERLAYS
 
 if TYPE_CHECKING:
     from chaos.buses.reach import Reach

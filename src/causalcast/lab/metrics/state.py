@@ -178,7 +178,7 @@ def _length_of(value: Any, kind: type) -> int:
 def _parts_of(value: Any, kind: type) -> list[object]:
     """Return what `value` refers to, without its class."""
     # Whether the attributes lie in a dict depends on the version of Python. After `vars` they do.
-    attributes = {}
+    attributes: dict[str, object] = {}
     with contextlib.suppress(TypeError):  # A `TypeVar` of Python 3.14 has room for a dict, and does not show it.
         attributes = vars(value) if kind.__dictoffset__ else {}
     parts = [each for each in gc.get_referents(value) if each is not kind and each is not attributes]
