@@ -30,8 +30,8 @@ class Absentees:
         self._silent: list[ProcessId] = []
         self._given_up: dict[ProcessId, float] = {}
         """The members that were evicted while they were silent, and when."""
-        self._newcomers: set[str] = set()
-        """The names of those that have joined while a member was silent, if they lack the messages that it lacks."""
+        self._joined_at: dict[str, float] = {}
+        """By name, when a member has last joined, if joiners get no backlog. Such a group has a fixed list of names."""
         self._side = 1
         """How many members this one has heard at the last event, itself included."""
 
@@ -50,10 +50,8 @@ class Absentees:
         self._given_up = {name: at for name, at in [*given_up.items()][-GIVEN_UP:] if member_name(name) not in returned}
         self._silent = [name for name in silent[-GIVEN_UP:] if member_name(name) not in returned]
         self._side = 1 + len(heard)
-        if not (self._silent or self._given_up):
-            self._newcomers.clear()
-        elif not host.gives_joiners_its_backlog:
-            self._newcomers.update(map(member_name, event.joined))
+        if not host.gives_joiners_its_backlog:
+            self._joined_at |= dict.fromkeys(map(member_name, event.joined), now)
 
     def watch_close(self, host: BaseHost, *, waits: bool) -> Callable[[], set[ProcessId]]:
         """Call this before `host` closes. Afterwards, the result returns whom it has missed, if it was the last to go.
@@ -62,8 +60,10 @@ class Absentees:
         that has joined during the cut without a backlog, as the successors in a deploy of a cube do.
         """
         began = time.monotonic()
-        heard = [peer for peer in host.peers.reachable() if member_name(peer) not in self._newcomers]
-        missed = {*host.missing, *self._given_up}
+        missing = host.missing
+        cut_at = began - max((host.heard_s(peer) or 0.0 for peer in missing), default=0.0)
+        heard = [peer for peer in host.peers.reachable() if self._joined_at.get(member_name(peer), cut_at) <= cut_at]
+        missed = {*missing, *self._given_up}
 
         def missed_by_last() -> set[ProcessId]:
             staying = [peer for peer in heard if not host.has_said_goodbye(peer)]
