@@ -88,6 +88,36 @@ def test_a_tree_whose_root_is_not_the_smallest_name_goes_back_to_0_9_0():
 
 
 @pytest.mark.timeout(240)
+@pytest.mark.parametrize("ending", ["close", "kill"])
+@pytest.mark.parametrize("sibling", ["0.9.0", None])
+def test_a_bus_of_another_name_takes_the_place_of_the_root_without_a_gap(sibling, ending):
+    releases = {"c": sibling and environment_or_skip(sibling)}
+    addresses = {name: f"127.0.0.1:{port}" for name, port in zip("abcd", free_ports(4), strict=True)}
+
+    with ExitStack() as exits:
+
+        def start(name):
+            options = {"listen": addresses[name], "stack": "locamu", "join": [*addresses.values()]}
+            line = [sys.executable, SCRIPT, name, json.dumps(options)]
+            pipe = subprocess.PIPE
+            process = exits.enter_context(SyncChild(line, env=releases.get(name), stdin=pipe, stdout=pipe, text=True))
+            assert process.stdout.readline() == "ready\n", name
+            return process
+
+        running = {name: start(name) for name in "abc"}
+        root = running.pop("a")
+        if ending == "kill":
+            root.kill()
+        root.stdin.close()
+        root.wait()
+        running["d"] = start("d")
+        # A member prints a gap as a line, too.
+        for name, process in running.items():
+            print(name, file=process.stdin, flush=True)
+            assert [each.stdout.readline() for each in running.values()] == [f"{name}\n"] * 3
+
+
+@pytest.mark.timeout(240)
 def test_a_bus_starts_although_the_root_is_away_and_a_bus_of_0_9_0_hangs_below_a_sibling():
     old = environment_or_skip("0.9.0")
     addresses = {name: f"127.0.0.1:{port}" for name, port in zip("abcd", free_ports(4), strict=True)}

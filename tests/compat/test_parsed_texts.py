@@ -5,7 +5,7 @@ from types import SimpleNamespace
 import pytest
 
 import causalcast
-from causalcast.runtime.hosts.locamu.bootstrap import MAY_FOUND, NO_ROOT, ROOT_AWAY, THROUGH_PARENT
+from causalcast.runtime.hosts.locamu.bootstrap import MAY_FOUND, NO_ROOT, ROOT_AWAY, ROOT_ENDED, THROUGH_PARENT
 from causalcast.runtime.hosts.overlay import handshake
 from causalcast.runtime.links.dynamic_mesh import farewell
 from causalcast.runtime.transport.frames import LEAVING, LinkError
@@ -26,6 +26,7 @@ def test_the_texts_that_released_peers_parse_are_unchanged():
     assert MAY_FOUND == ", and may found it"
     assert NO_ROOT == ", since its tree has no root"
     assert ROOT_AWAY == ", since its root may be restarting"
+    assert ROOT_ENDED == ", since its root has ended"
     assert THROUGH_PARENT == " joins through its parent "
     assert farewell("b", LEAVING).reason == "b has left this group"
     with pytest.raises(LinkError, match=r"^who calls itself 'b'"):

@@ -10,6 +10,8 @@ from causalcast import Bus, LastHolderError
 from causalcast.runtime.bus.history import History
 from causalcast.runtime.bus.subscription import Subscription
 from causalcast.runtime.bus.topics import TopicTable
+from causalcast.runtime.hosts.locamu.bootstrap import NO_ROOT
+from causalcast.runtime.hosts.locamu.succession import Succession
 from chaos.buses.run import simulate
 from chaos.forking import run_forked
 from chaos.groups.plan import Fault, Plan
@@ -27,6 +29,7 @@ def bursts(at):
 
 
 LONG_CUT = with_faults(Fault("partition", 9, 75, ("m2",)), *bursts(20))
+TREE_DEPLOY = Plan(4, "locamu", NAMES, (Fault("rolling", 12, 20, NAMES, count=1),), seeds=NAMES, one_name=True)
 CLOSE_IN_A_CUT = with_faults(
     *bursts(5), Fault("partition", 9, 40, ("m2",)), *bursts(20), Fault("stop", 30, 30, ("m2",))
 )
@@ -111,6 +114,9 @@ BUS_FAULTS = {
     "an eviction without a reason": Planted("evicted", HEALTHY, in_place_of(Bus, "publish", publish_and_evict)),
     "old messages": Planted("old message", RESTART, in_place_of(TopicTable, "hand_out", hand_out_all_again)),
     "a bus never joins again": Planted("apart", LONG_CUT, in_place_of(Bus, "_join_again", never_join_again)),
+    "a deploy founds a new tree": Planted(
+        "evicted", TREE_DEPLOY, in_place_of(Succession, "state_of_root", lambda _: NO_ROOT)
+    ),
     "close always raises": Planted("false error", HEALTHY, in_place_of(Bus, "close", close_with_an_error)),
     "close always warns": Planted("false warning", HEALTHY, in_place_of(Bus, "close", close_with_a_warning)),
     "close always waits": Planted("needless wait", RESTART, in_place_of(Bus, "close", close_late)),

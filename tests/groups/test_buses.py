@@ -10,7 +10,7 @@ import pytest
 
 from chaos import bus_deploys
 from chaos.buses.plan import FAULTS, KEPT_PLANS, draw
-from chaos.groups.plan import SYSTEMS, named
+from chaos.groups.plan import SYSTEMS, Fault, Plan, named
 from harness.processes import ROOT
 from tests.groups.internals import BUS_FAULTS
 from tests.groups.runs import BUS_PLANS, BUS_SEEDS
@@ -39,6 +39,16 @@ def test_buses_keep_their_promises_under_random_faults(outcome_of, seed):
 def test_a_plan_of_buses_that_once_failed(outcome_of, name):
     (plan,) = named(str(KEPT_PLANS / f"{name}.json"))
     check(outcome_of(plan))
+
+
+@pytest.mark.parametrize("stack", ["locamu", "locamu(routed=true)"])
+@pytest.mark.parametrize("deploy", ["rolling", "blue-green"])
+def test_a_tree_is_deployed_under_new_names_without_a_gap(outcome_of, stack, deploy):
+    names = ("m0", "m1", "m2", "m3")
+    outcome = outcome_of(Plan(4, stack, names, (Fault(deploy, 12, 40, names, count=2),), seeds=names, one_name=True))
+    check(outcome)
+    assert outcome["counts"]["starts"] == 12
+    assert outcome["counts"].keys().isdisjoint({"gaps", "rejoins"})
 
 
 def test_the_gates_seeds_have_every_fault():

@@ -6,8 +6,9 @@ These are the only reasons for an eviction, from "Absent members" in docs/system
    Or it is connected with such a process outside the majority, so that their side may have given the others up.
 2. It has started without finding the others, or outside their majority, so it may be in a second group.
 3. There was no majority while such a second group may have existed.
-4. Its tree has lost the root, and another is founded: by a process of another name that starts, or in a routed tree by
-   a node whose subscription waits for a root that has ended, or has been cut off for `GRACE_S`.
+4. Its tree has lost the root, and another is founded: by a process of another name that starts, unless the plan has
+   only `ORDERLY_FAULTS`. Or in a routed tree by a node whose subscription waits for a root that has ended, or has been
+   cut off for `GRACE_S`.
 5. It was outside every majority while the root of its tree restarted. The new root may be unable to serve it in order.
 
 Such a process is *in doubt* until the network has been whole for `MEETING_S`. Except by the fourth reason, a member of
@@ -41,6 +42,10 @@ KEPT_S: Final = {"pc": 150.0, "cptcast": 150.0, "vcube-ps": 300.0}
 """How long these systems keep a message at least. The others give up a member of `join` after `GRACE_S`."""
 ROOTLESS_S: Final = 10.0
 """A routed tree waits at least so long for a root that has ended."""
+ORDERLY_FAULTS: Final = frozenset(
+    {"kill", "deploy", "stop", "stop-together", "rolling", "blue-green", "jobs", "late", "brief", "burst", "quiet"}
+)
+"""These leave the network whole, and the port of a process that has ended refuses connections."""
 ENDS: Final = 8
 """TCB gives an absent member up sooner when so many others have ended."""
 
@@ -155,7 +160,7 @@ class Reach:
         """Record that `life` begins to enter its bus."""
         self.look()
         if self._lacks_a_root(life):
-            self._doubt_all()
+            self._need_a_root()
         for each in self._outside if life.name in self._roots else ():
             self._doubt(each)
 
@@ -172,6 +177,12 @@ class Reach:
             self._roots.intersection_update(each.name for each in others)
             self._roots.update(each.name for each in (life, *starters))
         if others and lacks_a_root:
+            self._need_a_root()
+
+    def _need_a_root(self) -> None:
+        """Record that a starter finds no root. It takes the position of one that is known to have ended."""
+        self.has_needed_a_root = True
+        if any(fault.kind not in ORDERLY_FAULTS for fault in self._record.plan.faults):
             self._doubt_all()
 
     def _lacks_a_root(self, life: Life) -> bool:

@@ -456,8 +456,8 @@ PLANTED: Final = (
     Planted(
         "tree-with-one-list-is-no-star",
         "runtime/hosts/locamu/bootstrap.py",
-        "join_list=self.checksum if has_choice and not takes_any_parent else 0",
-        "join_list=0",
+        "join_list = self.checksum if has_choice and not takes_any_parent else 0",
+        "join_list = 0",
         "start-with-one-list on locamu",
     ),
     Planted(

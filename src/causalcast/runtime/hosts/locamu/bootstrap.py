@@ -6,9 +6,10 @@ and any other node waits for its parent without a limit.
 
 A bus needs no root. If it is on its own list, which `peers` counts as, the first name among those that answer founds
 the tree. With `peers`, the others first wait `Settings.root_wait_s` for the smallest name. Among buses, a tree without
-its root is no tree: its nodes refuse a joiner of their list, which founds a tree, and then give way to that. Otherwise
-joiners would hang below each other, and each later leave could split the tree. A new tree costs every reader a gap, so
-the joiner waits while any of them says that the root may still be restarting, see `unattended.ROOT_RETURN_S`.
+its root refuses a joiner of its list. Otherwise joiners would hang below each other, and each later leave could split
+the tree. The joiner takes the root's position if the nodes offer it, see `succession`. If they do not, it founds a
+tree, and they give way to that. A new tree costs every reader a gap, so the joiner waits while any of them says that
+the root may still be restarting, see `unattended.ROOT_RETURN_S`.
 
 A name without a dot does not tell its parent. If any node of a shared list let it in, a restart could move it, and its
 former position would stay silent for good. So a node passes a joiner with the same list on to its own parent, and all
@@ -52,6 +53,8 @@ NO_ROOT: Final = ", since its tree has no root"
 """Follows `NOT_IN_YET` in the refusal of a bus that would give way to a new tree. Peers parse it, as `MAY_FOUND`."""
 ROOT_AWAY: Final = ", since its root may be restarting"
 """Stands in place of `NO_ROOT` while the root has been away only briefly. Peers parse it, as `MAY_FOUND`."""
+ROOT_ENDED: Final = ", since its root has ended"
+"""Stands in place of `NO_ROOT` if a joiner may ask for the root's position. Peers parse it, as `MAY_FOUND`."""
 THROUGH_PARENT: Final = " joins through its parent "
 """Precedes the parent's path in the refusal of a node that passes a joiner on. Peers parse it, as `MAY_FOUND`."""
 JOINING_PARENT_S: Final = 0.4
@@ -72,6 +75,8 @@ class TreeBootstrap:
         """Why each address has not let this node in, the last time that it was asked."""
         self.rootless: set[str] = set()
         """The names of the nodes that have said, in the last round, that their tree has no root."""
+        self.succeeds_root = False
+        """Whether this node asks for the position of a root that has ended."""
         self._claims = False
 
     @property
@@ -164,9 +169,8 @@ class TreeBootstrap:
             has_choice = (len(addresses) > 1 or settings.first_peer) and not parent(self._host.name)
             may_not_found = all(map(self._is_below_rootless, in_a_tree)) if in_a_tree else not is_listed_bus
             takes_any_parent = self.rootless and may_not_found
-            introduce = partial(
-                self._mesh.introduce, join_list=self.checksum if has_choice and not takes_any_parent else 0
-            )
+            join_list = self.checksum if has_choice and not takes_any_parent else 0
+            introduce = partial(self._mesh.introduce, join_list=join_list, succeeds_root=self.succeeds_root)
             # A silent address makes a round last as long as its dial. It must not hold up those that said "later".
             asked_at = now()
             is_short = (in_a_tree or (settings.unattended and seekers)) and asked_at - slow_at < HANDSHAKE_S
@@ -183,7 +187,7 @@ class TreeBootstrap:
             if all(isinstance(error, PeerClosedError) and error.code == REFUSED for error in self._errors.values()):
                 raise self._errors[addresses[0]]
             seekers = self._seekers()
-            self.rootless = self._who_said(seekers, NO_ROOT, ROOT_AWAY)
+            self.rootless = self._who_said(seekers, NO_ROOT, ROOT_AWAY, ROOT_ENDED)
             in_a_tree = [each for each, error in self._errors.items() if error.code == EARLY and each not in seekers]
             candidates = [*seekers.values()]
             if settings.first_peer:
@@ -195,13 +199,16 @@ class TreeBootstrap:
                 limit.reschedule(None)
             names = {address: seeker.name for address, seeker in seekers.items()}
             has_heard_all = not self.rootless and self._contacts.all_have_answered(addresses, names)
-            has_no_tree = not (in_a_tree or self._who_said(seekers, ROOT_AWAY))
+            has_no_tree = not (in_a_tree or self._who_said(seekers, ROOT_AWAY, ROOT_ENDED))
             founding = who_founds(candidates, all_have_answered=(is_listed_bus and has_no_tree) or has_heard_all)
             # The others must have been able to hear the claim during the whole round.
             has_claimed = any(each.is_me and each.claims for each in candidates)
             if (settings.is_root and not in_a_tree) or (founding.founds and has_claimed):
                 self._host.found_nobody = len(seekers) < len(addresses) and all(each.is_me for each in seekers.values())
                 return None
+            # A child that prepares to admit a successor answers as a node of a tree does.
+            is_offered = bool(self._who_said(seekers, ROOT_ENDED) or (self.succeeds_root and in_a_tree))
+            self.succeeds_root = is_offered and has_claimed and who_founds(candidates, all_have_answered=True).founds
             self.refuse_links(claims=founding.claims)
             is_imminent = any(each.claims for each in seekers.values()) if awaits_first_peer else bool(seekers)
             await (brisk if is_imminent else backoff).pause()

@@ -62,12 +62,14 @@ class TreeMeshHost(DynamicMeshHost, Protocol):
 class RestingLink(MemberLink):
     """A link that needs no heartbeats."""
 
-    __slots__ = ("expected_incarnation", "interest", "join_list")
+    __slots__ = ("expected_incarnation", "interest", "join_list", "succeeds_root")
 
     def __init__(self, me: Identity, peer: ProcessId, meet: Callable[[Hello], None]) -> None:
         super().__init__(me, peer, meet)
         self.join_list = 0
         """See `Hello.join_list`."""
+        self.succeeds_root = False
+        """See `Hello.succeeds_root`."""
         self.expected_incarnation: Callable[[], int] = lambda: 0
         """Returns the peer's incarnation in the address book. An introduction enters it before any connection."""
         self.interest: Callable[[], str] = str
@@ -82,7 +84,7 @@ class RestingLink(MemberLink):
         # A namesake in a later tree must be able to refuse this node. Refused itself, it would leave its own tree.
         knows = self.incarnation or self.expected_incarnation()
         hello = replace(super()._hello(), knows=knows, rests=True, lean=True, upward=True)
-        return replace(hello, join_list=self.join_list, interest=self.interest())
+        return replace(hello, join_list=self.join_list, interest=self.interest(), succeeds_root=self.succeeds_root)
 
     def _open(self, hello: Hello) -> None:
         # Release 0.5.0 would count the delay as silence, and wait for it when it leaves.
@@ -178,11 +180,12 @@ class TreeMesh(DynamicMesh):
         if hello.addressee == self._name and hello.knows not in (0, self._me.incarnation):
             raise LinkError(f"{hello.sender} looks for the {self._name} of another tree", EARLY)
 
-    async def introduce(self, address: Address, join_list: int = 0) -> ProcessId:
-        """Open a link to whoever listens at `address`, with this `Hello.join_list`. Raises `LinkError`."""
+    async def introduce(self, address: Address, join_list: int = 0, *, succeeds_root: bool = False) -> ProcessId:
+        """Open a link to whoever listens at `address`, with these fields of `Hello`. Raises `LinkError`."""
 
         async def connect(link: MemberLink) -> None:
             cast("RestingLink", link).join_list = join_list
+            cast("RestingLink", link).succeeds_root = succeeds_root
             await self._open_connection(link, address)
 
         return await self._introduce_over(connect)

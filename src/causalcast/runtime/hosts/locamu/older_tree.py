@@ -161,7 +161,8 @@ class OlderTree:
         `is_unmet` says that this root has heard of the caller, but that the two can never be introduced.
         """
         mesh = self._mesh
-        name = member_name(self._host.name)
+        view = self._tree().view
+        name = view.path if self._host.is_unattended_root else member_name(self._host.name)
         caller = hello.sender
         if path and path.partition(".")[0] != name and self._host.settings.unattended:
             return "no older tree"  # a bus has replaced a root of another name, and the caller will give way

@@ -1,0 +1,83 @@
+"""`Succession` lets a bus of any name take the position of a root that has ended, so that no reader gets a gap.
+
+For example, a deploy replaces the root `web-1` by `web-7`. The children of `web-1` tell `web-7` that the position is
+vacant. If several buses are starting, `protocols.founding` chooses one. That one asks again, now for the root's
+position, and a child admits it as it would admit a restarted `web-1`. The tree keeps its paths, so its root has the
+name `web-7` and the path `web-1`.
+
+A child offers the position only if the root has said goodbye, was evicted, or refuses connections, since a root that is
+merely silent may run behind a cut. It must also hear a majority of the root's children, so that two sides of a cut do
+not both fill it. In all other cases the joiner founds a new tree, see `bootstrap`.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from causalcast.protocols.tree.shape import parent
+from causalcast.runtime.hosts.locamu.bootstrap import NO_ROOT, ROOT_AWAY, ROOT_ENDED
+from causalcast.runtime.transport.identity import member_name
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from causalcast.model import ProcessId
+    from causalcast.protocols.tree.neighbourhood import Neighbourhood
+    from causalcast.runtime.hosts.locamu.host import TreeHost
+    from causalcast.runtime.hosts.locamu.unattended import UnattendedTree
+    from causalcast.runtime.transport.frames import Hello
+
+
+class Succession:
+    """What a child of the root tells the joiners of its list. Each call costs O(near nodes)."""
+
+    def __init__(self, host: TreeHost, tree: Callable[[], Neighbourhood], unattended: UnattendedTree) -> None:
+        """`tree` returns the membership layer."""
+        self._host = host
+        self._tree = tree
+        self._unattended = unattended
+        self._last_root = ""
+        """The name of the last root that has left or was evicted."""
+
+    def note_departure(self, peer: ProcessId) -> None:
+        """Call this before the near node `peer` is forgotten."""
+        if not parent(self._tree().view.near[peer].path):
+            self._last_root = member_name(peer)
+
+    def consider(self, joiner: Hello) -> None:
+        """Tell the membership layer whether `joiner` gets the root's position if it joins here."""
+        tree = self._tree()
+        if self._admits_as_root(joiner):
+            tree.successor = joiner.sender
+        elif tree.successor == joiner.sender:
+            tree.successor = ""
+
+    def _admits_as_root(self, joiner: Hello) -> bool:
+        """Return whether `joiner` is the last root that has restarted, or asks for a position that is on offer."""
+        if not (self._is_child_of_root and self._host.settings.unattended and joiner.version >= 10):
+            return False
+        root = next(map(member_name, self._tree().ancestors), self._last_root)
+        is_offered = joiner.succeeds_root and self._host.is_rootless_bus and self.state_of_root() == ROOT_ENDED
+        return is_offered or member_name(joiner.sender) == root
+
+    def state_of_root(self) -> str:
+        """Return how a bus that reaches no ancestor ends its refusal. This probes the siblings on idle links."""
+        host = self._host
+        unattended = self._unattended
+        tree = self._tree()
+        # With `peers`, programs of release 0.9.0 count on the smallest name as their root.
+        awaits_return = host.settings.first_peer is not None and unattended.expects_root
+        if self._is_child_of_root and unattended.ended.issuperset(tree.ancestors) and not awaits_return:
+            root = parent(tree.view.path)
+            siblings = [peer for peer, at in tree.view.near.items() if parent(at.path) == root]
+            running = [peer for peer in siblings if peer not in unattended.ended]
+            absent = host.not_answering(running)
+            if 2 * len(absent) <= len(running):
+                return ROOT_ENDED
+            if not host.suspects.keys() >= set(absent):
+                return ROOT_AWAY
+        return ROOT_AWAY if unattended.expects_root else NO_ROOT
+
+    @property
+    def _is_child_of_root(self) -> bool:
+        return self._tree().view.path.count(".") == 1
