@@ -131,8 +131,8 @@ def test_a_marker_reaches_no_other_member_through_a_restart_a_join_and_an_evicti
     cluster.restart("london")
     cluster.restart("tokyo")
     assert london.has() == [MARKER + b"1", MARKER + b"2", MARKER + b"3"]
-    assert lima.group.holdings == {"eu": ("london",)}
     assert_at_rest(london, tokyo, lima)
+    assert lima.group.holdings == {"eu": ("london",)}
     assert cluster.exposed(MARKER) == ["london", "paris"]
     lima.hold()
     assert lima.has() == london.has()
