@@ -90,7 +90,7 @@ def test_a_tree_whose_root_is_not_the_smallest_name_goes_back_to_0_9_0():
 @pytest.mark.timeout(240)
 @pytest.mark.parametrize("ending", ["close", "kill"])
 @pytest.mark.parametrize("sibling", ["0.9.0", None])
-def test_a_bus_of_another_name_takes_the_place_of_the_root_without_a_gap(sibling, ending):
+def test_a_bus_of_another_name_starts_without_a_gap_when_the_root_has_ended(sibling, ending):
     releases = {"c": sibling and environment_or_skip(sibling)}
     addresses = {name: f"127.0.0.1:{port}" for name, port in zip("abcd", free_ports(4), strict=True)}
 

@@ -379,6 +379,65 @@ async def test_a_job_that_is_on_no_list_joins_a_tree_without_its_root_and_causes
     assert [await rest(each) for each in readers] == [[1], [1]]
 
 
+async def replace_the_root(scene, **first):
+    """Start a, b and c, and replace a by d. Return the readers of b and c, and d."""
+    await (bus_at(scene, "a", "a", **first) if first else bus_of(scene, "a", "abcd", "join")).__aenter__()
+    readers = await readers_of(await start(scene, "bc", "abcd", "join"))
+    await scene.groups["a"].close()
+    return readers, *await start(scene, "d", "abcd", "join")
+
+
+def bus_at(scene, name, host, join):
+    bus = scene.groups[name] = causalcast.Bus(name, listen=f"{host}:7400", stack=scene.stack, join=join)
+    return bus
+
+
+@promise("subscribers", "join")
+async def test_the_first_root_returns_through_any_one_member_without_a_gap(scene):
+    for contact in "bd":
+        readers, _ = await replace_the_root(scene)
+        async with bus_at(scene, "a", "a", f"{contact}:7400") as a:
+            await publish(a, [1])
+            assert [await rest(each) for each in readers] == [[1], [1]], contact
+        await end_all(scene)
+
+
+@promise("subscribers", "join")
+async def test_the_first_root_does_not_displace_a_successor_that_is_briefly_silent(scene):
+    readers, d = await replace_the_root(scene)
+    cut_off(scene, "d")
+    starting = scene.spawn(start(scene, "a", "abcd", "join"))
+    await publish(d, [1])
+    await asyncio.sleep(9)
+    cut_off(scene, "")
+    await starting
+    await asyncio.sleep(20)
+    await publish(d, [2])
+    assert [await rest(each) for each in readers] == [[1, 2], [1, 2]]
+
+
+@promise("subscribers", "join")
+async def test_a_first_root_that_lists_nobody_and_the_tree_of_its_successor_become_one(scene):
+    for join in ([], ["a:7400"]):
+        readers, d = await replace_the_root(scene, join=join)
+        async with bus_at(scene, "a", "a", join) as a:
+            await asyncio.sleep(30)
+            await publish(a, [1])
+            await publish(d, [2])
+            assert [{*await rest(each)} - {GAP} for each in readers] == [{1, 2}] * 2, join
+        await end_all(scene)
+
+
+@promise("subscribers", "join")
+async def test_a_bus_of_another_name_at_the_address_of_a_killed_root_causes_no_gap(scene):
+    a, *others = await start(scene, "abc", way="join")
+    readers = await readers_of(others)
+    await crash_bus(a, scene.network)
+    async with bus_at(scene, "d", "a", [f"{each}:7400" for each in "abc"]) as d:
+        await publish(d, [1])
+        assert [await rest(each) for each in readers] == [[1], [1]]
+
+
 @promise("subscribers", "join")
 async def test_two_trees_that_have_both_lost_their_roots_become_one(scene):
     cut_off(scene, "cd")

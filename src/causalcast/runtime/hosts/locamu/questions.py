@@ -67,6 +67,8 @@ class Whereabouts(msgspec.Struct, frozen=True):
     """From release 0.10.0 on: whether the sender is a bus that has lost all its ancestors."""
     namesake: str = ""
     """From release 0.10.0 on: a name that runs in both trees. The answer then tells nothing else."""
+    lists_nobody: bool = False
+    """From release 0.10.0 on: whether the sender has no address but its own, and so could not find another tree."""
 
 
 LOCATE: Final = msgspec.msgpack.Decoder(Locate)

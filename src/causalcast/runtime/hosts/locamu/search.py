@@ -282,6 +282,7 @@ class TreeSearch:
 
     def _answer(self, rpc: Rpc, question: Locate) -> Whereabouts:
         mesh = self._mesh
+        settings = self._host.settings
         view = self._tree().view
         if name := self._host.namesakes.among(rpc.hello, question):
             self._host.namesakes.met(rpc.peer, name)
@@ -302,4 +303,5 @@ class TreeSearch:
             has_prevailed=caller == "gives way",
             side=self._older.side if self._host.is_unattended_root else None,
             is_rootless=self._host.is_rootless_bus,
+            lists_nobody=all(each == settings.own_address for each in settings.contacts),
         )

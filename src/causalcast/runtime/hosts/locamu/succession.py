@@ -5,9 +5,9 @@ vacant. If several buses are starting, `protocols.founding` chooses one. That on
 position, and a child admits it as it would admit a restarted `web-1`. The tree keeps its paths, so its root has the
 name `web-7` and the path `web-1`.
 
-A child offers the position only if the root has said goodbye, was evicted, or refuses connections, since a root that is
-merely silent may run behind a cut. It must also hear a majority of the root's children, so that two sides of a cut do
-not both fill it. In all other cases the joiner founds a new tree, see `bootstrap`.
+A child offers the position only if the root has said goodbye, was evicted, or no longer listens at its address, since
+a root that is merely silent may run behind a cut. It must also hear a majority of the root's children, so that two
+sides of a cut do not both fill it. In all other cases the joiner founds a new tree, see `bootstrap`.
 """
 
 from __future__ import annotations
@@ -53,10 +53,17 @@ class Succession:
             tree.successor = ""
 
     def _admits_as_root(self, joiner: Hello) -> bool:
-        """Return whether `joiner` is the last root that has restarted, or asks for a position that is on offer."""
-        if not (self._is_child_of_root and self._host.settings.unattended and joiner.version >= 10):
+        """Return whether `joiner` is a former root that has restarted, or asks for a position that is on offer."""
+        settings = self._host.settings
+        tree = self._tree()
+        if not (self._is_child_of_root and settings.unattended):
             return False
-        root = next(map(member_name, self._tree().ancestors), self._last_root)
+        if member_name(joiner.sender) == parent(tree.view.path):
+            # The first root does not displace a successor that is merely silent, unless `peers` make it the root.
+            return settings.first_peer is not None or tree.successor_at_root in self._unattended.ended
+        if joiner.version < 10:
+            return False
+        root = next(map(member_name, tree.ancestors), self._last_root)
         is_offered = joiner.succeeds_root and self._host.is_rootless_bus and self.state_of_root() == ROOT_ENDED
         return is_offered or member_name(joiner.sender) == root
 
