@@ -400,7 +400,7 @@ PLANTED: Final = (
     Planted(
         "tree-admits-before-its-welcome",
         "runtime/hosts/locamu/host.py",
-        "raise LinkError(self.name + NOT_IN_YET, EARLY)",
+        "raise LinkError(self.name + NOT_IN_YET + claim, EARLY)",
         "pass",
         "replace-a-far-site on locamu",
     ),
