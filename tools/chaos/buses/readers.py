@@ -14,7 +14,7 @@ from chaos.groups.plan import OVERLAYS
 
 if TYPE_CHECKING:
     from chaos.buses.reach import Reach
-    from chaos.buses.record import Life, Record
+    from chaos.buses.record import Life, Publication, Record
 
 
 @dataclass(eq=False)
@@ -70,7 +70,7 @@ class Readers:
             record.fail("twice", f"{reader} got {record.describe(bit)} again")
         elif bit & reader.known & ~reader.announced:
             record.fail("order", f"{reader} got {record.describe(bit)} after a message that depends on it")
-        if bit & life.handled_before & ~reader.announced and not self._may_get_old_messages(reader):
+        if bit & life.handled_before & ~reader.announced and not self._may_get_again(reader, publication):
             record.fail("old message", f"{reader} got {record.describe(bit)}, which a former process has handled")
         if causes := publication.past & self._lacking(reader) & ~reader.announced:
             what = f"{record.describe(bit)}, and before it neither a gap nor {record.describe(causes)}"
@@ -132,15 +132,22 @@ class Readers:
         staying = (each for each in self.lasting if min(each.life.closing_at, each.life.ended_at) > at + MEETING_S)
         return any(self._lacking(reader) & ~reader.announced & publications for reader in staying)
 
-    def _may_get_old_messages(self, reader: Reader) -> bool:
-        """Return whether one of the two cases under "Limits" in docs/systems/bus.md fits."""
+    def _may_get_again(self, reader: Reader, publication: Publication) -> bool:
+        """Return whether one of the cases under "Limits" in docs/systems/bus.md fits."""
         system = self._record.plan.system
         if system not in OVERLAYS:
             return system == "vcube-ps" and reader.began_in_a_cut
         restarted = [each.life for each in self.lasting if each.began_in_a_cut and each.life.is_restart]
         fellows = (life for life in restarted if life is not reader.life)
         now = self._record.now()
-        return reader.life in restarted and any(self._reach.have_met(reader.life, each, 0, now) for each in fellows)
+        has_fellow = any(self._reach.have_met(reader.life, each, 0, now) for each in fellows)
+        return reader.life in restarted and (has_fellow or self._was_missed(publication, reader.entered_at))
+
+    def _was_missed(self, publication: Publication, until: float) -> bool:
+        """Return whether a running process was cut off from the publisher, from the publication `until` then."""
+        publisher = publication.life
+        others = (each for each in self._reach.running if each is not publisher and each.entered_at < publication.at)
+        return any(not self._reach.have_met(publisher, each, publication.at, until) for each in others)
 
     def _lacking(self, reader: Reader) -> int:
         return self._record.in_topics(reader.topics) & ~reader.earlier & ~reader.got
