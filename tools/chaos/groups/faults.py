@@ -305,6 +305,8 @@ class Faults:
             await asyncio.sleep(seconds)
             if tuple(group.members) != (name,):
                 oracle.fail("strangers", f"{name} of another deployment has the members {group.members}")
+            if (phase := group.status().phase) != "member":
+                oracle.fail("strangers", f"{name} of another deployment has given way, and is {phase}")
             if not group.status().conflict:
                 oracle.fail("strangers", f"{name} of another deployment reports no conflict")
 
