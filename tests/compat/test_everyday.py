@@ -187,7 +187,15 @@ def test_only_what_is_worse_for_a_program_is_a_break(changes, worse):
     assert list(comparing.worse(BEFORE, replace(BEFORE, **changes), comparing.PROMPT_SLACK_S)) == worse
 
 
-@pytest.mark.parametrize(("unlucky", "is_break"), [({0}, False), ({0, 1}, False), ({0, 1, 2}, True)])
+@pytest.mark.parametrize(("failed_before", "close_s", "is_break"), [([35], 0, False), ([35], 5, True), (None, 0, True)])
+def test_a_start_may_fail_sooner_only_after_a_quicker_close(failed_before, close_s, is_break):
+    errors = {"a gets JoinError": failed_before} if failed_before else {}
+    before = outcome.Outcome(errors=errors, waits={"a waits in close": 5})
+    after = outcome.Outcome(errors={"a gets JoinError": [30]}, waits={"a waits in close": close_s})
+    assert bool(comparing.worse(before, after)) == is_break
+
+
+@pytest.mark.parametrize(("unlucky", "is_break"), [({0}, False), ({0, 1, 2, 3}, False), (range(5), True)])
 def test_a_break_counts_only_under_all_timings(unlucky, is_break):
     before = comparing.Player("old", lambda _: BEFORE)
     after = comparing.Player("new", lambda trial: replace(BEFORE, got={}) if trial.timing in unlucky else BEFORE)
@@ -201,7 +209,7 @@ def test_an_intended_change_needs_its_cause_and_hides_no_fault_error_or_lost_war
     assert [each for each in others if re.match(change.breaks, each)] == []
 
 
-@pytest.mark.parametrize(("with_cause", "knows_changes"), [({0, 1, 2}, True), ({0, 2}, True), ({0, 1, 2}, False)])
+@pytest.mark.parametrize(("with_cause", "knows_changes"), [(range(5), True), ({0, 2}, True), (range(5), False)])
 def test_a_change_accounts_for_a_break_only_if_it_has_its_cause_under_all_timings(
     with_cause, knows_changes, monkeypatch
 ):

@@ -9,8 +9,8 @@
 
 Without RUN, all programs and kept plans run, and then fresh seeds of groups and buses in turn.
 A plan in which the oracle finds a fault on the older release, and none on the newer, is mended and is not compared.
-A break counts only if it shows under each of three timings of the network, since one run may be lucky.
-A plan of buses that is worse only by an intended change (see intended.py) is reported as CHANGED, and is no break.
+A break counts only if it shows under each of five timings of the network, since one run may be lucky.
+A plan that is worse only by an intended change (see intended.py) is reported as CHANGED, and is no break.
 """
 
 from __future__ import annotations

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import math
 import subprocess
 import sys
 import tempfile
@@ -18,7 +19,8 @@ from harness.processes import ROOT, RunError, SyncChild
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping
 
-TIMINGS: Final = 3
+TIMINGS: Final = 5
+"""With fewer, a race that both releases lose half of the time is too often taken for a break."""
 COST_RATIO: Final = 1.5
 """A cost may grow to so many times what it was."""
 PROMPT_SLACK_S: Final = 0.5
@@ -93,7 +95,17 @@ def worse(old: Outcome, new: Outcome, least_slack_s: float = SLACK_S) -> dict[st
     for cost, count in new.costs.items():
         if count > COST_RATIO * old.costs.get(cost, count):
             found[cost] = f"{count:,.1f}, and before {old.costs[cost]:,.1f}"
-    return found
+    shifted = set(_shifted_starts(old, new))
+    return {what: details for what, details in found.items() if what not in shifted}
+
+
+def _shifted_starts(old: Outcome, new: Outcome) -> Iterator[str]:
+    """Yield the keys of starts that fail on the older release too, and begin sooner since a close was quicker."""
+    for error in old.errors:
+        name, _, kind = error.partition(" gets ")
+        close = f"{name} waits in close"
+        if kind == "JoinError" and new.waits.get(close, math.inf) < old.waits.get(close, 0) - SLACK_S:
+            yield from (error, f"{name} waits to get in")
 
 
 def _listed(times: list[float]) -> str:

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final
 
 from msgspec.structs import replace
 
-from chaos.compare.outcome import SLACK_S, Outcome
+from chaos.compare.outcome import SLACK_S, SOME_JOURNALS, Outcome
 from chaos.groups.members import World
 from chaos.groups.plan import FIXED_LIMITS, Plan
 from chaos.groups.run import FORGETTING_S, comes_together, run_world, under_faults
@@ -85,4 +85,6 @@ def play(plan: Plan, timing: int) -> Outcome:
     result = run_world(plan, World, living, 10 * (plan.seconds + FORGETTING_S), timing)
     if not workloads:
         return Outcome(result.failures)
-    return replace(workloads[0].outcome(), failures=result.failures, cpu_s=result.cpu_s)
+    is_mixed_cube = plan.system == "vcube-ps" and 0 < len(plan.journals) < len(plan.names)
+    circumstances = [SOME_JOURNALS] if is_mixed_cube else []
+    return replace(workloads[0].outcome(), failures=result.failures, circumstances=circumstances, cpu_s=result.cpu_s)

@@ -1,4 +1,4 @@
-"""The changes since the last release that random plans of buses show, and of which the page on upgrading tells users.
+"""The changes since the last release that random plans show, and of which the page on upgrading tells users.
 
 A change accounts only for its own kinds of break, and only in a run that has its cause. It never accounts for a fault
 that the oracle finds, or for a warning that has gone. Empty `CHANGES` when `LAST_RELEASE` changes.
@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from chaos.compare.outcome import NEW_ROOT, ROOT_CUT_OFF, SLACK_S
+from chaos.compare.outcome import NEW_ROOT, ROOT_CUT_OFF, SLACK_S, SOME_JOURNALS
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -61,6 +61,12 @@ CHANGES: Final = (
         r"\S+ (gets LastHolderError from close|waits in close|lacks the message)",
         lambda _, new: any("never reached anybody" in words for words in new.told.values()),
         "had reached nobody on its `join` list",
+    ),
+    Change(
+        "the other side of a cube gives way",
+        r"\S+ (is evicted|gets EvictedError)",
+        lambda old, new: SOME_JOURNALS in new.circumstances and bool(_evictions(old)),
+        "one without a journal now gives way",
     ),
 )
 
