@@ -250,7 +250,7 @@ PLANTED: Final = (
         "protocols/membership/arcs.py",
         "self._quiet = quiet",
         "pass",
-        "spray_comes_to_rest_with_members_behind_nat",
+        "spray_comes_to_rest_after_one_restart_with_members_behind_nat",
     ),
     Planted(
         "overlay-leavers-take-each-other-over",
