@@ -542,16 +542,16 @@ def test_a_rate_limit_counts_every_follower_whatever_its_clock_and_is_swept(clus
 
     async def count(follower):
         async with follower.batch():
-            follower.expiring("requests").increment("ada", seconds=0.3)
+            follower.expiring("requests").increment("ada", seconds=1.5)
 
     async def all_count():
         await asyncio.gather(*map(count, fleet))
 
     for _ in range(4):  # most windows begin while the last one's entry is expired, and not swept yet
         cluster.run(all_count())
-        cluster.advance(0.05)
+        cluster.advance(0.6)
         assert {each.expiring("requests")["ada"] for each in fleet} == {5}
-        cluster.advance(0.3)
+        cluster.advance(1.2)  # a follower knows the time of its site only to within their delay
     cluster.advance(5)
     assert paris.value == {}
 

@@ -35,6 +35,8 @@ def test_writes_are_refused_at_the_bound_until_the_site_is_back(causal_cluster):
     paris.config_set("backlog-memory", "200kb")
     causal_cluster.advance(1)
     tokyo = causal_cluster.restart("tokyo").client()
+    causal_cluster.settle()
+    causal_cluster.advance(1)
     assert paris.set("back", 1)
     causal_cluster.settle()
     causal_cluster.advance(5)
