@@ -43,6 +43,8 @@ class Verdicts:
     def __init__(self, record: Record, reach: Reach) -> None:
         self._record = record
         self._reach = reach
+        self.texts: list[str] = []
+        """The errors and warnings of all calls."""
 
     def judge(self, call: Call) -> None:
         """Judge a call that has just ended."""
@@ -52,6 +54,8 @@ class Verdicts:
         what = f"{call.name} of {call.life.label} has ended after {seconds:.1f} s as {call.verdict}"
         if call.verdict != "quiet" or call.name == "close":
             record.note(f"{what} {call.text}")
+        if call.text:
+            self.texts.append(call.text)
         if call.verdict == "quiet":
             if why := self._why_not_quiet(call):
                 record.fail("false success", f"{what}, although {why}")

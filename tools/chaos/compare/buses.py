@@ -9,7 +9,8 @@ from msgspec.structs import replace
 
 import causalcast
 from chaos.buses.run import run_world
-from chaos.compare.outcome import NEW_ROOT, ROOT_CUT_OFF, SLACK_S, Outcome, count_objects
+from chaos.compare.outcome import CUBE_CUT, NEW_ROOT, REACHED_NOBODY, ROOT_CUT_OFF, SLACK_S, Outcome, count_objects
+from chaos.groups.plan import CUTS
 
 if TYPE_CHECKING:
     from chaos.buses.members import World
@@ -29,7 +30,12 @@ def play(plan: Plan, timing: int) -> Outcome:
     history = world.record.history
     outcome = Outcome(result.failures, errors=history.errors, waits=history.waits, costs=costs, cpu_s=result.cpu_s)
     outcome = replace(outcome, missing_calls=[] if hasattr(causalcast.Bus, "flush") else ["flush"])
-    facts = {NEW_ROOT: world.reach.has_needed_a_root, ROOT_CUT_OFF: world.reach.was_root_outside}
+    facts = {
+        NEW_ROOT: world.reach.has_needed_a_root,
+        ROOT_CUT_OFF: world.reach.was_root_outside,
+        REACHED_NOBODY: any("never reached anybody" in text for text in world.verdicts.texts),
+        CUBE_CUT: plan.system == "vcube-ps" and any(fault.kind in CUTS for fault in plan.faults),
+    }
     outcome = replace(outcome, circumstances=[fact for fact, holds in facts.items() if holds])
     return _with_warnings(_with_messages(outcome, world), world)
 

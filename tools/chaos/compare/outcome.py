@@ -19,6 +19,8 @@ NO_RESULT: Final = "no result"
 """The failure of a trial that has crashed or hung."""
 NEW_ROOT: Final = "a bus has needed the root of its tree while that was away"
 ROOT_CUT_OFF: Final = "the root of a tree was cut off"
+REACHED_NOBODY: Final = "a call has said that its bus had reached nobody"
+CUBE_CUT: Final = "a cube of buses was cut"
 SOME_JOURNALS: Final = "only some members of a cube have journals"
 
 Kind: TypeAlias = Literal["groups", "buses", "web", "programs"]
@@ -62,7 +64,7 @@ class Outcome(Struct, frozen=True):
     sent: list[str] | None = None
     """In a plan of buses, the keys of all messages. Its steps follow each other, so a quicker run sends other ones."""
     circumstances: list[str] = []
-    """Which of `NEW_ROOT`, `ROOT_CUT_OFF` and `SOME_JOURNALS` hold for the run."""
+    """Which of the causes of intended changes, such as `NEW_ROOT`, the run has had."""
     missing_calls: list[str] = []
     """The methods that the release does not have. Their errors on a newer one break nothing."""
     cpu_s: float = 0
