@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Final
 from causalcast.cli.common.console import stdout_console
 from causalcast.cli.common.errors import CommandError
 from causalcast.cli.research.spacetime import draw
+from causalcast.decoding import read_text
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -69,10 +70,10 @@ def _load(path: Path) -> Schedule:
     from causalcast.simulation.schedule import ScheduleError, load  # noqa: PLC0415 - only a replay needs them
 
     try:
-        return load(path.read_text(encoding="utf-8"))
+        return load(read_text(path))
     except OSError as error:
         raise CommandError(f"cannot read {path}: {error.strerror}", EXIT_UNUSABLE) from error
-    except (ScheduleError, UnicodeDecodeError) as error:
+    except ScheduleError as error:
         raise CommandError(f"{path} is no schedule: {error}", EXIT_UNUSABLE) from error
 
 

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any, Final
 import msgspec
 
 from causalcast.cli.common.errors import CommandError
+from causalcast.decoding import read_text
 from causalcast.simulation import (
     NS_PER_MS,
     AnyWorkload,
@@ -86,9 +87,9 @@ def _read_network(file: Path, nodes: int) -> Network:
 
 
 def _read(file: Path, kind: Any, advice: str = "") -> Any:
-    data = file.read_bytes()
+    text = read_text(file)
     try:
-        return msgspec.json.decode(data, type=kind)
-    except (msgspec.DecodeError, UnicodeDecodeError) as error:
-        refuse_graph_formats(file, data.decode("utf-8-sig", errors="replace"))
+        return msgspec.json.decode(text, type=kind)
+    except msgspec.DecodeError as error:
+        refuse_graph_formats(file, text)
         raise CommandError(f"{file}: {error}{advice}", 2) from error
