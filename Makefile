@@ -207,11 +207,11 @@ $(VENV)/.has-oldest: $(VENV)/.has-tools constraints-oldest.txt
 	@$(BIN)/python tools/scripts/oldest.py
 	@touch $@
 
-$(VENV)/.has-audit: $(VENV)/.has-tools pyproject.toml
+$(VENV)/.has-audit: $(VENV)/.has-tools pyproject.toml tools/scripts/package_metadata.py
 	@$(BIN)/python tools/scripts/install.py audit,speed
 	@touch $@
 
-$(VENV)/.has-dev: $(VENV)/.has-tools pyproject.toml
+$(VENV)/.has-dev: $(VENV)/.has-tools pyproject.toml tools/scripts/package_metadata.py
 	@$(BIN)/python tools/scripts/install.py audit,speed,dev
 	@touch $@ $(VENV)/.has-audit
 

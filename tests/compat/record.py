@@ -1,19 +1,25 @@
-"""Store a release's surface and journals in `stored/RELEASE`: `python -m tests.compat.record RELEASE`."""
+"""Store the journals that `stored/RELEASE` still lacks: `python -m tests.compat.record RELEASE`."""
 
 import json
-import subprocess
 import sys
 import tarfile
 import tempfile
 from pathlib import Path
 
 from harness.releases import environment_of
-from tests.compat.pairs import SCENES, pair, store_surface, until_equal, write_together
+from tests.compat import systems
+from tests.compat.pairs import SCENES, pair, until_equal, write_together
 
 HERE = Path(__file__).parent
 
 
-def record_scene(scene, archive, environment):
+def pack(folder, archive):
+    with tarfile.open(archive, "w:xz") as files:
+        for path in sorted(Path(folder).glob("*.journal*")):
+            files.add(path, path.name)
+
+
+def record_pair(scene, archive, environment):
     """The journals get a snapshot, deliveries and sends after it, and writes that the other member lacks."""
     with tempfile.TemporaryDirectory() as scratch, pair(scene, Path(scratch), environment) as members:
         paris, tokyo = members
@@ -36,9 +42,7 @@ def record_scene(scene, archive, environment):
         tokyo.write(3)
         expected["tokyo"] = tokyo.read()
         end(tokyo)
-        with tarfile.open(archive, "w:xz") as files:
-            for path in sorted(Path(scratch).glob("*.journal*")):
-                files.add(path, path.name)
+        pack(scratch, archive)
         paris.start()
         tokyo.start()
         until_equal(members)
@@ -48,11 +52,11 @@ def record_scene(scene, archive, environment):
         return expected
 
 
-def record_surface(environment):
-    surface = json.loads(subprocess.check_output([sys.executable, HERE / "surface.py"], env=environment))
-    with tempfile.TemporaryDirectory() as scratch, pair("store-closed", Path(scratch), environment) as (site, _):
-        site.start()
-        return surface | store_surface(site)
+def record_system(scene, archive, environment):
+    with tempfile.TemporaryDirectory() as scratch:
+        stored = systems.play(scene, Path(scratch), lambda members: members.write(), environment)
+        pack(scratch, archive)
+        return stored
 
 
 def write(path, entries):
@@ -61,14 +65,16 @@ def write(path, entries):
 
 
 def main(release):
-    folder = HERE / "stored" / release
     environment = environment_of(release)
-    (folder / "pairs").mkdir(parents=True)
-    write(folder / "surface.json", record_surface(environment))
-    for scene in SCENES:
-        write(
-            folder / "pairs" / f"{scene}.json", record_scene(scene, folder / "pairs" / f"{scene}.tar.xz", environment)
-        )
+    for kind, scenes, record in (
+        ("pairs", SCENES, record_pair),
+        ("systems", systems.scenes_of(release), record_system),
+    ):
+        folder = HERE / "stored" / release / kind
+        folder.mkdir(parents=True, exist_ok=True)
+        for scene in scenes:
+            if not (result := folder / f"{scene}.json").exists():
+                write(result, record(scene, folder / f"{scene}.tar.xz", environment))
 
 
 if __name__ == "__main__":

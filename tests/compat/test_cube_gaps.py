@@ -6,7 +6,6 @@ import sys
 
 from causalcast import Delivered
 from harness.processes import ROOT
-from harness.releases import GAPLESS_RELEASE
 from tests.conftest import environment_or_skip
 from tests.runtime.topics import play
 
@@ -37,7 +36,7 @@ play(scene, "vcube-ps", pathlib.Path(sys.argv[1]))
 
 
 def test_the_journals_of_a_killed_group_that_has_skipped_a_publication(tmp_path):
-    release = environment_or_skip(GAPLESS_RELEASE)
+    release = environment_or_skip("0.4.0")
     line = [sys.executable, "-c", OLD_GROUP, tmp_path, ROOT / "tests" / "runtime"]
     assert subprocess.run(line, env=release, check=True, stdout=subprocess.PIPE, text=True).stdout == "2\n"
 

@@ -1,17 +1,13 @@
-"""Release 0.6.0 of `vcube-ps` repaired by other rules, and let a leftover evict a whole group."""
+"""Release 0.6.0 of `vcube-ps` repaired by other rules. Its journals of that must still replay."""
 
 import asyncio
-import contextlib
 import json
-import signal
 import subprocess
 import sys
 from pathlib import Path
 
 import pytest
 
-from harness.node import Node
-from harness.ports import free_port
 from harness.processes import ROOT
 from tests.conftest import environment_or_skip
 from tests.runtime.contract.scene import got, until
@@ -96,44 +92,3 @@ def test_the_journals_of_a_group_that_was_killed_during_or_after_a_repair(tmp_pa
         await cube.agree_on_members()
 
     play_in(tmp_path, scene, "", spare="abcdyz")
-
-
-@pytest.mark.long
-def test_a_leftover_of_0_6_gives_way_to_a_redeployed_group_and_then_enters_it(tmp_path):
-    ports = {name: free_port() for name in "abcde"}
-    printed = {name: [] for name in ports}
-
-    def node(name, release=None):
-        peers = ",".join(f"{peer}=127.0.0.1:{port}" for peer, port in ports.items() if peer != name or not release)
-        folder = tmp_path / ("old" if release else "new")
-        folder.mkdir(exist_ok=True)
-        made = Node(
-            name, ports[name], folder / "trace", ["--stack", "vcube-ps", "--peers", peers], printed[name].append
-        )
-        made.environment = release
-        return made
-
-    async def talk(nodes, topic):
-        for each in nodes:
-            printed[each.name].clear()
-            each.tell(f"sub {topic}")
-        await until(lambda: all(any(line.event == "subscribed" for line in printed[each.name]) for each in nodes))
-        nodes[0].tell(f"pub {topic} {topic}")
-        await until(lambda: all(any(line.payload == topic for line in printed[each.name]) for each in nodes))
-
-    async def main(release):
-        async with contextlib.AsyncExitStack() as exits:
-            leftover, *others = [await exits.enter_async_context(node(name, release)) for name in "cabde"]
-            await talk([leftover, *others], "before")
-            leftover.send_signal(signal.SIGSTOP)
-            for each in others:
-                await each.kill()
-            new = [await exits.enter_async_context(node(name)) for name in "abde"]
-            await talk(new, "apart")
-            leftover.send_signal(signal.SIGCONT)
-            await until(lambda: leftover.status is not None)
-            assert "has given way" in leftover.last_word
-            await leftover.start()
-            await talk([leftover, *new], "after")
-
-    asyncio.run(main(environment_or_skip("0.6.0")))

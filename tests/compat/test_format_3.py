@@ -1,20 +1,12 @@
-"""An upgraded site works on large values beside a real site of 0.1.2, and takes up format 3 only after it."""
+"""Large values that sites of 0.1.2 have stored in format 2 open whole, and can be changed."""
 
 import pytest
 
-from harness.store_sites import Cluster, until
+from harness.store_sites import Cluster
+from tests.conftest import environment_or_skip
 
 ELEMENTS = 1000
 PAGED_BYTES = 200_000
-SCRATCH_BYTES = 2**20
-OVERFULL_SCRIPT = """
-local elements = {}
-for index = 1, 500 do elements[index] = index end
-for _ = 1, 17 do redis.call('set', KEYS[2], ARGV[1]) end
-redis.call('del', KEYS[2])
-return redis.call('lpush', KEYS[1], unpack(elements))
-"""
-"""It writes more than a message takes, so its operations are condensed."""
 
 
 def work_on_large_values(client, prefix):
@@ -29,7 +21,7 @@ def work_on_large_values(client, prefix):
     pipeline.xgroup_destroy(f"{prefix}:stream", "group").xtrim(f"{prefix}:stream", 2, approximate=False)
     pipeline.set(f"{prefix}:text", bytes(PAGED_BYTES)).setbit(f"{prefix}:text", 7, 1)
     pipeline.setrange(f"{prefix}:text", PAGED_BYTES // 2, "middle").append(f"{prefix}:text", "end")
-    pipeline.eval(OVERFULL_SCRIPT, 2, f"{prefix}:pushed", "scratch", bytes(SCRATCH_BYTES))
+    pipeline.lpush(f"{prefix}:pushed", *range(1, 501))
     pipeline.execute()
 
 
@@ -41,40 +33,24 @@ def check_large_values(client, prefix):
     half = PAGED_BYTES // 2
     assert client.get(f"{prefix}:text") == b"\1".ljust(half, b"\0") + b"middle".ljust(half, b"\0") + b"end"
     assert client.lrange(f"{prefix}:pushed", 0, -1) == [b"%d" % number for number in range(500, 0, -1)]
-    assert not client.exists("scratch")
-
-
-def format_read_by_other(site):
-    return site.client.info("causal")["link0"]["newest_format"]
-
-
-def formats_in_use(cluster):
-    return [site.client.info("causal")["store_format"] for site in cluster.sites]
 
 
 @pytest.mark.long
-def test_large_values_reach_a_site_of_0_1_2_and_format_3_begins_after_its_upgrade(tmp_path, format_2_release):
+def test_large_values_of_0_1_2_stay_whole_beside_new_ones(tmp_path):
     with Cluster(tmp_path, "--set", "script-time-limit=60000", direct=True) as cluster:
-        old = cluster.add("paris", environment=format_2_release)
-        new = cluster.add("tokyo")
-        until(lambda: format_read_by_other(new) == 2, "the old site's probe")
-        work_on_large_values(new.client, "before")
+        paris, tokyo = (cluster.add(name, environment=environment_or_skip("0.1.2")) for name in ("paris", "tokyo"))
+        work_on_large_values(tokyo.client, "before")
         cluster.converge()
+        paris.end()
+        tokyo.kill()
         for site in cluster.sites:
-            check_large_values(site.client, "before")
-        assert formats_in_use(cluster) == [2, 2]
-
-        old.end()
-        old.environment = None
-        old.start()
-        until(lambda: format_read_by_other(new) >= 3, "the upgraded site's probe")
-        assert formats_in_use(cluster) == [2, 2]
-        work_on_large_values(new.client, "after")
+            site.environment = None
+            site.start()
+        work_on_large_values(tokyo.client, "after")
         cluster.converge()
-        assert formats_in_use(cluster) == [3, 3]
 
-        old.end()
-        old.start()
+        paris.end()
+        paris.start()
         for site in cluster.sites:
             check_large_values(site.client, "before")
             check_large_values(site.client, "after")

@@ -1,4 +1,4 @@
-"""Through an upgrade from 0.7.0, no id changes at a consumer, and the upgraded members agree on all later ids."""
+"""When a group of 0.7.0 is stopped and upgraded, no id changes, and its members agree on all later ids."""
 
 import asyncio
 import contextlib
@@ -51,9 +51,12 @@ class Consumers:
             self.ids[name] |= ids
         return shown
 
-    async def upgrade(self, name, how):
-        await getattr(self.running.pop(name), how)()
-        await self.start(name, is_old=False)
+    async def upgrade(self, how):
+        """Stop all members, and then start all on this code."""
+        names = list(self.running)
+        await asyncio.gather(*(getattr(self.running.pop(name), how)() for name in names))
+        for name in names:
+            await self.start(name, is_old=False)
 
 
 def play(story, stack, folder):
@@ -64,49 +67,32 @@ def play(story, stack, folder):
     asyncio.run(main())
 
 
+@pytest.mark.sampled(3)
+@pytest.mark.parametrize("how", ["kill", "end_input"])
 @pytest.mark.parametrize("stack", ["tcb-dynamic", "vcube-ps", "locamu"])
-def test_a_group_of_0_7_keeps_its_ids_at_every_step_of_its_upgrade(stack, tmp_path):
+def test_a_group_of_0_7_keeps_its_ids(stack, how, tmp_path):
     async def story(group):
         for name in NAMES:
             await group.start(name, is_old=True)
         await group.converse("before")
-        for name, how in zip(NAMES, ("kill", "end_input", "kill"), strict=True):
-            await group.upgrade(name, how)
-            await group.converse(name)
+        for word in ("upgraded", "restarted"):
+            await group.upgrade(how)
+            await group.converse(word)
         assert group.ids["r"] == group.ids["r.a"] == group.ids["r.a.x"]
-        assert group.ids["r"]["r.a.x-r.a"] == "r.a:4"
-
-    play(story, stack, tmp_path)
-
-
-@pytest.mark.sampled(3)
-@pytest.mark.parametrize("how", ["kill", "end_input"])
-@pytest.mark.parametrize("stack", ["tcb-dynamic", "vcube-ps", "locamu"])
-def test_a_consumer_of_0_7_in_a_newer_group_keeps_the_ids_that_it_has_seen_and_then_agrees(stack, how, tmp_path):
-    async def story(group):
-        for name in NAMES:
-            await group.start(name, is_old=name == "r.a.x")
-        before = await group.converse("before")
-        assert before["r"] == before["r.a"] != before["r.a.x"]
-        await group.upgrade("r.a.x", how)
-        after = await group.converse("after")
-        assert after["r"] == after["r.a"] == after["r.a.x"]
-        await group.upgrade("r.a.x", how)
+        assert group.ids["r"]["restarted-r.a"] == "r.a:3"
 
     play(story, stack, tmp_path)
 
 
 @pytest.mark.parametrize("stack", ["tcb-dynamic", "vcube-ps", "locamu"])
-def test_a_new_name_in_a_group_of_0_7_has_one_id_at_all_upgraded_members(stack, tmp_path):
-    """On a tree, its messages reach the root only through the node of 0.7.0."""
-
+def test_a_new_name_in_an_upgraded_group_of_0_7_has_one_id_at_all_members(stack, tmp_path):
     async def story(group):
         for name in NAMES[:2]:
             await group.start(name, is_old=True)
-        await group.upgrade("r", "end_input")
+        await group.upgrade("end_input")
         await group.start("r.a.x", is_old=False)
         await asyncio.sleep(1)
-        shown = await group.converse("mixed")
-        assert shown["r"] == shown["r.a.x"]
+        shown = await group.converse("after")
+        assert shown["r"] == shown["r.a"] == shown["r.a.x"]
 
     play(story, stack, tmp_path)

@@ -20,7 +20,7 @@ from benchmarks.queue_logs import MAPPING, lost_among, write_logs
 from benchmarks.report import Case, write
 from causalcast.audit import monitor_queue
 from causalcast.spark.session import spark_session
-from harness.releases import FORMAT_3_RELEASE, environment_of
+from harness.releases import environment_of
 
 FILES: Final = 12
 LINES_IN_A_FILE: Final = 40_000
@@ -62,7 +62,7 @@ def main() -> None:
     command = [sys.executable, "-m", "benchmarks.bench_monitor", "--child"]
     ours, last = (
         json.loads(subprocess.run(command, env=environment, stdout=subprocess.PIPE, check=True).stdout)
-        for environment in (None, environment_of(FORMAT_3_RELEASE))
+        for environment in (None, environment_of("0.2.0"))
     )
     columns = ("events_per_cpu_second", "last_release_events_per_cpu_second", "ratio_to_last_release")
     figures = {order: (ours[order], last[order], ours[order] / last[order]) for order in ORDERS}

@@ -1,4 +1,4 @@
-"""The client of `chaos.upgrade`, which uses only commands that every release has.
+"""The client of `chaos.upgrade`.
 
 One client works at random sites throughout. A write without a reply may or may not have happened, so each increment
 shares a transaction with a unique member of a set: the counter must equal the set's size.
