@@ -21,12 +21,12 @@ asyncio.run(main())
 """
 
 
-def test_a_member_of_tcb_imports_no_other_host_and_no_reader_of_package_metadata():
+def test_a_member_of_tcb_imports_no_other_host():
     done = subprocess.run([sys.executable, "-c", PROGRAM], capture_output=True, text=True, check=True)
     version, *modules = done.stdout.split()
     assert version == causalcast.__version__ == metadata.version("causalcast")
     hosts = (f"causalcast.runtime.hosts.{name}" for name in ("fixed", "locamu", "overlay", "vcube"))
-    assert not {*modules} & {*hosts, "importlib.metadata"}
+    assert not {*modules} & {*hosts}
 
 
 def test_a_cluster_has_imported_every_host_before_a_member_starts():

@@ -18,7 +18,8 @@ if TYPE_CHECKING:
     import os
     from collections.abc import Iterable, Iterator
 
-NOT_UTF8: Final = "not UTF-8: save the file as UTF-8"
+SAVE_AS_UTF8: Final = "save the file as UTF-8"
+NOT_UTF8: Final = f"not UTF-8: {SAVE_AS_UTF8}"
 ESCAPED_BYTE: Final = re.compile("[\udc80-\udcff]")
 """Matches what `escaped` leaves of a byte that is not UTF-8."""
 _WIDE: Final = re.compile(r"\0{0,3}(?:[^\0]\0{1,3}){4}")
@@ -54,9 +55,14 @@ def as_utf8(blocks: Iterable[bytes], file: str | os.PathLike[str]) -> Iterator[b
     return (text.encode(errors="surrogateescape") for text in _texts(blocks, file, "surrogateescape"))
 
 
-def escaped(data: bytes) -> str:
+def escaped(data: bytes | bytearray) -> str:
     """Return a part of what `as_utf8` yields as text, in which `ESCAPED_BYTE` finds the bytes that are not UTF-8."""
     return data.decode(errors="surrogateescape")
+
+
+def without_mark(line: str) -> str:
+    """Return a line without the byte order mark that it has where two files were concatenated."""
+    return line.removeprefix("\ufeff")
 
 
 def is_utf8(head: bytes) -> bool:

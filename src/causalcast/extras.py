@@ -6,6 +6,7 @@ import importlib.util
 import re
 import shlex
 import sys
+from importlib import metadata
 
 from causalcast.model import CausalcastError
 
@@ -27,8 +28,6 @@ def install_command(extra: str) -> str:
 
     It names the libraries and not `causalcast[extra]`: the package is on no index, and its clone may be gone.
     """
-    from importlib import metadata  # noqa: PLC0415 - slow to import, and only an error needs it
-
     try:
         declared = metadata.requires("causalcast") or []
     except metadata.PackageNotFoundError:

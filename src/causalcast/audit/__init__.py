@@ -44,5 +44,5 @@ def __getattr__(name: str) -> Any:
     # On demand: the errors and the pictures are used where the extra is not installed.
     if name not in __all__:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    require("the audit", "audit-local", "pyarrow", "numpy", "jinja2")
+    require("the audit", "audit-local", "pyarrow", "numpy", "jinja2", "filelock")
     return getattr(importlib.import_module(f"{__name__}.{_MODULES.get(name, 'pipeline')}"), name)

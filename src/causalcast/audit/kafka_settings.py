@@ -9,10 +9,10 @@ from __future__ import annotations
 import os
 import re
 import textwrap
-from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from causalcast.audit.errors import InputUnusable
+from causalcast.decoding import NOT_UTF8, UndecodableError, read_text
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -96,6 +96,6 @@ def _in_lines(pem: re.Match[str]) -> str:
 
 def _text_of(setting: str, path: str) -> str:
     try:
-        return Path(path).read_text(encoding="utf-8-sig")  # a bundle names its authorities in comments
-    except (OSError, UnicodeError) as error:
-        raise InputUnusable(f"{setting} is no file of PEM: {getattr(error, 'strerror', 'it is not text')}") from None
+        return read_text(path)
+    except (OSError, UndecodableError) as error:
+        raise InputUnusable(f"{setting} is no file of PEM: {getattr(error, 'strerror', NOT_UTF8)}") from None

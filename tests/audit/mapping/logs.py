@@ -121,7 +121,9 @@ SHAPES: dict[str, Callable[[list[Record]], str | bytes]] = {
     "coloured.txt": lambda records: "".join(f"\x1b[36mapp-1  |\x1b[0m {json.dumps(r)}\r\n" for r in records),
     "inner.log": lambda records: json_lines([each | {"msg": json.dumps(each.get("msg"))} for each in records]),
     "table.csv": sheet,
-    "excel.csv": lambda records: ("Export\n\n" + sheet(records, ";").replace("msg.id", "Msg ID", 1)).encode("cp1252"),
+    "excel.csv": lambda records: ("Export\n\n" + sheet(records, ";").replace("msg.id", "Msg ID", 1)).encode(
+        "utf-8-sig"
+    ),
     "unicode.txt": lambda records: sheet(records, "\t").encode("utf-16"),
     "packed.log.gz": lambda records: gzip.compress(logfmt(records).encode()),
     "array.json": lambda records: json.dumps(records, indent=1),

@@ -180,7 +180,7 @@ def test_other_files_beside_the_logs_are_only_noted(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     "saved",
     [
-        *(TOML.encode(name) for name in ("utf-8-sig", "utf-16", "cp1252")),
+        *(TOML.encode(name) for name in ("utf-8-sig", "utf-16")),
         *(TOML.replace("\n", end) for end in ("\r\n", "\r", " \t\n\n  ")),
         TOML.replace("fields", "Fields").replace("deliver", "DELIVER").replace('"handled"', "' Handled '").strip(),
     ],

@@ -119,7 +119,8 @@ def test_lines_are_counted_across_blocks_and_spans(
         ("t.csv", b"process,seq,event\n\x81,1,join\n", "expected text in UTF-8"),
         ("t.csv", "process,seq,event\na,b,1,join\n", "4 cells, expected the header's 3"),
         ("t.xlsx", b"PK\x03\x04", "save it as CSV"),
-        ("t.jsonl", json_lines(PAIR).encode("utf-16")[:-1], "begins as UTF-16"),
+        ("t.jsonl", json_lines(PAIR).encode("utf-16")[:-1], "save the file as UTF-8"),
+        *(("t.jsonl", json_lines(PAIR).encode(name), "save the file as UTF-8") for name in ("utf-16-le", "utf-32")),
         *((f"t.{form}", SAVED[form](json_lines(PAIR))[:-6], "cannot be read") for form in ("gzip", "bzip2", "zstd")),
     ],
     ids=lambda value: value[:20] if isinstance(value, str) else "bytes",
@@ -132,15 +133,15 @@ def test_an_unusable_file_is_named_with_what_to_do(name: str, data: str | bytes,
 @pytest.mark.parametrize(
     "date", ["31.01.2024 12:00", "1/2/24 1:00:01 PM", "2024/1/31 9:30", "31-01-2024", "1-Mar-24 10:00", "March 1, 2024"]
 )
-def test_the_plain_csv_of_excel_is_read_with_notes(date: str, tmp_path: Path) -> None:
+def test_the_csv_of_excel_is_read_with_notes(date: str, tmp_path: Path) -> None:
     rows = json.loads(json.dumps(PAIR).replace('"a"', '"zürich"'))
-    write(tmp_path / "a.csv", sheet([row | {"time_ns": date} for row in rows[:3]]).encode("cp1252"))
+    write(tmp_path / "a.csv", sheet([row | {"time_ns": date} for row in rows[:3]]).encode("utf-8-sig"))
     write(tmp_path / "b.jsonl", json_lines(rows[3:]))
 
     result = run_audit(tmp_path)
 
     assert (result.verdict, result.events) == ("pass", len(PAIR))
-    assert all(said in " ".join(result.notes) for said in ("a.csv: not UTF-8", "a.csv: dates in a regional form"))
+    assert "a.csv: dates in a regional form" in " ".join(result.notes)
 
 
 def test_events_that_were_sorted_above_the_header_are_no_title(tmp_path: Path) -> None:

@@ -146,7 +146,7 @@ def test_a_wrong_file_is_named(read: Any, text: str, said: str, tmp_path: Path) 
         read(tmp_path / "f")
 
 
-@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "cp1252"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
 @pytest.mark.parametrize("separator", ",;\t")
 def test_tables_are_read_as_spreadsheets_save_them(separator: str, encoding: str, tmp_path: Path) -> None:
     def saved(text: str) -> Path:

@@ -11,8 +11,6 @@ A later audit still judges all rows. Deciding which old messages no new row affe
 from __future__ import annotations
 
 import contextlib
-import importlib
-import importlib.util
 import shutil
 import time
 import uuid
@@ -22,6 +20,7 @@ from hashlib import blake2b
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
+import filelock
 import msgspec
 
 from causalcast.audit.broadcasts.findings.outputs import write_whole
@@ -82,16 +81,11 @@ def version() -> str:
 def locked(folder: Path, busy: str) -> Iterator[None]:
     """Create a folder and lock it. Raise `InputUnusable` with the text `busy` if another process has the lock."""
     folder.mkdir(parents=True, exist_ok=True)
-    with (folder / "lock").open("a") as lock:
-        try:
-            if importlib.util.find_spec("fcntl") is not None:
-                fcntl = importlib.import_module("fcntl")
-                fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-            elif importlib.util.find_spec("msvcrt") is not None:
-                msvcrt = importlib.import_module("msvcrt")
-                msvcrt.locking(lock.fileno(), msvcrt.LK_NBLCK, 1)
-        except (BlockingIOError, PermissionError) as error:
-            raise InputUnusable(busy) from error
+    try:
+        lock = filelock.FileLock(folder / "lock", thread_local=False).acquire(blocking=False)
+    except filelock.Timeout:
+        raise InputUnusable(busy) from None
+    with lock:
         yield
 
 

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from causalcast.audit.histories.edn import read_edn
 from causalcast.audit.histories.forms import MAX_FORM_BYTES, BrokenOperation
+from causalcast.decoding import escaped
 from causalcast.trace.importers.items import Rejected, lines_of
 
 if TYPE_CHECKING:
@@ -39,7 +40,7 @@ def logged_operations(path: Path, file: IO[bytes]) -> Iterator[tuple[int, dict[s
         if (found := OPERATION.search(text)) is None:
             final |= _RECOVERY in text
             continue
-        fields: dict[str, Any] = {name: value.decode(errors="replace") for name, value in found.groupdict().items()}
+        fields: dict[str, Any] = {name: escaped(value) for name, value in found.groupdict().items()}
         try:
             fields["value"] = read_edn(fields["rest"], first=True)
         except ValueError as error:

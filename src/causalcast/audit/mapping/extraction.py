@@ -38,6 +38,7 @@ from causalcast.audit.mapping.workers import FRESH_START, LAST_LINE, WORKERS, Jo
 from causalcast.audit.reading import rotation
 from causalcast.audit.reading.quarantine import MAX_QUARANTINED, MAX_TEXT, Facts
 from causalcast.audit.reading.values import Unfit, name_of, number_of, shown
+from causalcast.decoding import ESCAPED_BYTE, NOT_UTF8, SAVE_AS_UTF8
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -110,6 +111,8 @@ class SpanTally:
     """How often the time falls from one event of a process to its next. `forward` counts how often it rises."""
     untimed: tuple[int, str] | None = None
     """Line and value of the first time that could not be read."""
+    undecodable: tuple[int, str] | None = None
+    """Line and reason of the first whole record in which a mapped field is not UTF-8."""
     is_exported: bool = False
     """Whether the lines are the result of a search. `forward` and `backward` then go by the collector's times."""
     pages: list[ResponsePage] = field(default_factory=list)
@@ -134,6 +137,7 @@ class Extractor:
         self._enricher = Enricher(mapping)
         self.tally.jobs = self._enricher.jobs
         self._is_wrapped = False
+        self._has_accents = not "".join([*mapping.events, *(each.text for each in mapping.patterns)]).isascii()
         self._json_keys: list[str] = []
         self._pod = pod_in(rotation.log_of(path))
         self._schema = EVENTS if mapping.promise is None else QUEUE_ROWS
@@ -176,7 +180,11 @@ class Extractor:
                 index = given["index"][row]
                 bad.append((some.lines[index], reason, some.text(index), columns["process"][row].as_py()))
             table = table.filter(pa.array(~np.isin(np.arange(table.num_rows), list(reasons))))
-        _set_aside(sorted(bad, key=lambda each: each[0]), facts)
+        bad.sort(key=lambda each: each[0])
+        _set_aside(bad, facts)
+        for line, reason, _, _ in bad:
+            if reason.endswith(SAVE_AS_UTF8) and line <= some.end:
+                self.tally.undecodable = self.tally.undecodable or (line, _printable(reason))
         self._count_events(table, self._collected_times(some, table))
         self._note_dropped_lines(some, chosen, table)
         if mapping.preset in WORKERS:
@@ -417,7 +425,8 @@ class Extractor:
         """Return the indices of the records that are mapped events, and their codes; account for the others."""
         mapping = self.mapping
         tally = self.tally
-        values = _names(self._values("event", some.records), {})
+        given = self._values("event", some.records)
+        values = _names([_printable(value) if type(value) is str else value for value in given], {})
         codes: dict[str | None, int] = {}
         for value, number in Counter(values).items():
             word = None if value is None else mapping.word_for(value)
@@ -432,6 +441,11 @@ class Extractor:
             if mapping.assignment.search(text):
                 reason = f"it seems to be an event, but {_has_no(mapping.spelled('event'), some.records[index])}"
                 bad.append((some.lines[index], reason, text, None))
+        if self._has_accents:  # a word of the mapping may be in the line, in another encoding
+            for index in others:
+                searched = some.text(index) if values[index] is None else str(given[index])
+                if ESCAPED_BYTE.search(searched) and (values[index] is not None or mapping.patterns):
+                    bad.append((some.lines[index], f"it may be an event, but is {NOT_UTF8}", some.text(index), None))
         if len(tally.bystanders) < MOST_WORDS:
             skipped = [some.records[index] for index in others]
             processes = _names(self._values("process", skipped), {})
@@ -575,6 +589,8 @@ def _names(values: list[Any], unfit: dict[int, str]) -> list[str | None]:
 def _filled(parts: list[str], values: Sequence[Any]) -> str | None:
     """Return a template with its values put in, or `None` if any value is absent."""
     names = _names(list(values), {})
+    if undecodable := [value for value in values if type(value) is str and ESCAPED_BYTE.search(value)]:
+        return undecodable[0]  # the row is then set aside with the cause
     return None if None in names else "".join(f"{a}{b}" for a, b in zip(parts[::2], (*names, ""), strict=True))
 
 

@@ -24,7 +24,7 @@ from causalcast.audit.mapping.ranges import RANGE_FIELDS
 from causalcast.audit.reading.storage import named_errors, open_file
 from causalcast.audit.reading.values import shown
 from causalcast.audit.rules import DEFAULT_RULES, MAX_GRACE, AuditRules, Wildcards
-from causalcast.trace.encoding import encoding_of
+from causalcast.decoding import UndecodableError, decode
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterator, Sequence
@@ -282,16 +282,16 @@ def _only_stars(pattern: str) -> str:
 
 
 def _parsed(path: str) -> dict[str, Any]:
-    """Return the tables of a TOML file in any encoding. Raise `ValueError` with advice if it is no TOML."""
+    """Return the tables of a TOML file. Raise `ValueError` with advice if it is no TOML."""
     with named_errors(path), open_file(path) as file:
         raw = file.read(MAX_BYTES + 1)
     if len(raw) > MAX_BYTES:
         raise ValueError(f"more than {MAX_BYTES:,} bytes: is this a log? Name the mapping file here")
     try:
-        text = raw.decode(encoding_of(raw))
-    except UnicodeError:
-        text = raw.decode("cp1252", "replace")
-    lines = re.split(r"\r\n|\r|\n", text.removeprefix("\ufeff").rstrip("\x1a"))
+        text = decode(raw, path)
+    except UndecodableError as error:
+        raise InputUnusable(str(error)) from None
+    lines = re.split(r"\r\n|\r|\n", text.rstrip("\x1a"))
     try:
         return tomllib.loads("\n".join(lines))
     except (tomllib.TOMLDecodeError, RecursionError) as error:

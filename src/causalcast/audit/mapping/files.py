@@ -21,6 +21,7 @@ from causalcast.audit.reading import parquet_rows, reader, rotation
 from causalcast.audit.reading.formats import HEAD, LOG_NAME, head_of, partition_in, sniff
 from causalcast.audit.reading.sources import Inputs, find_inputs
 from causalcast.audit.reading.storage import canonical
+from causalcast.audit.reading.text import lines_of
 from causalcast.audit.reading.values import FileRefused
 
 if TYPE_CHECKING:
@@ -69,7 +70,7 @@ def examine(mapping: LogMapping | None, entry: ListedFile) -> Sniffed:
         form = "responses"
         events = True
     elif form in ("lines", "csv"):
-        lines = list(records.lines_of([head]))
+        lines = list(lines_of([head]))
         table = mapping is not None and records.header_in(lines, mapping) is not None
         form = "csv" if table else "lines"
         if not (events or _NO_LOG.fullmatch(entry.path)):
@@ -82,11 +83,7 @@ def examine(mapping: LogMapping | None, entry: ListedFile) -> Sniffed:
 
 def header_of(file: File, mapping: LogMapping) -> CsvHeader | None:
     """Return the header of a log that is CSV."""
-    return (
-        records.header_in(records.lines_of([head_of(file.path, file.compression)]), mapping)
-        if file.form == "csv"
-        else None
-    )
+    return records.header_in(lines_of([head_of(file.path, file.compression)]), mapping) if file.form == "csv" else None
 
 
 def identity_of(file: File, mapping: LogMapping) -> str:

@@ -16,6 +16,7 @@ import pyarrow.compute as pc
 
 from causalcast.audit.mapping.templates import TEMPLATE_PART, TIME_EXPRESSION, values_in
 from causalcast.audit.reading.values import any_true, shown
+from causalcast.decoding import ESCAPED_BYTE
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -35,6 +36,8 @@ VALUE: Final = re.compile(r"(?<![\w-])(?=[\w.-]{0,80}?\d)\w(?:[\w.-]|(?<=\d)[:/]
 """A word with a digit in it, which is taken to vary from line to line."""
 _OF_A_REPLICA: Final = re.compile(r"(?:[-_.@](?:[a-z]*\d[a-z\d]*|[bcdfghj-np-tv-xz]{5,10}|[a-z])|(?<=[a-z])\d+)$")
 """A number, a single letter, or a random part of a pod's name, in which Kubernetes uses no vowels."""
+_ANY_LETTER: Final = "\N{LATIN LETTER GLOTTAL STOP}"
+"""Stands for a byte that is not UTF-8, which Arrow cannot hold. It is a letter, so that no value ends before it."""
 _NAMED_GROUP: Final = re.compile(r"\(\?P?<(?=[^\W\d])")
 _NO_MORE_TIME: Final = r"(?:$|[\t\]|)]| (?:$|[^UZ+-]))"
 """Matches text behind a time that cannot be a part of it."""
@@ -110,8 +113,9 @@ def searched_lines(lines: Sequence[str]) -> pa.Array:
     plain = [COLOUR.sub("", line) if "\x1b" in line else line for line in starts]
     try:
         return pa.array(plain, pa.string())
-    except UnicodeError:  # JSON can spell half of a surrogate pair
-        return pa.array([line.encode(errors="backslashreplace").decode() for line in plain], pa.string())
+    except UnicodeError:  # bytes that are not UTF-8, or half of a surrogate pair, which JSON can spell
+        marked = (ESCAPED_BYTE.sub(_ANY_LETTER, line) for line in plain)
+        return pa.array([line.encode(errors="backslashreplace").decode() for line in marked], pa.string())
 
 
 def columns_of(lines: pa.Array, patterns: Sequence[LinePattern]) -> dict[str, pa.Array]:
@@ -161,10 +165,11 @@ def _first_times(lines: pa.Array) -> pa.Array:
 
 
 def fields_of(lines: Sequence[str], patterns: Sequence[LinePattern]) -> list[dict[str, str]]:
-    """Return, for each line, the fields that `columns_of` gives it."""
+    """Return, for each line, the fields that `columns_of` gives it. A field that is not UTF-8 remains so."""
     found: list[dict[str, str]] = [{} for _ in lines]
     for name, column in columns_of(searched_lines(lines), patterns).items() if lines else ():
-        for fields, value in zip(found, column.to_pylist(), strict=True):
+        for fields, line, value in zip(found, lines, column.to_pylist(), strict=True):
             if value is not None:
-                fields[name] = value
+                escape = _ANY_LETTER in value and ESCAPED_BYTE.search(line)
+                fields[name] = value.replace(_ANY_LETTER, escape[0]) if escape else value
     return found

@@ -21,8 +21,9 @@ from causalcast.audit.mapping.envelopes.prefixes import entry_on
 from causalcast.audit.mapping.patterns import COLOUR
 from causalcast.audit.reading.csv_rows import MOST_TITLE_LINES, SEPARATORS, CsvHeader
 from causalcast.audit.reading.json_rows import document_records, parsed
-from causalcast.audit.reading.text import MAX_LINE, whole_lines
+from causalcast.audit.reading.text import MAX_LINE, lines_of, whole_lines
 from causalcast.audit.reading.values import FileRefused, Unfit
+from causalcast.decoding import escaped, without_mark
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
@@ -117,7 +118,7 @@ def opened(value: Any) -> Record:
 
 def without_colours(line: str) -> str:
     """Return a line without colour codes and without a byte order mark."""
-    return (COLOUR.sub("", line) if "\x1b" in line else line).removeprefix("\ufeff")
+    return without_mark(COLOUR.sub("", line) if "\x1b" in line else line)
 
 
 def record_of(line: str) -> Any:
@@ -128,9 +129,9 @@ def record_of(line: str) -> Any:
     if "{" in line:
         line = line.strip()
         if _ARRAY.match(line):
-            return parsed(line.encode(errors="replace"))
+            return parsed(line)
         if start := _OBJECT.search(line):
-            value = parsed(line[start.start() :].encode(errors="replace"))
+            value = parsed(line[start.start() :])
             if not start.start():
                 return value
             if isinstance(value, dict):
@@ -140,7 +141,7 @@ def record_of(line: str) -> Any:
 
 def searched_text(record: Record, text: bytes | str | None) -> str:
     """Return the text in which patterns are looked for: the line, or the texts within a JSON object or a row."""
-    line = text.decode(errors="replace") if isinstance(text, bytes) else text
+    line = escaped(text) if isinstance(text, bytes) else text
     if line is None or _OBJECT.match(line):
         texts = " ".join(value.strip() for value in record.values() if isinstance(value, str))
         # An unknown export has many lines, of which a pattern would find only the first.
@@ -165,11 +166,7 @@ def _unescaped(text: str) -> str:
 
 
 def _decoded(text: bytes | str) -> str:
-    try:
-        return text if isinstance(text, str) else text.decode()
-    except UnicodeError:  # in any code page, unlike names remain unlike
-        assert isinstance(text, bytes)
-        return text.decode("cp1252", "backslashreplace")
+    return text if isinstance(text, str) else escaped(text)
 
 
 class LineBlock(NamedTuple):
@@ -254,7 +251,7 @@ def from_document(text: Iterable[bytes]) -> Iterator[RecordChunk]:
     Raises:
         FileRefused: the text is not JSON.
     """
-    values = document_records(codecs.iterdecode(text, "utf-8", "backslashreplace"))
+    values = document_records(codecs.iterdecode(text, "utf-8", "surrogateescape"))
     while batch := list(itertools.islice(values, AT_ONCE)):
         some = RecordChunk(end=batch[-1][0])
         for line, value, written in batch:
@@ -330,11 +327,6 @@ def _titles(cells: list[str], mapping: LogMapping) -> list[str] | None:
     titles = [title if title in kept else spelled.get(folded_title(title), title) for title in titles]
     named = (any(leads_into(title, mapping.paths(name)) for title in titles if title) for name in ("event", "id"))
     return titles if all(named) else None
-
-
-def lines_of(text: Iterable[bytes]) -> Iterator[str]:
-    """Yield the lines of a text, with their ends."""
-    return (_decoded(line) for _, _, data in whole_lines(text) for line in data.splitlines(keepends=True))
 
 
 def from_csv(text: Iterable[bytes], mapping: LogMapping, header: CsvHeader | None = None) -> Iterator[RecordChunk]:

@@ -29,6 +29,7 @@ from causalcast.audit.mapping.times import time_of
 from causalcast.audit.reading.json_rows import document_records, parsed
 from causalcast.audit.reading.text import MAX_LINE
 from causalcast.audit.reading.values import FileRefused, Unfit
+from causalcast.decoding import escaped
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
@@ -196,7 +197,7 @@ def _whole(text: Iterable[bytes]) -> str:
         if len(data) > MAX_RESPONSE_BYTES:
             limit = f"{MAX_RESPONSE_BYTES // 2**20} MiB"
             raise FileRefused(None, f"an export of more than {limit}: save each page in a file, or one entry a line")
-    return data.decode(errors="backslashreplace")
+    return escaped(data)
 
 
 def _pages_and_entries(document: str) -> tuple[list[ResponsePage], list[CollectedEntry]]:

@@ -21,7 +21,7 @@ from typing import IO, TYPE_CHECKING, Any, Final, NamedTuple
 
 import pyarrow as pa
 
-from causalcast.trace.encoding import compression_of
+from causalcast.trace.compression import compression_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

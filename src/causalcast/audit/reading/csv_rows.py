@@ -15,7 +15,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from causalcast.audit.reading.tables import Chunk, Reject, from_records, known_columns, with_partition
-from causalcast.audit.reading.text import whole_lines
+from causalcast.audit.reading.text import lines_of
 from causalcast.audit.reading.values import NAMES, NULL_WORDS, REQUIRED, FileRefused, any_true, field_named, shown
 from causalcast.trace.schema import EVENTS
 
@@ -26,7 +26,6 @@ MOST_TITLE_LINES: Final = 50
 """Lines within which the header is looked for."""
 SEPARATORS: Final = ",;\t|"
 _ROWS: Final = 20_000
-_CODE_PAGE: Final = "not UTF-8, so read as Windows-1252; if names look wrong, save it as UTF-8"
 _REGIONAL_DATE: Final = (
     r"^(\d\d?[./-]\d\d?[./-]\d\d(\d\d)?|\d{4}[./]\d\d?[./]\d\d?"
     r"|\d\d?\.?[ -]\pL{3,}\.?[ -]\d\d(\d\d)?|\pL{3,}\.? \d\d?, \d{4})"
@@ -77,23 +76,7 @@ def csv_chunks(text: Iterable[bytes], partition: Mapping[str, str]) -> Iterator[
     Raises:
         FileRefused: there is no header, it lacks a column, or quotes do not match.
     """
-    notes: set[str] = set()
-
-    def decoded(line: bytes) -> str:
-        try:
-            return line.decode()
-        except UnicodeError:  # Excel's plain "CSV". In any other code page unlike names remain unlike too.
-            notes.add(_CODE_PAGE)
-            return line.decode("cp1252", "surrogateescape")
-
-    lines = (decoded(line) for _, _, data in whole_lines(text) for line in data.splitlines(keepends=True))
-    for chunk in _chunks(lines, partition):
-        chunk.notes |= notes
-        yield chunk
-
-
-def _chunks(lines: Iterator[str], partition: Mapping[str, str]) -> Iterator[Chunk]:
-    """Do what `csv_chunks` does, for lines that are decoded already."""
+    lines = lines_of(text)
     top = list(itertools.islice(lines, MOST_TITLE_LINES))
     header = find_header(top)
     if header is None:

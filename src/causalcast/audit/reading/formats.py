@@ -18,7 +18,8 @@ from causalcast.audit.reading.json_rows import is_document, parsed
 from causalcast.audit.reading.storage import Look, named_errors, open_file
 from causalcast.audit.reading.text import as_utf8, blocks
 from causalcast.audit.reading.values import REQUIRED, FileRefused, Unfit, field_named
-from causalcast.trace.encoding import UTF8, compression_of, encoding_of
+from causalcast.decoding import is_plain, is_utf8
+from causalcast.trace.compression import compression_of
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
@@ -104,11 +105,11 @@ def sniff(path: str, look: Look, partition: Iterable[tuple[str, str]] | None = N
     with named_errors(path), open_file(path) as opened:
         raw = opened.read(HEAD)
     compression = compression_of(raw) or _hadoop_codec(path, raw)
-    utf8 = encoding_of(raw) == UTF8
-    head = head_of(path, compression) if compression or not utf8 or raw[:1] in b"\0\xef" else raw
+    utf8 = is_utf8(raw)
+    head = head_of(path, compression) if compression or not is_plain(raw) else raw
     if compression:
         with contextlib.closing(blocks(path, compression, size=HEAD)) as unpacked:
-            utf8 = encoding_of(next(unpacked, b"")) == UTF8
+            utf8 = is_utf8(next(unpacked, b""))
     name = TRACE_NAME.fullmatch(path)
     ending = name["ending"].lower() if name else ""
     whole = len(head) < HEAD
@@ -163,7 +164,7 @@ def head_of(path: str, compression: str) -> bytes:
                 if len(head) >= HEAD:
                     break
     except FileRefused as error:
-        raise InputUnusable(f"{path}: {error.reason}") from None
+        raise InputUnusable(f"{path}:{error.line}: {error.reason}") from None
     return head
 
 

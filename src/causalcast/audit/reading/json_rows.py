@@ -21,6 +21,7 @@ import pyarrow.json as pj
 from causalcast.audit.reading.tables import Chunk, from_records, with_partition
 from causalcast.audit.reading.text import MAX_LINE, whole_lines
 from causalcast.audit.reading.values import NUMBERS, WORDS, FileRefused, Unfit
+from causalcast.decoding import escaped, without_mark
 from causalcast.trace.schema import SCHEMA_FIELD
 
 if TYPE_CHECKING:
@@ -52,14 +53,12 @@ def is_document(head: bytes) -> bool:
     return _DOCUMENT.match(head) is not None and isinstance(parsed(head.splitlines()[0]), Unfit)
 
 
-def parsed(line: bytes) -> Any:
+def parsed(line: bytes | str) -> Any:
     """Return the value on a line, or an `Unfit` that says why there is none."""
     with contextlib.suppress(msgspec.MsgspecError, ValueError, RecursionError):
         return msgspec.json.decode(line)
     try:  # Python's parser takes NaN, which Python writes, and says where a line goes wrong
-        return json.loads(line.decode("utf-8-sig"))
-    except UnicodeDecodeError as error:
-        return Unfit(f"byte {error.start + 1} is not UTF-8: save the file in that encoding")
+        return json.loads(without_mark(line if isinstance(line, str) else escaped(line)))
     except json.JSONDecodeError as error:
         return Unfit(f"not JSON at column {error.colno} ({_complaint(error)}), expected one object a line")
     except (ValueError, RecursionError):
@@ -154,9 +153,8 @@ def _contexts(data: bytes, rows: int) -> pa.Array:
 
 def _line_records(data: bytes, before: int) -> Iterator[tuple[int, Any, str]]:
     for number, line in enumerate(data.split(b"\n"), start=before + 1):
-        if line.removeprefix(codecs.BOM_UTF8).strip():
+        if without_mark(text := line.decode(errors="replace")).strip():
             value = parsed(line)
-            text = line.decode(errors="replace")
             for record in value if isinstance(value, list) else [value]:
                 yield number, record, text
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import codecs
 import itertools
 import lzma
 import re
@@ -11,10 +10,10 @@ from typing import IO, TYPE_CHECKING, Final
 import numpy as np
 import pyarrow as pa
 
+from causalcast import decoding
 from causalcast.audit.reading.archives import decompressed
 from causalcast.audit.reading.storage import named_errors, open_file
 from causalcast.audit.reading.values import FileRefused
-from causalcast.trace.encoding import UTF8, encoding_of
 
 if TYPE_CHECKING:
     from collections.abc import Generator, Iterable, Iterator
@@ -66,17 +65,10 @@ def as_utf8(raw: Iterable[bytes]) -> Iterator[bytes]:
     A log that is truncated under a writer that does not append begins with as many zeros as it had bytes.
     """
     rest = itertools.dropwhile(lambda block: not block.lstrip(b"\0"), raw)
-    head = next(rest, b"")
-    encoding = encoding_of(head)
-    if encoding == UTF8:
-        yield head.lstrip(b"\0").removeprefix(codecs.BOM_UTF8)
-        yield from rest
-        return
     try:
-        for text in codecs.iterdecode(itertools.chain([head], rest), encoding):
-            yield text.encode()
-    except UnicodeError as error:
-        raise FileRefused(None, f"begins as {encoding.upper()} and does not go on so: save it as UTF-8") from error
+        yield from decoding.as_utf8(itertools.chain([next(rest, b"").lstrip(b"\0")], rest), "")
+    except decoding.UndecodableError as error:
+        raise FileRefused(error.line, decoding.NOT_UTF8) from None
 
 
 def whole_lines(text: Iterable[bytes]) -> Iterator[tuple[int, int, bytes]]:
@@ -104,6 +96,11 @@ def whole_lines(text: Iterable[bytes]) -> Iterator[tuple[int, int, bytes]]:
     if pending:
         data = _line_feeds(pending)
         yield before, before + data.count(b"\n"), data
+
+
+def lines_of(text: Iterable[bytes]) -> Iterator[str]:
+    """Yield the lines of a text, with their ends. Raises as `whole_lines` does."""
+    return (decoding.escaped(line) for _, _, data in whole_lines(text) for line in data.splitlines(keepends=True))
 
 
 def _line_feeds(data: bytes) -> bytes:

@@ -33,6 +33,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from causalcast.decoding import SAVE_AS_UTF8
 from causalcast.trace.schema import EVENTS, MESSAGE_EVENTS, SCHEMA_FIELD, other_schema
 
 if TYPE_CHECKING:
@@ -102,7 +103,7 @@ def name_of(value: Any) -> str | None:
         try:
             return (value.decode() if isinstance(value, bytes) else value.encode().decode()) or None
         except UnicodeError:
-            raise Unfit("text in UTF-8: save the file in that encoding") from None
+            raise Unfit(f"text in UTF-8: {SAVE_AS_UTF8}") from None
     if _absent(value):
         return None
     if isinstance(value, float) and abs(value) >= EXACT_FLOAT:

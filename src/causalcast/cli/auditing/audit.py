@@ -7,7 +7,6 @@ import importlib.util
 import os
 import re
 import time
-from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Final, Literal
 
 import msgspec
@@ -16,6 +15,7 @@ from rich.text import Text
 
 from causalcast.cli.common.console import forget_stdout, stderr_console, stdout_console
 from causalcast.cli.common.errors import EXIT_PASS, EXIT_VIOLATED, CommandError
+from causalcast.decoding import read_text
 from causalcast.extras import require
 from causalcast.model.properties import UNTRACED
 
@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 EXIT_ENVIRONMENT: Final = 3
 EXIT_INCONCLUSIVE: Final = 4
 
-NEEDED: Final = ("pyarrow", "numpy", "jinja2")
+NEEDED: Final = ("pyarrow", "numpy", "jinja2", "filelock")
 """The libraries that both engines need."""
 MASTER: Final = re.compile(r"local(\[.+\]|-cluster\[.+\])?$|spark://.+|sc://.+|k8s://.+|yarn$")
 ROOTS_SHOWN: Final = 3
@@ -279,12 +279,12 @@ def kafka_options(given: list[str] | None) -> dict[str, str]:
         lines = [each]
         if "=" not in each:
             try:
-                text = Path(each).read_text(encoding="utf-8-sig")
-            except (OSError, UnicodeError):
+                text = read_text(each)
+            except OSError:
                 raise CommandError(
                     f"--kafka-option number {number} is neither KEY=VALUE nor a file of text", 2
                 ) from None
-            lines = re.sub(r"\\\n\s*", "", text).splitlines()  # as in Java's files, a backslash continues a line
+            lines = re.sub(r"\\[\r\n]\s*", "", text).splitlines()  # as in Java's files, a backslash continues a line
         for line in (line.strip() for line in lines):
             if line and not line.startswith(("#", "!")):
                 key, has_value, value = line.partition("=")

@@ -15,6 +15,7 @@ from typing import Annotated, Any, Final, TypeAlias
 import typer
 
 from causalcast.cli.common.errors import CommandError
+from causalcast.decoding import UndecodableError, decode
 from causalcast.printable import printable
 
 PREFIX: Final = "CAUSALCAST_"
@@ -116,23 +117,24 @@ def _expanded(path: Path) -> Path:
     return path if os.path.lexists(path) else Path(os.path.expanduser(path))
 
 
-def text_of(path: Path) -> bytes:
+def content_of(path: Path) -> bytes:
     """Return the content of a settings file. Raises `CommandError` and `OSError`."""
     with path.open("rb") as file:
         data = file.read(FILE_BYTES + 1)
     if len(data) > FILE_BYTES:
         raise CommandError(f"{path} is no settings file: it has more than {FILE_BYTES:,} bytes", 2)
-    return data.removeprefix(codecs.BOM_UTF8)
+    return data
 
 
 def _read(context: typer.Context, path: Path, directives: Reader | None) -> Mapping[str, object]:
-    data = text_of(path)
+    data = content_of(path)
     try:
-        return tomllib.loads(data.decode())
+        return tomllib.loads(decode(data, path))
     except (ValueError, RecursionError) as error:
-        if directives is not None and path.suffix != ".toml" and _DIRECTIVE(data):
+        if directives is not None and path.suffix != ".toml" and _DIRECTIVE(data.removeprefix(codecs.BOM_UTF8)):
             return directives(context, path)
-        raise CommandError(f"{path} is not TOML: {error}", 2) from None
+        reason = str(error) if isinstance(error, UndecodableError) else f"{path} is not TOML: {error}"
+        raise CommandError(reason, 2) from None
 
 
 def _items(value: object) -> list[str]:

@@ -17,6 +17,7 @@ password or a path it is refused, since it may be meant as a part of that, and i
 
 from __future__ import annotations
 
+import codecs
 import glob
 import os
 import re
@@ -25,7 +26,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from causalcast.cli.common.errors import CommandError
-from causalcast.cli.common.settings import text_of
+from causalcast.cli.common.settings import content_of
 from causalcast.secret_files import read_private
 from causalcast.store.config import Config
 from causalcast.store.errors import ReplyError
@@ -193,7 +194,7 @@ def _directives(path: Path) -> Iterator[_Directive]:
 
 
 def _lines(path: Path) -> Iterator[_Directive]:
-    for number, line in enumerate(text_of(path).splitlines(), 1):
+    for number, line in enumerate(content_of(path).removeprefix(codecs.BOM_UTF8).splitlines(), 1):
         if line.strip() and not line.lstrip().startswith(b"#"):
             comment_at = _comment_at(line)
             try:

@@ -8,26 +8,19 @@ a network disk, a new inode with some content counts as a replacement.
 from __future__ import annotations
 
 import contextlib
-import ctypes
 import os
 import stat
-import struct
 import sys
 import weakref
 from enum import Enum, auto
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
-_MODIFY: Final = 0x2
-_CLOSE_WRITE: Final = 0x8
-_MOVED_TO: Final = 0x80
-_CREATE: Final = 0x100
-_OVERFLOW: Final = 0x4000
-_EVENT: Final = struct.Struct("iIII")
-"""The head of `struct inotify_event`: watch, mask, cookie, and the length of the name that follows."""
+if sys.platform == "linux":
+    from inotify_simple import INotify, flags
 
 
 class FileChange(Enum):
@@ -53,11 +46,11 @@ class FileChanges:
         """Whether a program is known to have written to the file, and not closed it, as of the last `take`."""
         self._path = path
         self._target = os.path.realpath(path)
-        self._inotify = -1
+        self._inotify = None
         if sys.platform == "linux":
-            self._inotify = ctypes.CDLL(None).inotify_init1(os.O_NONBLOCK | os.O_CLOEXEC)
-        if self._inotify >= 0:
-            weakref.finalize(self, os.close, self._inotify)
+            with contextlib.suppress(OSError):  # a user may have only so many instances
+                self._inotify = INotify()
+                weakref.finalize(self, self._inotify.close)
         self._watch = self._watch_folder()
         self._version = self._stat()
 
@@ -68,10 +61,10 @@ class FileChanges:
         change = None
         is_created = False
         for mask in self._events():
-            if self.is_being_written or not mask & _CLOSE_WRITE:  # a program may rename its file before it closes it
-                change = FileChange.REPLACED if mask & _MOVED_TO else FileChange.IN_PLACE
-            self.is_being_written = bool(mask & _MODIFY)
-            is_created = bool(mask & _CREATE)
+            if self.is_being_written or not mask & flags.CLOSE_WRITE:  # a file may be renamed before it is closed
+                change = FileChange.REPLACED if mask & flags.MOVED_TO else FileChange.IN_PLACE
+            self.is_being_written = bool(mask & flags.MODIFY)
+            is_created = bool(mask & flags.CREATE)
         if change is None and not has_changed:
             return None
         target = self._target
@@ -93,25 +86,16 @@ class FileChanges:
 
     def _watch_folder(self) -> int:
         """Return the number of the watch on the file's folder, or -1 if there can be none."""
-        if self._inotify < 0 or self._path.is_fifo():
-            return -1
-        folder = os.fsencode(os.path.dirname(self._target))
-        mask = _MODIFY | _CLOSE_WRITE | _MOVED_TO | _CREATE
-        return int(ctypes.CDLL(None).inotify_add_watch(self._inotify, folder, mask))
+        if self._inotify is not None and not self._path.is_fifo():
+            with contextlib.suppress(OSError):
+                mask = flags.MODIFY | flags.CLOSE_WRITE | flags.MOVED_TO | flags.CREATE
+                return int(self._inotify.add_watch(os.path.dirname(self._target), mask))
+        return -1
 
     def _events(self) -> Iterator[int]:
         """Yield the mask of each new event of the file."""
-        while self._inotify >= 0:
-            try:
-                data = os.read(self._inotify, 2**16)
-            except BlockingIOError:
-                return
-            wanted = os.fsencode(os.path.basename(self._target))
-            at = 0
-            while at < len(data):
-                watch, mask, _, length = _EVENT.unpack_from(data, at)
-                at += _EVENT.size + length
-                if mask & _OVERFLOW:
-                    self.is_being_written = False  # its close may be among the lost events
-                elif watch == self._watch and data[at - length : at].rstrip(b"\0") == wanted:
-                    yield mask
+        for event in () if self._inotify is None else self._inotify.read(timeout=0):
+            if event.mask & flags.Q_OVERFLOW:
+                self.is_being_written = False  # its close may be among the lost events
+            elif event.wd == self._watch and event.name == os.path.basename(self._target):
+                yield event.mask

@@ -1,12 +1,11 @@
 """Tables in text files, as spreadsheets and scripts write them: latencies between places, and churn traces.
 
-A file may be in UTF-8, UTF-16 or Windows-1252, with commas, semicolons or tabs, decimal commas, and a title above the
-header. Latencies may also be separated by spaces. Thousands separators are refused.
+A file may have commas, semicolons or tabs, decimal commas, and a title above the header. Latencies may also be
+separated by spaces. Thousands separators are refused.
 """
 
 from __future__ import annotations
 
-import codecs
 import csv
 import re
 import warnings
@@ -14,9 +13,9 @@ from collections import Counter
 from contextlib import suppress
 from decimal import Decimal
 from itertools import chain, takewhile
-from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
+from causalcast.decoding import UndecodableError, read_text
 from causalcast.simulation.model.distributions import NS_PER_MS, InvalidModelError
 from causalcast.simulation.model.faults import ChurnTrace
 from causalcast.simulation.model.foreign import CHURN_ADVICE, is_json, refuse_graph_formats
@@ -192,9 +191,9 @@ def read_lines(
     Raises `InvalidModelError` for a file in another format, with `advice` if that is JSON.
     """
     try:
-        text = _decoded(Path(path).read_bytes())
-    except UnicodeDecodeError:
-        raise InvalidModelError(f"{path} is no text in UTF-8") from None
+        text = read_text(path)
+    except UndecodableError as error:
+        raise InvalidModelError(str(error)) from None
     refuse_graph_formats(path, text)
     if is_json(text):
         raise InvalidModelError(f"{path} is JSON, which is not read here. {advice}")
@@ -206,15 +205,6 @@ def read_lines(
     if not found:
         raise InvalidModelError(f"{path} is empty")
     return found
-
-
-def _decoded(data: bytes) -> str:
-    if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
-        return data.decode("utf-16")
-    try:
-        return data.decode("utf-8-sig")
-    except UnicodeDecodeError:  # Excel's plain "CSV"
-        return data.decode("cp1252")
 
 
 def _column_name(title: str) -> str:

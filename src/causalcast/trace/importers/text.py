@@ -3,18 +3,17 @@
 from __future__ import annotations
 
 import bz2
-import codecs
 import contextlib
 import gzip
-import itertools
 import lzma
 import tempfile
 import zlib
 from functools import partial
 from typing import IO, TYPE_CHECKING, Any, Final
 
+from causalcast.decoding import NOT_UTF8, UndecodableError, as_utf8, is_plain
 from causalcast.extras import require
-from causalcast.trace.encoding import UTF8, compression_of, encoding_of
+from causalcast.trace.compression import compression_of
 from causalcast.trace.importers.items import ImportUnusable
 
 if TYPE_CHECKING:
@@ -40,8 +39,7 @@ def open_log(path: Path, most: int | None = None, *, keep_returns: bool = False)
 
     with path.open("rb") as file:
         head = file.peek(8)
-        plain = not compression_of(head) and encoding_of(head) == UTF8 and not head.startswith(codecs.BOM_UTF8)
-        if plain and file.seekable():
+        if not compression_of(head) and is_plain(head) and file.seekable():
             check(path.stat().st_size)
             returns = not keep_returns and any(b"\r" in block for block in iter(partial(file.read, _BLOCK), b""))
             file.seek(0)
@@ -68,11 +66,10 @@ def _utf8(path: Path, file: IO[bytes], compression: str) -> Iterator[bytes]:
 
         file = pa.CompressedInputStream(file, compression)
     try:
-        head = file.read(_BLOCK)
-        blocks = itertools.chain([head], iter(partial(file.read, _BLOCK), b""))
-        for text in codecs.iterdecode(blocks, encoding_of(head), "surrogateescape"):
-            yield text.encode(errors="surrogateescape")
-    except (OSError, EOFError, UnicodeError, zlib.error, lzma.LZMAError) as error:
+        yield from as_utf8(iter(partial(file.read, _BLOCK), b""), path)
+    except UndecodableError as error:
+        raise ImportUnusable(path, NOT_UTF8, error.line) from None
+    except (OSError, EOFError, zlib.error, lzma.LZMAError) as error:
         raise ImportUnusable(path, f"cannot be read: {error}") from error
 
 

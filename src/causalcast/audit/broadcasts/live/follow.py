@@ -20,6 +20,7 @@ from causalcast.audit.reading.formats import HEAD, TRACE_NAME, File, head_of, sn
 from causalcast.audit.reading.json_rows import parsed
 from causalcast.audit.reading.sources import find_inputs, is_leftover
 from causalcast.audit.reading.values import FileRefused
+from causalcast.decoding import is_plain
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -243,8 +244,7 @@ def _behind(file: File, at: _Position) -> tuple[bytes, bytes, bool] | None:
 
 
 def _text_from(file: File, offset: int) -> Iterator[bytes]:
-    is_plain_utf8 = file.utf8 and not file.compression
-    if is_plain_utf8 and b"".join(text.blocks(file.path, last=1)) not in b"\0\xef":
+    if not file.compression and is_plain(b"".join(text.blocks(file.path, last=4))):
         yield from text.blocks(file.path, first=offset)
         return
     for block in text.as_utf8(text.blocks(file.path, file.compression)):

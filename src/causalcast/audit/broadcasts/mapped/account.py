@@ -66,7 +66,13 @@ class MappingAccount:
         return {event for word, event in self.mapping.events.items() if word not in self._unseen}
 
     def refuse_misfit(self) -> None:
-        """Raise `InputUnusable` if the mapping finds no usable broadcast, or misspells the word for a main event."""
+        """Raise `InputUnusable` if the mapping finds no usable broadcast, or misspells the word for a main event.
+
+        So it does if a mapped field is not UTF-8, since a verdict without that line would report a false loss.
+        """
+        for file, before, tally in self.spans:
+            if tally.undecodable:
+                raise InputUnusable(f"{self.paths[file]}:{before + tally.undecodable[0]}: {tally.undecodable[1]}")
         mapping = self.mapping
         bad = bad_rows((self.paths[file], tally.facts) for file, _, tally in self.spans)
         field = mapping.spelled("event")

@@ -31,6 +31,7 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, Final
 
 from causalcast.audit.mapping.envelopes.entry import PID, CollectedEntry, first_text
+from causalcast.decoding import escaped
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
@@ -93,7 +94,7 @@ def _journal(record: _Record) -> CollectedEntry:
     line = record.get("MESSAGE")
     if isinstance(line, list):  # the bytes of a line with colour codes or other control characters
         with contextlib.suppress(TypeError, ValueError):
-            line = bytes(line).decode(errors="replace")
+            line = escaped(bytes(line))
     host = first_text(record, "_HOSTNAME")
     unit = first_text(record, "_SYSTEMD_USER_UNIT", "_SYSTEMD_UNIT")
     process = first_text(record, "CONTAINER_NAME") or (unit and "/".join(filter(None, (host, unit))))

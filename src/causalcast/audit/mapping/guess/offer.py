@@ -120,7 +120,8 @@ def guess_for_rows(rows: Iterable[Any], known: str | None = None) -> MappingGues
         ]
         chunks: Iterable[RecordChunk] = records.from_rows(first)
         if lines and all(isinstance(line, str | bytes) for line in lines):
-            chunks = [records.from_texts([line.encode() if isinstance(line, str) else line or b"" for line in lines])]
+            data = [line.encode(errors="replace") if isinstance(line, str) else line or b"" for line in lines]
+            chunks = [records.from_texts(data)]
         if known is not None:
             return _guess_around([around("rows", chunks, known)], known)
         guess = _guess([("rows", first_of(chunks))])

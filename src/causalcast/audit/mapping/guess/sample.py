@@ -26,7 +26,7 @@ from causalcast.audit.mapping.unwrapping import Unwrapper
 from causalcast.audit.reading import reader
 from causalcast.audit.reading.csv_rows import MOST_TITLE_LINES, SEPARATORS, CsvHeader
 from causalcast.audit.reading.formats import head_of
-from causalcast.audit.reading.text import blocks
+from causalcast.audit.reading.text import blocks, lines_of
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence
@@ -302,14 +302,16 @@ def _chunks(file: File) -> Iterator[RecordChunk]:
     span = reader.FileSpan(file, 0, file.size if file.appendable else -1)
     top = []
     if file.form in ("lines", "csv"):
-        top = list(itertools.islice(records.lines_of([head_of(file.path, file.compression)]), MOST_TITLE_LINES))
+        top = list(itertools.islice(lines_of([head_of(file.path, file.compression)]), MOST_TITLE_LINES))
     if (header := _header(top)) is None:
         yield from records_in(span, _ANY_LOG)
         return
-    below = itertools.islice(records.lines_of(reader.text_of(span)), header.line, None)
+    below = itertools.islice(lines_of(reader.text_of(span)), header.line, None)
     same_numbers = itertools.chain(["\n" * header.line], below)  # so that a refusal names the right line
     with reader.located(file.path, span):
-        for some in records.from_csv((line.encode() for line in same_numbers), _ANY_LOG, header):
+        for some in records.from_csv(
+            (line.encode(errors="surrogateescape") for line in same_numbers), _ANY_LOG, header
+        ):
             some.texts = [_Row(text) for text in some.texts]
             yield some
 
