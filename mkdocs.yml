@@ -45,7 +45,6 @@ nav:
       - MQTT across sites: operate/mqtt.md
       - The journal: operate/journal.md
       - Upgrading: operate/upgrading.md
-      - Upgrading from earlier releases: operate/upgrading-earlier.md
   - Experiments:
       - The laboratory: research/lab.md
       - Measuring on Spark: research/measuring.md

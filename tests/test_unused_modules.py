@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 import ast
+import json
 from pathlib import Path
 
 import causalcast
 from causalcast.audit import _MODULES
 from causalcast.cli.app import _COMMANDS
-from tests.compat import surface
+from tests.compat.conftest import PROMISED
 
 STARTED_FROM_OUTSIDE = {
-    *surface.MODULES,
+    *(name for name in json.loads((PROMISED / "surface.json").read_bytes()) if name.startswith("causalcast.")),
     "causalcast.__main__",
     "causalcast.spark.daemon",  # Spark starts its workers with it
     "causalcast.pytest_plugin",

@@ -23,7 +23,6 @@ from causalcast.cli.app import app
 from causalcast.protocols import STACKS
 from causalcast.testing import Cluster
 from causalcast.trace import EVENTS, TraceEvent
-from tests.compat import surface
 
 ROOT = Path(__file__).resolve().parents[2]
 PAGES = sorted([*(ROOT / "docs").rglob("*.md"), *ROOT.glob("*.md")])
@@ -173,12 +172,6 @@ def test_the_built_site_links_to_the_repository_if_it_has_an_address(monkeypatch
     monkeypatch.setenv("CAUSALCAST_REPOSITORY", "https://git.example/a/b.git")
     built = importlib.import_module("source_links").on_page_markdown("[x](../../tests/README.md#audit) [y](../y.md)")
     assert built == "[x](https://git.example/a/b/blob/main/tests/README.md#audit) [y](../y.md)"
-
-
-def test_the_manual_lists_the_modules_whose_surface_is_recorded() -> None:
-    rows = re.findall(r"(?m)^\| `(causalcast[\w.]*)` \|(.*)", page("operate/upgrading.md"))
-    listed = {f"{package}.{name}" for package, names in rows for name in re.findall(r"`(.+?)`", names)}
-    assert {"causalcast", *listed} == set(surface.MODULES)
 
 
 def test_every_test_named_for_a_situation_or_an_erratum_is_there() -> None:

@@ -205,7 +205,7 @@ class Overlay(Members):
 
 SYSTEMS = {
     "cube": (Subscribers, "vcube-ps", "0.1.2"),
-    "tree": (Subscribers, "locamu", "0.1.2"),
+    "tree": (Subscribers, "locamu", "0.1.1"),
     "routed": (Subscribers, "locamu(routed=true)", "0.4.0"),
     "mqtt": (MqttNodes, "locamu", "0.5.0"),
     "pc": (Overlay, "pc", "0.6.0"),
