@@ -10,7 +10,6 @@ from functools import partial
 
 import pytest
 
-from causalcast.mqtt.server import TICK_S, UPGRADE_WARNING_TICKS
 from causalcast.mqtt.storage import MqttStorage, MqttStorageError
 from causalcast.protocols.tree import locamu
 from harness.mqtt_packets import framed, publish
@@ -327,15 +326,3 @@ def test_a_file_of_format_2_opens_whole(tmp_path):
     [delivery] = records.deliveries.values()
     assert (records.messages[delivery.message].payload, delivery.identifiers) == (b"on", b"\v\7")
     assert (records.retained[b"state"].payload, records.retained[b"state"].reach) == (b"on", "@..")
-
-
-def test_a_node_warns_only_while_its_messages_wait_for_an_upgrade(tmp_path, monkeypatch, caplog):
-    async def scene(start):
-        await start()
-        await asyncio.sleep((UPGRADE_WARNING_TICKS + 1) * TICK_S)
-        assert "waits for" not in caplog.text
-        monkeypatch.setattr(locamu.LoCaMu, "awaited_upgrades", lambda _: ["old"])
-        await asyncio.sleep((UPGRADE_WARNING_TICKS + 1) * TICK_S)
-        assert caplog.text.count("hq: MQTT: waits for old to be upgraded") == 1
-
-    play(scene, tmp_path)

@@ -135,6 +135,6 @@ class PrefixDirectory:
         runs = groupby(message.publications, self._topic_of)
         parts: list[tuple[NodeMessage, str]] = [(RetainedCopied("", [*run], False), topic) for topic, run in runs]
         if message.asker:
-            # An asker of 0.8.0 knows its source only in a broadcast without a label.
+            # The end of the copy has no publications, and so no label.
             parts.append((RetainedCopied(message.asker, [], message.is_last), ALL))
         return parts

@@ -15,8 +15,8 @@ were equal. Had DNS given the workers a stranger's address for 40 s, nothing wou
 Members of one group may have different lists: c may join through b, which has joined through a. So a member's digest
 also takes entries from the member that it has joined through.
 
-Without a digest, nobody is foreign. That holds for a member without a list, with more than `MAX_ENTRIES` entries, or
-of release 0.7.0. Two different entries are taken for the same with a chance of 1 in 16 million.
+Without a digest, nobody is foreign. That holds for a member without a list, or with more than `MAX_ENTRIES` entries.
+Two different entries are taken for the same with a chance of 1 in 16 million.
 
 Source: ours.
 """

@@ -8,7 +8,6 @@ from contextlib import nullcontext, suppress
 import pytest
 
 from causalcast import Group, NoRoomError
-from causalcast.datatypes.core.batch import VERSION_AT
 from tests.datatypes.network import Member, Network
 
 IN_A_BATCH = pytest.mark.parametrize("in_a_batch", [False, True], ids=["alone", "in a batch"])
@@ -40,7 +39,6 @@ def test_a_default_loses_to_a_concurrent_assignment_in_every_order_of_arrival(in
             assert observer["settings"] == {"limit": 5}
     network.rest()
     assert [each["settings"]["limit"] for each in network.members] == [5, 5, 5]
-    assert {sent.payload[VERSION_AT] for sent in network.log} == {1}, "earlier releases must read it"
 
 
 @IN_A_BATCH

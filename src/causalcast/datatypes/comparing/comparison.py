@@ -60,7 +60,7 @@ NOTE_CHARACTERS: Final = 8192
 TRAIL_NAMES: Final = 100_000
 """Written names that are kept for each origin. A claim that has not seen an earlier write is ignored."""
 GATHER_S: Final = 5.0
-"""How long a round waits for a member to take part. One of an earlier release never does."""
+"""How long a round waits for a member to take part."""
 STEP_S: Final = 3600.0
 """How long it then waits for a member's next step."""
 _MASK: Final = 2**32 - 1

@@ -18,9 +18,8 @@ if TYPE_CHECKING:
     from causalcast.datatypes.core.timeline import Context
 
 VERSION = 2
-"""The latest format of batches and stored states. Each has the lowest version that can express it, so that replicas of
-earlier releases take part until a program uses what they lack. Version 2 added dates, UUIDs and decimals, seeds, moves,
-values within sequences, and maps in pieces."""
+"""The format in which batches and states are written. Format 1, which is read too, lacks dates, UUIDs and decimals,
+seeds, moves, values within sequences, and maps in pieces."""
 PACKED_ENTRIES = 16
 """A value of up to so many entries is kept as bytes while it is not in use."""
 

@@ -53,10 +53,10 @@ class Batch(msgspec.Struct, array_like=True, omit_defaults=True, gc=False):
     is_migration: bool = False
     """Whether the batch holds only if no other migration is concurrent with it, so that it is never applied again."""
 
-    def payload(self, version: int = 1) -> bytes:
-        """Return the batch as a message of this format version."""
+    def payload(self) -> bytes:
+        """Return the batch as a message."""
         body = encode(self)
-        return _header(_MARKER, version, crc32(body)) + body
+        return _header(_MARKER, VERSION, crc32(body)) + body
 
 
 class FollowerBatch(Batch):

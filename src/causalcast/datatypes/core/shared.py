@@ -75,10 +75,10 @@ class DocumentPort(Protocol):
     def warn_of_large_copy(self, path: Path, entries: int, handle: str) -> None:
         """Warn, once for each path, that a read has copied so many entries."""
 
-    def write(self, path: Path, operation: Any, version: int = 1) -> None:
+    def write(self, path: Path, operation: Any) -> None:
         """Apply an operation, and send it in the caller's batch or in one of its own."""
 
-    def write_default(self, path: Path, packed: bytes, version: int) -> None:
+    def write_default(self, path: Path, packed: bytes) -> None:
         """Assign a register so that the value loses to every concurrent assignment."""
 
     def reset(self, path: Path) -> None:

@@ -23,10 +23,7 @@ MIN_INTEGER = -(2**63)
 MAX_INTEGER = 2**63 - 1
 
 EXTENDED = b"\xc1"
-"""The first byte of a packed value that needs format 2.
-
-No MessagePack begins so, so an earlier release cannot misread it.
-"""
+"""The first byte of a packed value that has a type which MessagePack lacks. No MessagePack begins so."""
 
 _MODEL_ATTRIBUTES = "__dataclass_fields__", "__struct_fields__", "__pydantic_fields__"
 
@@ -138,14 +135,14 @@ def checked_element(value: object) -> Any:
     return tuple(map(_atom, value)) if isinstance(value, tuple) else _atom(value)
 
 
-def is_extended(element: Any) -> bool:
+def _is_extended(element: Any) -> bool:
     """Return whether a stored element is a UUID or a date."""
     return type(element) is tuple and len(element) == 3 and element[0] is None
 
 
 def plain_element(element: Any) -> Any:
     """Return an element of a set as the application gave it to `checked_element`."""
-    return _EXTENSIONS[element[1]].read(element[2]) if is_extended(element) else element
+    return _EXTENSIONS[element[1]].read(element[2]) if _is_extended(element) else element
 
 
 def pack(value: object) -> bytes:
@@ -177,11 +174,6 @@ def pack(value: object) -> bytes:
 def unpack(packed: bytes) -> Any:
     """Return a new plain value from what `pack` has made."""
     return _decode(packed.removeprefix(EXTENDED))
-
-
-def version_of(packed: bytes) -> int:
-    """Return the first format that has a packed value."""
-    return 2 if packed.startswith(EXTENDED) else 1
 
 
 def _pack_extended(value: object) -> bytes:

@@ -71,7 +71,7 @@ class SharedCounter(Shared[Counter]):
         state = self._state()
         if state.exists():
             return False
-        self._document.write(self._path, (ASSIGN, amount, state.observed()), 2)
+        self._document.write(self._path, (ASSIGN, amount, state.observed()))
         return True
 
     def reset(self) -> None:

@@ -1,7 +1,7 @@
 """Entries with a deadline are a map of values beside a sorted set of their deadlines.
 
 Every write sets both in one batch, so they have the same timestamp: the same write wins in both, and a removal takes
-both or neither. No new type is needed, and earlier releases keep the entries as they keep any map. Only `touch`
+both or neither. No new type is needed. Only `touch`
 sets a deadline alone. If that outlives a concurrent removal, it stands for no entry, and is swept like any other.
 
 Members that begin one counter concurrently each give it a deadline, and the later write wins. So that no increment

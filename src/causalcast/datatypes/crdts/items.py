@@ -19,7 +19,7 @@ from causalcast.datatypes.core.base import DataType, encode
 from causalcast.datatypes.core.copies import check_use
 from causalcast.datatypes.core.errors import DeletedItemError, WrongTypeError
 from causalcast.datatypes.core.timeline import MAX_EPOCH
-from causalcast.datatypes.core.values import EXTENDED, MAX_DEPTH, checked_text, pack, refusal, unpack, version_of
+from causalcast.datatypes.core.values import EXTENDED, MAX_DEPTH, checked_text, pack, refusal, unpack
 from causalcast.datatypes.crdts.sequence import (
     Identifier,
     Sequence,
@@ -292,7 +292,7 @@ class SharedSequence(SharedElements):
     def __setitem__(self, index: int | slice, value: Any) -> None:
         """Delete and insert in one batch. Concurrent replacements of one item are all kept."""
         if not _has_step(index):
-            self._replace(index, *_packed(value if isinstance(index, slice) else [value]))
+            self._replace(index, _packed(value if isinstance(index, slice) else [value]))
             return
         items = list(value)
         indices = range(len(self))[index]
@@ -370,7 +370,7 @@ class SharedSequence(SharedElements):
 
     def insert(self, index: int, item: object) -> None:
         """Insert a plain value before `index`."""
-        self._insert(index, *_packed([item]))
+        self._insert(index, _packed([item]))
 
     def append(self, item: object) -> None:
         """Insert a plain value at the end."""
@@ -378,12 +378,12 @@ class SharedSequence(SharedElements):
 
     def extend(self, items: Iterable[object]) -> None:
         """Insert several plain values at the end, as one passage."""
-        content, version = _packed(items)
-        self._insert(len(self), content, version)
+        content = _packed(items)
+        self._insert(len(self), content)
 
     def seed(self, items: Iterable[object]) -> bool:
         """Insert plain values if the sequence is empty, and return whether it did. Of concurrent seeds one stays."""
-        return self._seed(_packed(items)[0])
+        return self._seed(_packed(items))
 
     def pop(self, index: int = -1) -> Any:
         """Delete an item and return it. Members that pop concurrently may get the same item."""
@@ -409,7 +409,7 @@ class SharedSequence(SharedElements):
         target = bounds(state, _no_slice(index))[0]
         if source != target:
             insert = state.insertion(target + (target > source), [b""], document.origin, self._numbers(1))
-            document.write(self._path, (*insert, state.item_at(source)[0]), 2)
+            document.write(self._path, (*insert, state.item_at(source)[0]))
 
     def position(self, index: int) -> str:
         """Return a text that names an item at every member, wherever it is moved.
@@ -470,7 +470,7 @@ class SharedSequence(SharedElements):
         if len(self._path) + 1 >= MAX_DEPTH:
             raise refusal(self, "given a map or text", f"at most {MAX_DEPTH} levels")
         key = code + position_of((self._document.origin, self._document.storage.serial))
-        self._insert(index, [NESTED + key.encode()], 2)
+        self._insert(index, [NESTED + key.encode()])
         return (*self._path, key)
 
     def _nested(self, item: int | str, code: str, title: str) -> Path:
@@ -480,9 +480,8 @@ class SharedSequence(SharedElements):
         return (*self._path, content.removeprefix(NESTED).decode())
 
 
-def _packed(items: Iterable[object]) -> tuple[list[bytes], int]:
-    content = list(map(pack, items))
-    return content, max(map(version_of, content), default=1)
+def _packed(items: Iterable[object]) -> list[bytes]:
+    return list(map(pack, items))
 
 
 def _has_step(index: int | slice) -> TypeGuard[slice]:

@@ -15,7 +15,7 @@ from causalcast.datatypes.core.base import DataType
 from causalcast.datatypes.core.copies import check_use
 from causalcast.datatypes.core.shared import Shared
 from causalcast.datatypes.core.timeline import Timestamp, epoch_of
-from causalcast.datatypes.core.values import pack, unpack, version_of
+from causalcast.datatypes.core.values import pack, unpack
 from causalcast.datatypes.crdts.cell import Cell
 
 if TYPE_CHECKING:
@@ -96,7 +96,7 @@ class SharedRegister(Shared[Register]):
 
     def set(self, value: object) -> None:
         """Assign None, a bool, number, str, bytes, date, time, timedelta or UUID, or lists and dicts of these."""
-        self._document.write(self._path, packed := pack(value), version_of(packed))
+        self._document.write(self._path, pack(value))
 
     def setdefault(self, value: object) -> bool:
         """Assign `value` if the register has none here, and return whether it had none.
@@ -106,7 +106,7 @@ class SharedRegister(Shared[Register]):
         if self._state().exists():
             return False
         packed = pack(value)
-        self._document.write_default(self._path, packed, version_of(packed))
+        self._document.write_default(self._path, packed)
         return True
 
     def clear(self) -> None:
@@ -127,7 +127,7 @@ class SharedMultiValueRegister(Shared[MultiValueRegister]):
 
     def set(self, value: object) -> None:
         """Replace all values seen here by one."""
-        self._document.write(self._path, packed := pack(value), version_of(packed))
+        self._document.write(self._path, pack(value))
 
     def clear(self) -> None:
         """Remove all values seen here."""

@@ -547,16 +547,16 @@ class SharedElements(Shared[Sequence]):
         else:
             self._reset()
 
-    def _replace(self, index: int | slice, content: Any, version: int = 1) -> None:
+    def _replace(self, index: int | slice, content: Any) -> None:
         start, stop = bounds(self._state(), index)
         with self._document.batch():
             del self[start:stop]
-            self._insert(start, content, version)
+            self._insert(start, content)
 
     def _seed(self, content: Any) -> bool:
         if self or not content:
             return False
-        self._document.write(self._path, (self._numbers(len(content)), content, False, "", 0), 2)
+        self._document.write(self._path, (self._numbers(len(content)), content, False, "", 0))
         return True
 
     def _numbers(self, count: int) -> int:
@@ -565,7 +565,7 @@ class SharedElements(Shared[Sequence]):
         storage.serial += count
         return storage.serial - count
 
-    def _insert(self, index: int, content: Any, version: int = 1) -> None:
+    def _insert(self, index: int, content: Any) -> None:
         document = self._document
         state = document.read(self._path)
         size = state.chunks.size
@@ -575,7 +575,7 @@ class SharedElements(Shared[Sequence]):
             storage = document.storage
             number = storage.serial
             storage.serial = number + len(content)
-            document.write(self._path, state.insertion(index, content, document.origin, number), version)
+            document.write(self._path, state.insertion(index, content, document.origin, number))
 
 
 def bounds(state: Sequence, index: int | slice) -> tuple[int, int]:

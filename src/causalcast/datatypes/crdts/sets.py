@@ -14,7 +14,7 @@ from causalcast.datatypes.core.base import PACKED_ENTRIES, DataType, is_sparse
 from causalcast.datatypes.core.copies import check_use
 from causalcast.datatypes.core.shared import Shared
 from causalcast.datatypes.core.timeline import Timestamp, epoch_of
-from causalcast.datatypes.core.values import checked_element, is_extended, plain_element
+from causalcast.datatypes.core.values import checked_element, plain_element
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
@@ -243,7 +243,7 @@ class SharedGrowOnlySet(Shared[AddWinsSet], Set[Any]):
                 self._write(True, element)
 
     def _write(self, is_add: bool, element: Any) -> None:
-        self._document.write(self._path, (is_add, element), 2 if type(element) is tuple and is_extended(element) else 1)
+        self._document.write(self._path, (is_add, element))
 
 
 class SharedSet(SharedGrowOnlySet, MutableSet[Any]):

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any, Protocol, TypeVarTuple
 
 from causalcast.datatypes.comparing.comparison import Comparison
 from causalcast.datatypes.comparing.digests import DocumentDigests
-from causalcast.datatypes.core.batch import MULTICAST, VERSION_AT, Batch, parse
+from causalcast.datatypes.core.batch import MULTICAST, Batch, parse
 from causalcast.datatypes.core.errors import BatchError, FormatError, VersionError
 from causalcast.datatypes.core.timeline import FUTURE_US
 from causalcast.datatypes.crdts.map import TYPES, Map
@@ -75,7 +75,7 @@ class DocumentHost(Protocol):
 class _Draft:
     """A batch of this member that is applied, but not sent yet."""
 
-    __slots__ = ("batch", "context", "defaults", "ended", "expired", "name", "recorder", "targets", "undo", "version")
+    __slots__ = ("batch", "context", "defaults", "ended", "expired", "name", "recorder", "targets", "undo")
 
     def __init__(self, context: Context, recorder: ChangeRecorder | None, undo: Undo) -> None:
         self.context = context
@@ -90,7 +90,6 @@ class _Draft:
         self.defaults: dict[Path, tuple[list[Any], int]] = {}
         """For each register that was given a default: the operations of that step, and their number up to it."""
         self.expired: list[Path] = []
-        self.version = 1
         """The lowest format that can express the batch."""
         self.name = ""
         """The held name to whose holders it goes, if any."""
@@ -187,8 +186,8 @@ class Document:
             message = f"this read copies {entries:,} entries; read single entries through the handle {handle}"
             warnings.warn(message, RuntimeWarning, stacklevel=4)
 
-    def write(self, path: Path, operation: Any, version: int = 1) -> None:
-        """Apply an operation in the caller's batch, or in one of its own. `version` is the first format that has it."""
+    def write(self, path: Path, operation: Any) -> None:
+        """Apply an operation in the caller's batch, or in one of its own."""
         draft = self._callers_draft.get()
         if draft is not self._draft:
             self._current()
@@ -197,20 +196,18 @@ class Document:
             self._host.check_write()
         try:
             if draft is None:
-                self._write_alone(path, operation, version)
+                self._write_alone(path, operation)
                 return
             value, operations, saved = draft.targets.get(path) or self._open_step(draft, path, operation)
             if not saved:
                 draft.undo.operation(path, value, operation)
             operations.append(operation)
             value.apply(operation, draft.context)
-            if version > 1:
-                draft.version = max(draft.version, version)
         except BaseException as error:
             self._crash_unless_refused(error)
             raise
 
-    def _write_alone(self, path: Path, operation: Any, version: int) -> None:
+    def _write_alone(self, path: Path, operation: Any) -> None:
         """Send and apply an operation as a batch of its own."""
         host = self._host
         name = ""
@@ -225,7 +222,7 @@ class Document:
         else:
             context = self.timeline.begin(self.origin, now_us)
         batch = Batch(context.clock, context.epoch, self.storage.serial, [(path, [operation])])
-        payload = batch.payload(version)
+        payload = batch.payload()
         try:
             host.send(payload, name)  # first, so that a refusal leaves nothing to undo
         except CausalcastError:
@@ -237,7 +234,7 @@ class Document:
         value.apply(operation, context)
         self._record(context, batch, payload, recorder, name)
 
-    def write_default(self, path: Path, packed: bytes, version: int) -> None:
+    def write_default(self, path: Path, packed: bytes) -> None:
         """Assign a register so that the value loses to every concurrent assignment.
 
         Alone, the default is a batch with a `default_clock`. The writes of the caller's batch share one clock, so there
@@ -247,12 +244,12 @@ class Document:
         draft = self._current()
         if draft is None:
             self._host.check_write()
-            self._whole(self._send_defaults, {path: packed}, version, self._host.send)
+            self._whole(self._send_defaults, {path: packed}, self._host.send)
         else:
-            self._whole(self._assign_default, draft, path, packed, version)
+            self._whole(self._assign_default, draft, path, packed)
 
-    def _assign_default(self, draft: _Draft, path: Path, packed: bytes, version: int) -> None:
-        self.write(path, packed, version)
+    def _assign_default(self, draft: _Draft, path: Path, packed: bytes) -> None:
+        self.write(path, packed)
         operations = draft.targets[path][1]
         draft.defaults[path] = operations, len(operations)
 
@@ -347,7 +344,7 @@ class Document:
                 shared_part = self.holdings.without_held(batch)
                 if shared_part is not batch:
                     batch = shared_part
-                    payload = batch.payload(payload[VERSION_AT])
+                    payload = batch.payload()
             try:
                 self._apply(batch.steps, context, recorder)
             except (ArithmeticError, AttributeError, LookupError, TypeError, ValueError) as error:
@@ -531,7 +528,7 @@ class Document:
         on_change = self.on_change
         self.on_change = None
         try:
-            self._send_defaults(defaults, draft.version, self._host.send_sequel)
+            self._send_defaults(defaults, self._host.send_sequel)
         finally:
             self.on_change = on_change
         if change and on_change:
@@ -566,11 +563,10 @@ class Document:
             value = value.peek(key)
         return value
 
-    def _send_defaults(self, defaults: dict[Path, bytes], version: int, send: Callable[[bytes, str], None]) -> None:
+    def _send_defaults(self, defaults: dict[Path, bytes], send: Callable[[bytes, str], None]) -> None:
         """Assign packed values to registers, in a batch that loses to every concurrent assignment."""
         context = self.timeline.begin_defaults(self.origin, self._host.now_us())
         draft = _Draft(context, self._recorder(), Undo(self.root))
-        draft.version = version
         draft.batch.defaults = tuple(defaults)
         try:
             for path, packed in defaults.items():
@@ -590,7 +586,7 @@ class Document:
         try:
             if self._reserved and draft.batch.steps:
                 draft.name = self.holdings.name_of(draft.batch)
-            payload = draft.batch.payload(draft.version)
+            payload = draft.batch.payload()
             send(payload, draft.name)
         except CausalcastError:
             self._undo(draft)

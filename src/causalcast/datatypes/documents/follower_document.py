@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple, NoReturn, cas
 
 from msgspec.structs import asdict, replace
 
-from causalcast.datatypes.core.batch import VERSION_AT, Batch, FollowerBatch, parse
+from causalcast.datatypes.core.batch import Batch, FollowerBatch, parse
 from causalcast.datatypes.core.errors import FormatError, UnsupportedByFollowerError
 from causalcast.datatypes.core.timeline import context_of
 from causalcast.datatypes.crdts.items import ItemSequence
@@ -181,7 +181,7 @@ class FollowerDocument(Document):
         if self._reserved and batch.steps:  # late removals, which holders have left out already
             steps = [step for step in batch.steps if not self._writes_reserved(Batch(0, 0, 0, [step]))]
             batch = replace(batch, steps=steps)
-            payload = batch.payload(payload[VERSION_AT])
+            payload = batch.payload()
             self.timeline.written[record.origin] = batch.clock
         recorder = self._recorder()
         try:
@@ -252,10 +252,10 @@ class FollowerDocument(Document):
             self._permitted = self._draft
             yield
 
-    def write(self, path: Path, operation: Any, version: int = 1) -> None:
+    def write(self, path: Path, operation: Any) -> None:
         state = self.read(path)
         portable = _portable(state, operation) if isinstance(state, Sequence) else None
-        super().write(path, operation, version)
+        super().write(path, operation)
         if portable is not None:
             self._portable[id(operation)] = portable
 
@@ -296,7 +296,7 @@ class FollowerDocument(Document):
             batch = replace(draft.batch, steps=steps, defaults=defaults, expired=tuple(draft.expired))
             batch = FollowerBatch(**asdict(batch), repairs=tuple(self._repairs))
             self._undo(draft)
-            self._request = Request(self, batch.payload(draft.version), top_keys(batch))
+            self._request = Request(self, batch.payload(), top_keys(batch))
 
     def _undo(self, draft: _Draft) -> None:
         self._portable = {}

@@ -34,7 +34,7 @@ from typing import TYPE_CHECKING, TypeVar
 import msgspec
 
 from causalcast.datatypes.core.base import VERSION, encode
-from causalcast.datatypes.core.batch import ANCHOR, MULTICAST, VERSION_AT, parse
+from causalcast.datatypes.core.batch import ANCHOR, MULTICAST, parse
 from causalcast.datatypes.core.errors import FormatError, HistoryError, VersionError
 from causalcast.datatypes.core.timeline import Context, Timeline, context_of
 from causalcast.datatypes.crdts.map import Map
@@ -93,7 +93,7 @@ class Head(msgspec.Struct, array_like=True):
     serial: int = 0
     checksum: int = 0
     generation: int = 0
-    """The number of checkpoints so far. Earlier releases ignore it."""
+    """The number of checkpoints so far."""
 
 
 class LogRecord(msgspec.Struct, array_like=True, gc=False):
@@ -118,7 +118,6 @@ class DocumentStorage:
         self._rows = rows
         self.history = history
         self._head = _read_head(rows) if rows else Head()
-        self._version = rows[_HEAD][0] if rows else 1
         self._checked = CheckedRows(rows, self._head.checksum)
         self._layers: dict[str, Layers] = {}
         self._end = self._head.position.first
@@ -153,7 +152,7 @@ class DocumentStorage:
         else:
             self._write_head()
 
-    def append(self, context: Context, batch: Batch, payload: bytes) -> None:  # noqa: PLR0912 - runs for every batch
+    def append(self, context: Context, batch: Batch, payload: bytes) -> None:
         """Record a batch that has been applied."""
         steps = batch.steps
         if self.on_append is not None:
@@ -164,9 +163,6 @@ class DocumentStorage:
             self.timeline.record(context)
         if steps or batch.note == ANCHOR:
             self._empty_rows.clear()
-            if payload[VERSION_AT] > self._version:
-                self._version = payload[VERSION_AT]
-                self._write_head()
         else:
             payload = msgspec.structs.replace(batch, note=MULTICAST if batch.note == MULTICAST else b"").payload()
             if self._replace_empty(context, payload):
@@ -471,7 +467,6 @@ class DocumentStorage:
             self._layers[key] = layers
             layers.map = PiecedMap.of(value)
             table[key] = layers.map
-            self._version = max(self._version, 2)
         if key in self._layers:
             self._layers[key].write(self._head.generation)
             value = None
@@ -486,7 +481,7 @@ class DocumentStorage:
 
     def _write_head(self) -> None:
         self._head.checksum = self._checked.checksum
-        self._rows[_HEAD] = bytes([self._version]) + encode(self._head)
+        self._rows[_HEAD] = bytes([VERSION]) + encode(self._head)
 
 
 def top_keys(batch: Batch) -> set[str]:

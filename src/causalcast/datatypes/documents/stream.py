@@ -70,7 +70,7 @@ class StreamOffer(_Message, tag=2):
     payload_limit: int
     """The size of the largest write; 0 if the member takes none."""
     now_us: int = 0
-    """The member's time of day; 0 from a member of 0.4.0, which knows no deadlines."""
+    """The member's time of day."""
 
 
 class Accept(_Message, tag=3):

@@ -3,7 +3,7 @@
 A token counts the batches of every identity that has written since the last stable epoch, and there is no end to those
 while a member is away. But delivery is causal: a member that has a batch has all that the batch has seen. So a long
 token names an *anchor* first, a batch of the member that gives the token, and then only the counts beyond the anchor's
-past. It is an ordinary token, for which earlier releases can wait too. A clone finds the anchor's past in its log.
+past. It is an ordinary token. A clone finds the anchor's past in its log.
 
 A group that starts again without its journals is a new group, and refuses the old group's tokens. If it was founded
 with `peers=`, a replica can tell that only after it has received a new batch from one of the token's writers, and waits

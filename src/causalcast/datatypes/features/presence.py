@@ -1,7 +1,7 @@
 """Presence is the values that belong to a running process, such as a cursor or a reachable user.
 
-They are kept in memory only, and travel as notes on empty batches, so they arrive after the writes that preceded them
-and earlier releases ignore them. A note has either the changes or all values of its process. A member drops the values
+They are kept in memory only, and travel as notes on empty batches, so they arrive after the writes that preceded them.
+A note has either the changes or all values of its process. A member drops the values
 of a process that stays out of reach, and asks for them when it is back. A member that restarts under its old
 identity begins with a note of all values, which replaces those of its last process.
 """

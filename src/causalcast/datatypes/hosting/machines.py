@@ -1,7 +1,7 @@
 """This module tells the machine of a member, and waits until a write is at enough members and machines.
 
 The members `web1-0` and `web1-3` are slots of the folder of `web1`, and share its disk. So a member's *machine* is its
-name without a final `-NUMBER`. A name needs no message, and members of earlier releases have one too.
+name without a final `-NUMBER`. A name needs no message.
 
 Addresses would not do, because containers share a folder under different addresses.
 """

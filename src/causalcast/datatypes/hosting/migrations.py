@@ -7,8 +7,8 @@ member that was beaten pauses for a random time, and claims again.
 Of any two claims one beats the other. If the loser has run its migration, it did so before it took the winner's claim.
 So that migration reaches the winner before the winner's claim is stable, or is lost with an evicted author.
 
-Nothing is locked and nothing is stored, so a member that is killed blocks nobody once it is back, and earlier releases
-take part by ignoring the claims. A migration costs one round of stability, for which every member has to answer.
+Nothing is locked and nothing is stored, so a member that is killed blocks nobody once it is back.
+A migration costs one round of stability, for which every member has to answer.
 Source: ours.
 
 There is no schema. Moving a value is the only common change of a data model that does not merge with itself, and

@@ -1,4 +1,4 @@
-"""This module describes what the map of a record holds beside its fields. Earlier releases ignore what they lack.
+"""This module describes what the map of a record holds beside its fields.
 
 The set `MARKS` has these elements:
 

@@ -48,7 +48,7 @@ class ArchivingLedger(Ledger):
         return counter <= (self.recent.get(origin) or self.count(origin))
 
     def dormant(self) -> tuple[MessageId, ...]:
-        """The counts of all dormant origins, for a peer before release 0.7. That costs O(origins)."""
+        """The counts of all dormant origins. That costs O(origins)."""
         return tuple(each for each in self.archive.items() if not self._is_active(each[0]))
 
     def listed(self, also: Iterable[ProcessId] = ()) -> dict[ProcessId, int]:

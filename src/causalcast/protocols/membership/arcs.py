@@ -76,7 +76,7 @@ class Arc(WireMessage, frozen=True, array_like=True, gc=False, tag=142):
 
 
 class Introduce(WireMessage, frozen=True, array_like=True, gc=False, omit_defaults=True, tag=143):
-    """Take an arc to the joiner. Release 0.3 ignores the later fields, and takes that one arc."""
+    """Take an arc to the joiner."""
 
     joiner: str
     as_contact: bool = False

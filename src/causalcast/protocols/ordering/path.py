@@ -39,7 +39,7 @@ class PathMessage(BroadcastMessage, frozen=True, array_like=True, gc=False, tag=
 
 
 class LabelledMessage(PathMessage, frozen=True, array_like=True, gc=False, tag=217):
-    """A message with a topic, which changes neither its route nor its order. Release 0.7.0 cannot read it."""
+    """A message with a topic, which changes neither its route nor its order."""
 
     topic: str
 

@@ -76,6 +76,11 @@ class Claim:
         """Whether the process must be a successor."""
         return bool(self._witnesses)
 
+    @property
+    def is_answered(self) -> bool:
+        """Whether any member has answered, and so is running."""
+        return len(self.absent) < len(self._answers)
+
     def witnessed(self, peer: ProcessId) -> None:
         """Record that `peer` has known an earlier holder of the name."""
         self._witnesses.add(peer)

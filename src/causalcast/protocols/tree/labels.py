@@ -7,8 +7,7 @@ texts begins with the other. So the interest `oslo/` carries `oslo/`, `oslo/2/` 
 an interest carries all labels, and all nodes carry the other rows. Each label of an origin is a row of its own, so
 `locamu` runs among its carriers as it does in a scope, and an absent node holds back only the labels that it carries.
 
-The topic is `@/LABEL`. On the wire it follows the origin's name, and the topic is empty. So releases up to 0.8.0 carry
-and deliver the message as a broadcast of a further origin, and no node needs to know who has been upgraded.
+The topic is `@/LABEL`. On the wire it follows the origin's name, and the topic is empty.
 
 Promise. A cause precedes its effect if all carriers of the effect carry the cause too, as within one label. Otherwise
 the effect can overtake it when a node is bypassed or catches up. A node that widens its interest gets the messages that

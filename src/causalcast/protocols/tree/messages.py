@@ -28,7 +28,7 @@ class TreePosition(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class _Suffixed(BroadcastMessage, frozen=True, array_like=True, gc=False, kw_only=True):
-    """Its field is keyword-only, and so travels behind those of every subclass, where earlier releases ignore it."""
+    """Its field is keyword-only, and so travels behind those of every subclass."""
 
     suffix: Annotated[int, msgspec.Meta(ge=0)] | None = None
     """The suffix of a plain origin in the message's id. A node knows nothing of far origins, so each message has it."""
@@ -121,7 +121,7 @@ class Welcome(WireMessage, frozen=True, array_like=True, gc=False, tag=93):
 class Children(WireMessage, frozen=True, array_like=True, gc=False, tag=94):
     """Neighbours of the sender that are near the receiver. Without any, it greets a node just learnt of.
 
-    The later fields serve the replacement of an inner node. Release 0.1.1 ignores them.
+    The later fields serve the replacement of an inner node.
     """
 
     positions: tuple[tuple[str, TreePosition], ...]
@@ -131,7 +131,7 @@ class Children(WireMessage, frozen=True, array_like=True, gc=False, tag=94):
     """One of those, which may be spoken to now: the receiver has been sent all that `rows` count."""
     rows: tuple[tuple[str, str, int], ...] = ()
     stage: Stage = ""
-    """The sender's stage, if this frame tells it. Release 0.4.0 ignores it."""
+    """The sender's stage, if this frame tells it."""
 
 
 class Gone(WireMessage, frozen=True, array_like=True, gc=False, tag=95):

@@ -65,7 +65,7 @@ class SharedSlots(Slots):
         return set(filter(self._has, self.used()))
 
     def shows_all_members(self) -> bool:
-        """Return whether the group is known to have no member without a slot here. Release 0.9.0 does not tell."""
+        """Return whether the group is known to have no member without a slot here."""
         return (self.folder / "only-workers").exists()
 
     def note_members(self, *, are_all_workers: bool) -> None:

@@ -1,8 +1,7 @@
 """A channel lies between a connection and its link: it proves the shared secret, and agrees on compression.
 
-Each side states in its hello whether it has a secret and whether it compresses. Releases that know neither ignore
-these fields and leave them out, so nothing new is sent to them. If both sides have a secret, it is proved between the
-hellos, by mutual challenge and response with HMAC-SHA256:
+Each side states in its hello whether it has a secret and whether it compresses. If both sides have a secret, it is
+proved between the hellos, by mutual challenge and response with HMAC-SHA256:
 
     dialler                          listener
     HELLO                     ->
@@ -66,6 +65,8 @@ class Channel:
         """See `Hello.keep_alive`. Set it before the first `send`."""
         self.peer_keep_alive_s = 0
         """The same of the peer, once it is admitted."""
+        self.check_version: Callable[[Hello], None] | None = None
+        """Called with the hello of a peer that has proved its secret. It raises `LinkError` to refuse that peer."""
         self._secrets = secrets - {NONE}
         self._secrecy = EAGER if NONE not in secrets else ABLE if self._secrets else UNABLE
         self._compression = compression
@@ -181,6 +182,8 @@ class Channel:
 
     def _open(self, frame: bytes) -> bytes:
         hello = _hello_in(frame)
+        if self.check_version is not None:
+            self.check_version(hello)
         self.peer_keep_alive_s = hello.keep_alive
         wishes = hello.compression, self._compression
         if UNABLE not in wishes and EAGER in wishes:

@@ -4,7 +4,7 @@
 |---|---|
 | `!format` | that of the rows, a dot, and that of the site's messages; `1` stands for `1.1` |
 | `!store`, `!timeline` | the random ID of the store, its `Timeline` |
-| `!replayed:`, a number, `:`, an origin | lost batches that were replayed: see `Replayed`. Earlier releases ignore it |
+| `!replayed:`, a number, `:`, an origin | lost batches that were replayed: see `Replayed` |
 | `!homes`, `!home:` and a log, `!clocks` | in format 2: see `HomeDirectory` and `Staging` |
 | `!witnesses` | in format 2: see `Witnesses` |
 | `!places`, `!debts`, `!private-key`, `!public-keys` | in format 2: see `Places`, `Custody` and `Sealing` |

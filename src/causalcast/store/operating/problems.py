@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping
 
 Info: TypeAlias = "Mapping[str, str]"
-"""The fields of a site's INFO. A site of an earlier release lacks some. See also `LOST` and `NOW`."""
+"""The fields of a site's INFO. See also `LOST` and `NOW`."""
 Finder: TypeAlias = "Callable[[Info], Iterator[str]]"
 """Yields a sentence for each instance of a problem."""
 

@@ -84,7 +84,7 @@ class MulticastHeader(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class SealedHeader(MulticastHeader, frozen=True, array_like=True, gc=False):
-    """A header that may carry its payload. Members of 0.1.2 pass the payload on, and ignore it."""
+    """A header that may carry its payload."""
 
     sealed: bytes = b""
     """The payload, which the application has encrypted for the recipients."""

@@ -231,7 +231,7 @@ class Have(WireMessage, frozen=True, array_like=True, gc=False, tag=171):
     """Payloads that the sender lacks, and accepts from nobody but `members`."""
     members: tuple[str, ...]
     void: tuple[PayloadId, ...] = ()
-    """Those of `denied` that the sender has found void. Release 0.5.0 ignores them, but its journal records them."""
+    """Those of `denied` that the sender has found void. A journal of release 0.5.0 has them too."""
 
 
 class Page(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -352,7 +352,7 @@ class TransferWithRoles(Transfer, frozen=True, array_like=True, gc=False, tag=17
 
 
 class TransferAhead(TransferWithRoles, frozen=True, array_like=True, gc=False, tag=174):
-    """The `Transfer` of a contact whose application is behind, see `joins`. Releases up to 0.7.0 cannot read it.
+    """The `Transfer` of a contact whose application is behind, see `joins`.
 
     `taken` counts all that is delivered at the contact, which is what the joiner counts as taken. The contexts are
     those of the contact's `word`.

@@ -2,7 +2,7 @@
 
 A phantom acknowledges what the application has taken. It normally leaves after `phantom_delay_ns`, from all to all,
 which makes most of the writes under a light load. Each member says in its hello whether it `defers`. A member defers
-only if all its peers have said so, so one that uses stability, or runs an earlier release, keeps the timing for all.
+only if all its peers have said so, so one that uses stability keeps the timing for all.
 
 Phantoms also free memory, reveal lost messages and complete changes of members. So the usual delay applies:
 

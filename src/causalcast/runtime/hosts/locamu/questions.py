@@ -1,7 +1,4 @@
-"""What the nodes of a tree ask each other in RPCs, outside their links and journals.
-
-The fields with a default are new in release 0.7.0 or later. Earlier releases ignore them.
-"""
+"""What the nodes of a tree ask each other in RPCs, outside their links and journals."""
 
 from __future__ import annotations
 
@@ -38,9 +35,9 @@ class Locate(msgspec.Struct, frozen=True):
     tunnel: TunnelEnds | None = None
     """Asks for a tunnel instead. The reply is an empty `Chunk`, as soon as the tunnel leads to its target."""
     side: TreeSide | None = None
-    """From release 0.8.0 on, if the sender asks at an address of its `join` list; see `older_tree`."""
+    """If the sender asks at an address of its `join` list; see `older_tree`."""
     running: tuple[tuple[str, int], ...] = ()
-    """From release 0.10.0 on: some of the near nodes that the sender reaches, with incarnations; see `namesakes`."""
+    """Some of the near nodes that the sender reaches, with incarnations; see `namesakes`."""
 
 
 class Whereabouts(msgspec.Struct, frozen=True):
@@ -58,17 +55,17 @@ class Whereabouts(msgspec.Struct, frozen=True):
     root_contact: str = ""
     """The child through which a new root is joining. It must first meet its near nodes on the other branches."""
     replaced: tuple[str, ...] = ()
-    """From release 0.8.0 on: those of the nodes whose successors wait at the sender, a new root."""
+    """Those of the nodes whose successors wait at the sender, a new root."""
     has_prevailed: bool = False
-    """From release 0.8.0 on: whether the sender is the root of another tree, to which the caller must give way."""
+    """Whether the sender is the root of another tree, to which the caller must give way."""
     side: TreeSide | None = None
-    """From release 0.9.0 on, if the sender is a root that would give way to a larger tree; see `unattended`."""
+    """If the sender is a root that would give way to a larger tree; see `unattended`."""
     is_rootless: bool = False
-    """From release 0.10.0 on: whether the sender is a bus that has lost all its ancestors."""
+    """Whether the sender is a bus that has lost all its ancestors."""
     namesake: str = ""
-    """From release 0.10.0 on: a name that runs in both trees. The answer then tells nothing else."""
+    """A name that runs in both trees. The answer then tells nothing else."""
     lists_nobody: bool = False
-    """From release 0.10.0 on: whether the sender has no address but its own, and so could not find another tree."""
+    """Whether the sender has no address but its own, and so could not find another tree."""
 
 
 LOCATE: Final = msgspec.msgpack.Decoder(Locate)

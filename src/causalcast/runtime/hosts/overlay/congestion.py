@@ -11,7 +11,7 @@ A link pays for the pauses that it causes: each `HEALTHY_BYTES_PER_S` that it ca
 a credit of `LAG_S`. For example, a link at half that rate has used its credit after twice `LAG_S`. Senders then go on,
 and `health` treats the peer as lagging. A peer that has lagged lately begins in debt, also at its new neighbours.
 
-Members of release 0.5 get no `PAUSE`, so they neither slow down nor pass it on. Without a backlog, nothing here runs.
+Without a backlog, nothing here runs.
 """
 
 from __future__ import annotations

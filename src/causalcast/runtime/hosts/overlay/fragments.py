@@ -1,7 +1,6 @@
 """A message that exceeds the frame limit travels in fragments. This module has no input or output.
 
-Only lists of counts can be so long, when many members have written lately and the limit is small. A peer before
-release 0.7 ends its session at a fragment, as it would at a frame that is too large.
+Only lists of counts can be so long, when many members have written lately and the limit is small.
 """
 
 from __future__ import annotations

@@ -27,7 +27,7 @@ MISSING_NAMES: Final = 16
 
 
 class MissingReport(WireMessage, frozen=True, array_like=True, gc=False, tag=210):
-    """The members that the sender misses, as it leaves or closes. Releases before 0.7 cannot read it."""
+    """The members that the sender misses, as it leaves or closes."""
 
     names: tuple[str, ...]
     details: tuple[tuple[int, bool], ...]

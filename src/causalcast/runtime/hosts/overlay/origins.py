@@ -12,8 +12,6 @@ For example, paris takes `seed` for run 1 and tokyo for run 2. Tokyo tells paris
 tokyo's `seed` as `seed+00000002`, and tokyo's `seed+00000001` as `seed`.
 
 A message's id always has the long form, `seed+00000001:7`, on which all members agree.
-
-Release 0.4 tells no runs. Its names are taken to mean the same as this member's.
 """
 
 from __future__ import annotations
@@ -83,7 +81,7 @@ class OriginRuns:
             roster = self.rosters.get(name)
             if roster is not None:
                 runs[name] = roster.run
-            # A plain name may get its run later, if it has first come through a member of release 0.4.
+            # A plain name whose run is not known yet must be told once it is.
             if roster is not None or name != origin:
                 session.told.add(origin)
         if len(session.told) > TOLD_NAMES:

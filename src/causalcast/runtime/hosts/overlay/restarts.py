@@ -14,7 +14,7 @@ survivor has called that address ever since, whereas a joiner may have run in be
 For example, a subscriber handles messages 1 to 10 and loses power. It is back after 3 s. The publisher notices the loss
 only when it sends message 11. It says that 10 messages are outdated, and the subscriber gets message 11 alone.
 
-A survivor of release 0.9.0 says nothing. Cost: at most `MARKS` pairs of numbers, and O(kept messages) for a restart.
+Cost: at most `MARKS` pairs of numbers, and O(kept messages) for a restart.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The hosts of `vcube-ps` send these messages to each other, but never to release 0.5.0, which cannot read them."""
+"""The hosts of `vcube-ps` send these messages to each other."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ class Receipt(WireMessage, frozen=True, array_like=True, gc=False, tag=197):
     has_backlog: bool = False
     """If it has left: whether it still has publications for other members."""
     is_closing: bool = False
-    """Whether the sender is about to say goodbye. Release 0.9.0 does not tell."""
+    """Whether the sender is about to say goodbye."""
 
 
 WIRE_TYPES: Final = (Holders, FramesLost, AskReceipt, Receipt)

@@ -30,7 +30,7 @@ class _ClocksRow(msgspec.Struct, array_like=True):
     owner: str
     """The identity whose clock `bounds` is about."""
     one_way: msgspec.Raw = msgspec.Raw(msgspec.msgpack.encode({}))
-    """Where 0.2.0 keeps its estimates from single messages. It reads this row when it joins."""
+    """It is unused. Stored rows have this position."""
     masters: dict[bytes, str] = {}
     """By pattern, the identity by whose clock the deadlines stand."""
     bounds: dict[str, tuple[int, int]] = {}

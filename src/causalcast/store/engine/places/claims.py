@@ -127,9 +127,6 @@ def best_of(ages: Mapping[str, tuple[int, int]]) -> str:
     epoch 10 had ended.
 
     Comparisons in pairs could form a cycle, in which each site waits for another. So pass all copies at once.
-
-    A site of 0.7.0 always prefers the later epoch. In the example, the first two sites would wait for each other if
-    only the second ran 0.7.0. Its upgrade ends that, and so does `CAUSAL PLACE`.
     """
     latest = max(epoch for epoch, _ in ages.values())
     batches = {name: count for name, (epoch, count) in ages.items() if epoch >= latest - 1}

@@ -1,0 +1,47 @@
+"""`VersionCheck` refuses the peers whose release is too old, on every kind of connection.
+
+The channel calls it for each hello, after the proof of the shared secret. So a process without the secret cannot make a
+start fail.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from causalcast.runtime.transport.frames import REFUSED, LinkError
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from causalcast.runtime.transport.frames import Hello
+    from causalcast.runtime.transport.identity import Identity
+
+OLDEST_WIRE_VERSION: Final = 10
+"""A hello with a lower `Hello.version` is refused."""
+
+
+class VersionCheck:
+    """The check of the hellos that one process receives."""
+
+    def __init__(self, me: Identity) -> None:
+        self.on_old_member: Callable[[LinkError], object] | None = None
+        """Called with the refusal of a member of this process's own group. A start that meets one must fail."""
+        self.has_accepted_member = False
+        """Whether the hello of any member has passed."""
+        self._group = me.group
+        self._deployment = me.deployment
+
+    def __call__(self, hello: Hello) -> None:
+        """Raise `LinkError` if the sender of `hello` is too old."""
+        if hello.version >= OLDEST_WIRE_VERSION:
+            self.has_accepted_member |= not hello.client
+            return
+        refusal = LinkError(
+            f"{hello.sender!r} runs causalcast 0.9.0 or earlier: upgrade all members to 0.10.0 first, or stop all "
+            "members before you start any with a later release",
+            REFUSED,
+        )
+        is_of_this_group = hello.group == self._group and not self._deployment.is_foreign_to(hello.deployment)
+        if is_of_this_group and not hello.client and self.on_old_member is not None:
+            self.on_old_member(refusal)
+        raise refusal
