@@ -40,9 +40,10 @@ def library(open_member):
     return SimpleNamespace(**{name: getattr(causalcast, name) for name in causalcast.__all__} | {"open": open_})
 
 
-async def run(recipe, **given):
-    """Run a recipe, and return the names that it has defined."""
-    names = {"asyncio": asyncio, "causalcast": causalcast, "json": json, "time": time} | given
+async def run(recipe, names=None, **given):
+    """Run a recipe, and return the names that it has defined. They are in `names` while it runs."""
+    names = {} if names is None else names
+    names |= {"asyncio": asyncio, "causalcast": causalcast, "json": json, "time": time} | given
     result = eval(compile(recipe, "groups.md", "exec", ast.PyCF_ALLOW_TOP_LEVEL_AWAIT), names)
     if inspect.iscoroutine(result):
         await result
@@ -95,7 +96,7 @@ async def test_the_first_program_prints_each_message_and_its_stability(scene):
 
 
 @promise("journal")
-async def test_the_consumer_stores_each_message_once_over_crashes_and_a_replaced_sender(scene):
+async def test_the_site_stores_its_own_and_others_messages_once_over_crashes_and_a_replaced_sender(scene):
     class Database(sqlite3.Connection):
         crashes = ""
 
@@ -111,7 +112,9 @@ async def test_the_consumer_stores_each_message_once_over_crashes_and_a_replaced
     sent = []
     with contextlib.closing(Database(":memory:")) as db:
         for db.crashes in ("before the commit", "after the commit", ""):
-            consumer = await start_recipe(scene, CONSUMER, sqlite3=SimpleNamespace(connect=lambda _: db))
+            site = {}
+            consumer = await start_recipe(scene, CONSUMER, names=site, sqlite3=SimpleNamespace(connect=lambda _: db))
+            sent += await publish(scene, lambda body, _, site=site: site["post"](body), f"own {db.crashes}")
             sent += await publish(scene, sender.broadcast, db.crashes)
             if db.crashes:
                 assert str(consumer.exception()) == db.crashes
@@ -119,7 +122,7 @@ async def test_the_consumer_stores_each_message_once_over_crashes_and_a_replaced
         await sender.close()
         sender = await start(scene, "r.a", send_only=True)
         sent += await publish(scene, sender.broadcast, "replaced")
-        assert sorted(payload for (payload,) in db.execute("select payload from log")) == sorted(sent)
+        assert sorted(payload for (payload,) in db.execute("select body from comments")) == sorted(sent)
 
 
 @promise("state")
