@@ -114,3 +114,29 @@ async_to_sync(layer.close)()
     assert b"Traceback" not in done.stderr
     assert done.returncode == 0
     assert done.stdout.split() == [b"worked"] * 4
+
+
+WRAPPERS = {
+    "replica": "datatypes.SyncReplica(datatypes.worker(FOLDER, listen=LISTEN))",
+    "bus": "causalcast.SyncBus(causalcast.WorkerBus(FOLDER, listen=LISTEN))",
+    "group": "causalcast.SyncGroup(causalcast.open('a', listen=LISTEN))",
+}
+
+
+def run_beside(wrapper, library, folder, **environment):
+    script = f"""{PATCHES[library]}
+import asyncio, causalcast
+from causalcast import datatypes
+FOLDER, LISTEN = {str(folder)!r}, "{HOST}:{free_range(1)[0]}"
+with {WRAPPERS[wrapper]}:
+    print(asyncio.run(asyncio.sleep(0.3, "worked")))
+"""
+    options = {"env": os.environ | environment, "timeout": PATIENCE_S, "capture_output": True, "text": True}
+    return subprocess.run([sys.executable, "-c", script], check=False, **options)
+
+
+@pytest.mark.parametrize("wrapper", WRAPPERS)
+def test_each_blocking_wrapper_hides_its_loop_and_refuses_only_eventlets_asyncio_hub(library, wrapper, tmp_path):
+    assert run_beside(wrapper, library, tmp_path).stdout == "worked\n"
+    done = run_beside(wrapper, library, tmp_path, EVENTLET_HUB="asyncio")
+    assert ("eventlet's asyncio hub" in done.stderr) == (done.returncode != 0) == (library == "eventlet")

@@ -25,6 +25,7 @@ from causalcast.datatypes.hosting.termination import on_termination, told_to_sto
 from causalcast.datatypes.workers.worker import Worker
 from causalcast.model import EvictedError, GroupClosedError, NoRoomError
 from causalcast.printable import logger_named
+from causalcast.runtime.api.private_loop import PrivateLoop
 from causalcast.runtime.platforms import register_at_fork
 from causalcast.waiting import SLOW_POLL_S
 
@@ -44,15 +45,21 @@ _log = logger_named("causalcast.datatypes")
 class _LoopRun:
     """One run enters the replica once, on an event loop in a thread of its own."""
 
-    def __init__(self, replica: Replica | Follower) -> None:
+    def __init__(self) -> None:
         self.process = os.getpid()
         self.opened: Future[None] = Future()
         self.is_open = False
         """Whether the replica has opened, and the run was not told to end. Only `end` and the loop's thread set it."""
-        self.loop = asyncio.SelectorEventLoop()
+        self._private = PrivateLoop("replica", asyncio.SelectorEventLoop)
+        self.loop = self._private.loop
+        self.thread = self._private.thread
         self._ended: Future[None] = Future()
         self._finish: asyncio.Future[Callable[[], Awaitable[None]]] = self.loop.create_future()
-        self.thread = threading.Thread(target=self._serve, args=(replica,), name="causalcast replica", daemon=True)
+
+    def begin(self, replica: Replica | Follower) -> None:
+        """Enter the replica, without waiting."""
+        self._ended = asyncio.run_coroutine_threadsafe(self._live(replica), self.loop)
+        self._ended.add_done_callback(lambda _: self._private.stop())
 
     def end(self, finish: Callable[[], Awaitable[None]]) -> None:
         """Run `finish` if the replica has opened, and wait for the thread. Raises what `finish` raises."""
@@ -60,19 +67,6 @@ class _LoopRun:
         self.loop.call_soon_threadsafe(self._finish.set_result, finish)
         self.thread.join()
         self._ended.result()
-
-    def _serve(self, replica: Replica | Follower) -> None:
-        try:
-            self._ended.set_result(self.loop.run_until_complete(self._live(replica)))
-        except BaseException as error:
-            self._ended.set_exception(error)
-        finally:
-            while tasks := asyncio.all_tasks(self.loop):
-                for task in tasks:
-                    task.cancel()
-                self.loop.run_until_complete(asyncio.wait(tasks))
-            self.loop.run_until_complete(asyncio.sleep(0))  # the last results reach their callers
-            self.loop.close()
 
     async def _live(self, replica: Replica | Follower) -> None:
         entering = asyncio.create_task(replica.__aenter__())
@@ -284,8 +278,8 @@ class ReplicaThread:
             if self._closed:
                 raise GroupClosedError(f"{self._replica!r} is closed; open another")
             if self._run is None:
-                self._run = _LoopRun(self._replica)
-                self._run.thread.start()
+                self._run = _LoopRun()
+                self._run.begin(self._replica)
                 _running.add(self)
             return self._run
 

@@ -1,0 +1,123 @@
+"""`PrivateLoop` is an event loop in a thread of its own. Every blocking wrapper runs on one."""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+import threading
+from concurrent.futures import Future, InvalidStateError
+from contextlib import contextmanager, suppress
+from typing import TYPE_CHECKING, TypeAlias
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator
+
+_Running: TypeAlias = "tuple[asyncio.AbstractEventLoop | None, asyncio.Task[object] | None]"
+
+
+def _swap_running(new: _Running) -> _Running:
+    """Set the running loop of this thread of the system, and return the earlier one.
+
+    From Python 3.14 on, the current task belongs to the thread and not to the loop, so it is swapped too.
+    """
+    loop = asyncio._get_running_loop()
+    task = None
+    if sys.version_info >= (3, 14) and loop is not None:
+        task = asyncio.tasks._swap_current_task(loop, None)
+    asyncio._set_running_loop(new[0])
+    if sys.version_info >= (3, 14) and new[0] is not None:
+        asyncio.tasks._swap_current_task(*new)
+    return loop, task
+
+
+@contextmanager
+def _loop_of_this_greenlet() -> Iterator[None]:
+    """Show the event loop that runs in the block only to the calling greenlet, and hide that of any other from it.
+
+    Under gevent and eventlet with monkey patching, a thread is a greenlet. But asyncio has one running loop for each
+    thread of the system. Other greenlets would take this loop for theirs, and `asyncio.run` and Django's ORM would
+    refuse to work.
+    """
+    greenlet = sys.modules.get("greenlet")
+    own = None if greenlet is None else greenlet.getcurrent()
+    if greenlet is None or own is None or own.parent is None:
+        yield
+        return
+    hidden = _swap_running((None, None))
+    is_active = True
+
+    def swap() -> None:
+        nonlocal hidden
+        hidden = _swap_running(hidden)
+
+    def on_switch(event: str, greenlets: tuple[object, object]) -> None:
+        if is_active and own in greenlets:
+            swap()
+        if earlier is not None:
+            earlier(event, greenlets)
+
+    earlier = greenlet.settrace(on_switch)
+    try:
+        yield
+    finally:
+        swap()
+        is_active = False
+        if greenlet.gettrace() is on_switch:  # otherwise a later tracer still calls this one
+            greenlet.settrace(earlier)
+
+
+def has_patched_threads(library: str) -> bool:
+    """Return whether `library`, which is gevent or eventlet, has turned threads into greenlets."""
+    if library == "gevent":
+        monkey = sys.modules.get("gevent.monkey")
+        return monkey is not None and bool(monkey.is_module_patched("threading"))
+    patcher = sys.modules.get("eventlet.patcher")
+    return patcher is not None and bool(patcher.is_monkey_patched("thread"))
+
+
+def _refuse_asyncio_hub() -> None:
+    """That hub gives asyncio its blocking selector back, so a loop in a greenlet would never yield to the others."""
+    if has_patched_threads("eventlet"):
+        hub = sys.modules["eventlet.hubs"].get_hub()
+        if type(hub).__module__ == "eventlet.hubs.asyncio":
+            raise RuntimeError(
+                "causalcast would hang this process, since eventlet's asyncio hub lets no other event loop yield; "
+                "use another hub, as by leaving EVENTLET_HUB unset"
+            )
+
+
+class PrivateLoop:
+    """The loop runs from the construction until `stop`. No other thread or greenlet takes it for its own."""
+
+    def __init__(self, name: str, factory: Callable[[], asyncio.AbstractEventLoop]) -> None:
+        """Raises `OSError` without file descriptors for a loop, and `RuntimeError` under eventlet's asyncio hub."""
+        _refuse_asyncio_hub()
+        self._stop: Future[None] = Future()
+        made: Future[asyncio.AbstractEventLoop] = Future()
+        self.thread = threading.Thread(target=self._run, args=(factory, made), name=f"causalcast {name}", daemon=True)
+        self.thread.start()
+        self.loop = made.result()
+
+    def stop(self) -> None:
+        """Have the loop cancel all its tasks and end. Join `thread` to wait for that."""
+        with suppress(InvalidStateError):
+            self._stop.set_result(None)
+
+    def _run(self, factory: Callable[[], asyncio.AbstractEventLoop], made: Future[asyncio.AbstractEventLoop]) -> None:
+        with _loop_of_this_greenlet():
+            try:
+                loop = factory()
+            except OSError as error:
+                made.set_exception(error)
+                return
+            loop.call_soon(made.set_result, loop)
+            try:
+                loop.run_until_complete(asyncio.wrap_future(self._stop, loop=loop))
+            finally:
+                while tasks := asyncio.all_tasks(loop):
+                    for task in tasks:
+                        task.cancel()
+                    loop.run_until_complete(asyncio.wait(tasks))
+                # In this last turn, the results of those tasks also reach their callers.
+                loop.run_until_complete(loop.shutdown_asyncgens())
+                loop.close()
