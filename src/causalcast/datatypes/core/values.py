@@ -12,6 +12,7 @@ from uuid import UUID
 
 import msgspec
 
+from causalcast.containers import plain_containers
 from causalcast.datatypes.core.errors import InvalidValueError
 
 if TYPE_CHECKING:
@@ -25,6 +26,7 @@ MAX_INTEGER = 2**63 - 1
 EXTENDED = b"\xc1"
 """The first byte of a packed value that has a type which MessagePack lacks. No MessagePack begins so."""
 
+_SCALARS = frozenset((str, int, float, bool, bytes, type(None)))
 _MODEL_ATTRIBUTES = "__dataclass_fields__", "__struct_fields__", "__pydantic_fields__"
 
 Element: TypeAlias = str | bytes | int | UUID | date | tuple[str | bytes | int, ...]
@@ -148,24 +150,33 @@ def plain_element(element: Any) -> Any:
 def pack(value: object) -> bytes:
     """Return a plain value as bytes, out of reach of later changes by the caller. Tuples become lists.
 
-    An instance of a subclass of `str`, `bytes`, `int` or `float` becomes its plain value.
+    An instance of a subclass of `str`, `bytes`, `int` or `float` becomes its plain value. One of a subclass of `dict`,
+    `list` or `tuple` becomes what its `items` or its iteration gives.
     """
     waiting: list[tuple[Any, int]] = [(value, 0)]
     extended = False
+    has_subclass = False
     while waiting:
         item, depth = waiting.pop()
         if depth > MAX_DEPTH:
             raise refusal(value, "a value", f"at most {MAX_DEPTH} levels of lists and dicts")
+        kind = type(item)
+        if kind in _SCALARS:
+            continue
         if isinstance(item, dict):
+            has_subclass |= kind is not dict
             waiting += [(part, depth + 1) for entry in item.items() for part in entry]
         elif isinstance(item, (list, tuple)):
+            has_subclass |= kind is not list and kind is not tuple
             waiting += [(part, depth + 1) for part in item]
-        elif item is not None and not isinstance(item, (int, float, str, bytes)):
+        elif not isinstance(item, (int, float, str, bytes)):
             if not isinstance(item, _EXTENSION_TYPES):
                 wanted = "None, bool, int, float, str, bytes, dates, times, UUID, Decimal, or lists and dicts of these"
                 raise refusal(item, "a value", wanted)
             extended = True
     try:
+        if has_subclass:
+            value = plain_containers(value)
         return _pack_extended(value) if extended else _encode(value)
     except (TypeError, OverflowError, UnicodeEncodeError) as error:
         raise InvalidValueError(f"the value cannot be sent ({error}); use plain types, and ints of 64 bits") from None
