@@ -45,6 +45,19 @@ def test_several_groups_are_one_page_from_the_loop_and_from_a_thread(apart):
     assert scrape(asyncio.run(main())) == [("x", 0), ("y", 1)]
 
 
+def test_a_scrape_that_is_filtered_by_name_gets_each_metric_of_all_registered_collectors():
+    async def main():
+        async with member("x") as x, causalcast.Bus("a", listen="127.0.0.1:0", group="y") as y:
+            first = GroupCollector(x)
+            registry = registry_of(first, GroupCollector(y))
+            for name in {each.name for family in registry.collect() for each in family.samples}:
+                assert scrape(registry.restricted_registry([name]), name) == scrape(registry, name) != []
+            registry.unregister(first)
+            assert scrape(registry.restricted_registry(["causalcast_up"]), "causalcast_up") == [("y", 1)]
+
+    asyncio.run(main())
+
+
 def test_a_member_that_is_opened_again_has_one_series():
     async def main():
         registry = CollectorRegistry()
