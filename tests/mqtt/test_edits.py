@@ -136,6 +136,15 @@ def test_a_replaced_single_password_disconnects_its_clients(tmp_path, way, new, 
     play(scene, tmp_path)
 
 
+def test_a_pattern_without_a_placeholder_warns_and_applies(tmp_path, caplog):
+    (tmp_path / "acl").write_text("pattern homes/%u/#\npattern read ids/%c\n")
+    MqttAccess(acl_file=tmp_path / "acl")
+    assert not caplog.text
+    (tmp_path / "acl").write_text("pattern homes/%u/#\npattern read news\npattern #\n")
+    assert MqttAccess(acl_file=tmp_path / "acl").acl.rights("ada", "c").allow({b"read"}, b"news")
+    assert "acl, line 2 and 1 more: a `pattern` without %u or %c applies to every client" in caplog.text
+
+
 def test_hashes_that_all_can_read_only_warn(tmp_path, caplog):
     async def scene(start):
         node = await start(access=access_in(tmp_path))

@@ -60,6 +60,15 @@ def _mode(path: Path) -> int:
         return 0
 
 
+def _parse_acl(path: Path, data: bytes, _: TopicAcl | None) -> TopicAcl:
+    acl = TopicAcl(data)
+    if numbers := acl.common_patterns:
+        lines = f"line {numbers[0]}" + (f" and {len(numbers) - 1} more" if numbers[1:] else "")
+        text = "%s, %s: a `pattern` without %%u or %%c applies to every client; for one user, write `topic`"
+        logger.warning(text, path, lines)
+    return acl
+
+
 def _read_passwords(path: Path) -> bytes:
     """Raises `SecretError`, also if all users can write the file. Whether they may read it depends on its content."""
     return read_private(path, is_secret=bool(_mode(path) & stat.S_IWOTH))
@@ -81,7 +90,7 @@ class MqttAccess:
                 raise SecretError(f"{password_file} holds passwords and is open to all users: {advice}")
         if acl_file is not None:
             read = partial(read_private, is_secret=False)
-            self._acl_file = EditedFile(acl_file, read, lambda data, _: TopicAcl(data), TopicAcl.extended)
+            self._acl_file = EditedFile(acl_file, read, partial(_parse_acl, acl_file), TopicAcl.extended)
         self._files = [each for each in (self._password_file, self._acl_file) if each is not None]
         self._allows_anonymous = allow_anonymous
         self._password_path = password_file

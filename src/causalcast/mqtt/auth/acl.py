@@ -48,6 +48,8 @@ class TopicAcl:
         self._patterns: set[tuple[bytes, bytes]] = set()
         self._draft_patterns: set[tuple[bytes, bytes]] = set()
         """During an edit, the new patterns if they have a new `deny`. They decide only what no other rule does."""
+        self.common_patterns: list[int] = []
+        """The numbers of the `pattern` lines without `%u` or `%c`."""
         user = b""
         for number, line in enumerate(map(bytes.strip, data.splitlines()), 1):
             if not line or line.startswith(b"#"):
@@ -64,6 +66,8 @@ class TopicAcl:
                 self._lines[user].add((pattern, rule[2] or b"readwrite"))
             else:
                 self._patterns.add((pattern, rule[2] or b"readwrite"))
+                if not _PLACEHOLDER.search(pattern):
+                    self.common_patterns.append(number)
 
     def extended(self, draft: TopicAcl) -> TopicAcl:
         """Return these rules with the additions of a file that may be incomplete.
