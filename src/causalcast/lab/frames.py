@@ -8,6 +8,7 @@ Distributions have the columns of `by`, then `metric` and the `STATISTICS`. A qu
 least this share of all values does not exceed. Up to `EXACT_VALUES` values in a group it is exact, and beyond that its
 rank is off by at most a ten-thousandth. Times of different machines are compared as they are, whatever their clocks.
 
+A delivery counts only at a subscriber, where the events say who is one: a row whose `subscribed` is false is left out.
 A process that delivers a message twice counts once, with its first delivery. A query fails, and says why, if two
 broadcasts of a run have the same name, as after a rollback, or if a message has fewer copies than deliveries.
 
@@ -23,6 +24,7 @@ from pyspark.sql import Window
 from pyspark.sql import functions as sql
 
 from causalcast.lab.errors import MissingRowsError
+from causalcast.trace.schema import GAP
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Mapping, Sequence
@@ -69,6 +71,7 @@ _NEVER: Final = -(2**63)
 _AT_A_PROCESS: Final = {
     "_broadcasts": "count_if(_event = 'broadcast')",
     "_sent": "min(if(_event = 'broadcast', _time, null))",
+    "_is_noted": "max(_is_noted)",
     "_copies": "count_if(_event = 'send')",
     "_arrived": "min(if(_event = 'receive', _time, null))",
     "_delivers": "count_if(_event = 'deliver') > 0 and _process != _origin",
@@ -85,10 +88,13 @@ _VALUES: Final = {
     WITHOUT_BROADCAST: "if(_at._delivers and _broadcasts = 0, 1, null)",
 }
 """The value of each metric for a message `_at` a process. What is about the whole message counts where it was sent."""
+_JOINED: Final = "if(min(_move).event = 'join', min(_move).time_ns, null)"
+"""When a process first joined. A join after its own leave ends a gap."""
 _OWED: Final = (
-    "filter(coalesce(try_element_at(_scopes, _topic), try_element_at(_scopes, '')),"
+    "filter(coalesce(try_element_at(_scopes, _topic), if(_is_noted, null, try_element_at(_scopes, ''))),"
     " member -> member._since <= _sent and member._process != _origin)._process"
 )
+"""The audience of a message. A plain trace may not say who subscribes, and a topic is then for the whole group."""
 
 
 def latency(events: DataFrame, by: Sequence[str] = ()) -> DataFrame:
@@ -127,6 +133,7 @@ def reach(events: DataFrame, by: Sequence[str] = ()) -> DataFrame:
 
     The audience are the other processes that were members from the broadcast to the end, and subscribers if the topic
     has any. Leaving after the run's last delivery does not count, since all members of a real run leave at last.
+    Nor does a gap, or the eviction of a process whose rows go on afterwards: both have missed messages.
     A process is known by its own rows, and as the peer of a `send` row.
     """
     return _distribution(events, "reach_percent", by)
@@ -229,8 +236,11 @@ def _of_messages(events: DataFrame, metrics: Sequence[str], by: Sequence[str], o
     own = [f"_by{position}" for position in range(len(by))]
     shared = [f"_of{position}" for position in range(len(of_run))]
     kinds = sorted({"broadcast", "deliver", *(kind for metric in metrics for kind in _NEEDS[metric][1:])})
-    rows = events.where(sql.col("event").isin(kinds) & sql.col("origin").isNotNull()).select(
+    subscribed = _subscribed(events)
+    counts = (sql.col("event") != "deliver") | sql.coalesce(subscribed, sql.lit(True))
+    rows = events.where(sql.col("event").isin(kinds) & sql.col("origin").isNotNull() & counts).select(
         _run(events),
+        subscribed.isNotNull().alias("_is_noted"),
         sql.coalesce("topic", sql.lit("")).alias("_topic"),
         *(sql.col(name).alias(f"_{name}") for name in ("origin", "counter", "process", "event")),
         sql.col("time_ns").alias("_time"),
@@ -243,6 +253,7 @@ def _of_messages(events: DataFrame, metrics: Sequence[str], by: Sequence[str], o
         pairs = pairs.repartition(*message).withColumn("_arrived", first)
     facts = ", ".join(["_process", *own, "_broadcasts", "_arrived", "_delivers", "_delivered", "_stable"])
     whole = {"_broadcasts": "sum(_broadcasts)", "_sent": "min(_sent)", "_copies": "sum(_copies)"}
+    whole["_is_noted"] = "max(_is_noted)"
     messages = pairs.groupBy(*message).agg(*_computed(whole | {"_all": f"collect_list(struct({facts}))"}))
     reused = sql.concat_ws(" ", sql.lit(REUSED_NUMBER), "_origin", "_counter", sql.lit("in run"), "_run")
     messages = messages.where(_unless(sql.col("_broadcasts") > 1, reused))
@@ -280,6 +291,13 @@ def _run(events: DataFrame) -> Column:
     return (sql.col("run") if "run" in events.columns else sql.lit("")).alias("_run")
 
 
+def _subscribed(events: DataFrame) -> Column:
+    """The column that says whether a row's process subscribes to its topic; null in events that lack one."""
+    kinds = dict(events.dtypes)
+    names = [name for name in ("event_subscribed", "subscribed") if kinds.get(name) == "boolean"]
+    return sql.col(names[0]) if names else sql.lit(None).cast("boolean")
+
+
 def _scopes(events: DataFrame) -> DataFrame:
     """For each run, a map from each scope of `_audience` to its members."""
     members = sql.collect_list(sql.struct("_process", "_since")).alias("_members")
@@ -291,21 +309,25 @@ def _audience(events: DataFrame) -> DataFrame:
     """Who is there at the end, and `_since` when: for the `_scope` of each topic, and of the group, which is empty."""
     event = sql.col("event")
     is_about_topic = event.isin("subscribe", "unsubscribe")
-    facts = events.where(event.isNotNull()).select(
+    is_gap = sql.col("peer").eqNullSafe(GAP)
+    is_about_peer = event.isin("send", "evict")
+    facts = events.where((event != "fault") & ~is_gap).select(
         _run(events),
-        sql.when(event.isin("send", "evict"), sql.col("peer")).otherwise(sql.col("process")).alias("_process"),
+        sql.when(is_about_peer, sql.col("peer")).otherwise(sql.col("process")).alias("_process"),
         sql.when(is_about_topic, sql.coalesce("topic", sql.lit(""))).otherwise("").alias("_scope"),
-        sql.when(event.isin("join", "subscribe"), sql.col("time_ns")).alias("_began"),
+        sql.when(event == "subscribe", sql.col("time_ns")).alias("_began"),
+        sql.when(event.isin("join", "leave"), sql.struct("seq", "event", "time_ns")).alias("_move"),
         sql.when(event.isin("join", "recover", "subscribe"), sql.col("seq")).alias("_came"),
         sql.when(event.isin("leave", "crash", "unsubscribe"), sql.col("seq")).alias("_went"),
         sql.when(event.isin("leave", "unsubscribe"), sql.col("time_ns")).alias("_left"),
         sql.when(event.isin("broadcast", "deliver"), sql.col("time_ns")).alias("_active"),
-        (event == "evict").alias("_evicted"),
+        sql.when(event == "evict", sql.coalesce("time_ns", sql.lit(-1 - _NEVER))).alias("_evicted"),
+        sql.when(~is_about_peer | (sql.col("peer") == sql.col("process")), sql.col("time_ns")).alias("_seen"),
     )
     last = facts.groupBy("_run", "_process", "_scope").agg(
-        sql.coalesce(sql.max("_began"), sql.lit(_NEVER)).alias("_since"),
+        sql.coalesce(sql.max("_began"), sql.expr(_JOINED), sql.lit(_NEVER)).alias("_since"),
         *(sql.coalesce(sql.max(name), sql.lit(0)).alias(name) for name in ("_came", "_went", "_left", "_active")),
-        sql.max("_evicted").alias("_evicted"),
+        sql.expr("min(_evicted) is not null and not coalesce(max(_seen) > min(_evicted), false)").alias("_evicted"),
     )
     left_at_last = (sql.col("_left") > 0) & (sql.col("_left") >= sql.max("_active").over(Window.partitionBy("_run")))
     states = last.withColumn("_in", ((sql.col("_came") >= sql.col("_went")) | left_at_last) & ~sql.col("_evicted"))

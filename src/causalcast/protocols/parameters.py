@@ -63,6 +63,22 @@ def configured(stack: Stack, values: Mapping[str, Any]) -> Stack:
     return replace(stack, **layers)
 
 
+def written(stack: Stack, base: Stack) -> str:
+    """Return `NAME(key=value,...)` for the parameters in which `stack` differs from `base`. `split` reads it."""
+
+    def given(each: Stack) -> dict[str, Any]:
+        layers = (getattr(each, name) for name in LAYERS)
+        return {name: value for layer in layers for name, value in getattr(layer, "keywords", {}).items()}
+
+    usual = given(base)
+    values = [
+        f"{name}={value!r}"
+        for name, value in given(stack).items()
+        if isinstance(value, bool | int | float | str | None) and (name, value) not in usual.items()
+    ]
+    return f"{stack.name}({','.join(values)})" if values else stack.name
+
+
 def deployed(stack: Stack, *, is_sparse: bool = False) -> Stack:
     """Return `stack` with the parameters that it has on sockets. One that was given explicitly keeps its value.
 

@@ -120,8 +120,8 @@ def test_a_random_placement_depends_on_the_seed_and_not_on_the_order_of_rows():
 
 
 def test_a_random_placement_keeps_the_weights():
-    places = Regions(("a", "b", "c"), ((1, 1, 1),) * 3, (3, 0, 1), placement="random").places(1)
-    assert Counter(next(places) for _ in range(40)) == {"a": 30, "c": 10}
+    places = Regions(("a", "b", "c"), ((1, 1, 1),) * 3, (3, 0, 1), placement="random").laid_out(40, 1)
+    assert Counter(places) == {"a": 30, "c": 10}
 
 
 @pytest.mark.parametrize("placement", [None, "in-order", "random"])

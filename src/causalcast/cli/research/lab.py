@@ -362,7 +362,6 @@ def compare(
     - `causalcast lab compare --all --json | jq .summary`
     """
     from causalcast.lab.experiment import current_names, load, name_of  # noqa: PLC0415
-    from causalcast.lab.model.aliases import first_name  # noqa: PLC0415
     from causalcast.lab.reports import page  # noqa: PLC0415
     from causalcast.lab.verdicts import compare as comparing  # noqa: PLC0415 - see `list_`
 
@@ -372,8 +371,7 @@ def compare(
         raise CommandError(f"there is no folder {results}: give --results DIR, where the summaries are", 2)
     if out is not None:
         require("lab compare --out", "lab", *NEEDED_FOR_PAGES)
-    # Programs that read the JSON know experiments by their first names.
-    asked = experiments or sorted(map(first_name, current_names()) if json else current_names())
+    asked = experiments or current_names()
     chosen = {name_of(each): load(each) for each in asked}
     summaries = {name_of(each): found for each in asked if (found := _latest(results, each))}
     for each in asked:
@@ -520,7 +518,7 @@ def _warn_if_unsound(experiment: str, chosen: Experiment, found: Summary) -> Non
         warn(f"these results include other stacks than those of {experiment}: they are of `{found.command}`")
     elif found.digest and name_of(experiment) != experiment:
         try:
-            tasks = grid.runs(chosen, experiment, seeds=found.seeds[:1], all_probes=False)
+            tasks = grid.runs(chosen, experiment, seeds=found.seeds[:1], all_probes=False, are_built=False)
         except ExperimentInvalidError as error:
             warn(f"these results may be out of date: {error}")
             return

@@ -10,12 +10,13 @@ import msgspec
 
 from causalcast.lab.errors import MeasurementError
 from causalcast.lab.histogram import Histogram
+from causalcast.model import Delivered, Skipped, Subscribed, Unsubscribed
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
     from causalcast.model import Event, Message, ProcessId, Tag
-    from causalcast.protocols import WireMessage
+    from causalcast.protocols import Stack, WireMessage
     from causalcast.simulation import Simulator
 
 Measured: TypeAlias = float | str | Histogram | None
@@ -66,7 +67,36 @@ class Hooks:
         """The protocol has queued the news that a message is stable."""
 
     def taken(self, process: ProcessId, event: Event) -> None:
-        """The application has received an event."""
+        """The application has received an event. A message of a topic that it does not subscribe to is `Skipped`."""
+
+
+class Interests:
+    """The subscriptions of a run's applications, which decide what counts as a delivery.
+
+    Some stacks hand every topic to every member. A copy that reaches an application which has not subscribed is a cost
+    of such a stack, and no delivery.
+    """
+
+    def __init__(self, stack: Stack) -> None:
+        self.is_unfiltered = stack.one_order or stack.topic_message is not None
+        """Whether the stack hands over messages that an application has not asked for."""
+        self._subscribed: set[tuple[ProcessId, str]] = set()
+
+    def wants(self, process: ProcessId, topic: str) -> bool:
+        """Return whether a message of `topic` that is handed to `process` now counts as a delivery."""
+        return not (topic and self.is_unfiltered) or (process, topic) in self._subscribed
+
+    def passed(self, process: ProcessId, event: Event) -> Event:
+        """Follow an event that an application takes. Return it, or `Skipped` in place of an unwanted message."""
+        if type(event) is Delivered:
+            message = event.message
+            if message.topic and not self.wants(process, message.topic):
+                return Skipped(message.tag, message.topic)
+        elif type(event) is Subscribed:
+            self._subscribed.add((process, event.topic))
+        elif type(event) is Unsubscribed:
+            self._subscribed.discard((process, event.topic))
+        return event
 
 
 class Copies:

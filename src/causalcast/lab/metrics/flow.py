@@ -37,7 +37,7 @@ class Traffic(Probe):
             distribution=True,
         ),
         Metric("broadcasts", "messages", "messages that applications broadcast"),
-        Metric("delivery_bytes", "B", "bytes on the wire for each message taken by an application other than its own"),
+        Metric("delivery_bytes", "B", "bytes on the wire for each message that reaches another member or subscriber"),
         Metric("busiest_bytes", "B", "bytes that the busiest process sends for each broadcast"),
     )
     tallies = ("_sends", "_bytes", "_by_sender", "_broadcasts", "_taken")
@@ -92,14 +92,16 @@ class Latency(Probe):
     """
 
     metrics: ClassVar = (
-        Metric("latency_ns", "ns", "from a broadcast until each other application consumes it", distribution=True),
+        Metric(
+            "latency_ns", "ns", "from a broadcast until each other member or subscriber consumes it", distribution=True
+        ),
         Metric(
             "stability_delay_ns",
             "ns",
             "from a broadcast to the news that it is stable, at each application",
             distribution=True,
         ),
-        Metric("deliveries", "messages", "messages taken by applications other than their own"),
+        Metric("deliveries", "messages", "messages taken by members or subscribers other than their sender"),
     )
     tallies = ("_times", "_latency", "_stability")
 
@@ -127,8 +129,11 @@ class Latency(Probe):
             topic = event.topic
             seen = self._stability
         else:
-            if self._since_joining and isinstance(event, MembershipChanged) and process in event.joined:
-                self._joined_ns.setdefault(process, self._simulator.queue.now)
+            if self._since_joining and isinstance(event, MembershipChanged):
+                if process in event.joined:
+                    self._joined_ns.setdefault(process, self._simulator.queue.now)
+                elif process in event.left:  # If it joins again, that ends a gap.
+                    self._joined_ns.setdefault(process, 0)
             return
         sent = self._times.get((topic, tag.origin, tag.counter))
         if sent is not None and sent >= self._joined_ns.get(process, 0):  # not of the warm-up

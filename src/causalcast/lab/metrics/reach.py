@@ -12,7 +12,7 @@ from causalcast.lab.metrics.overlay import members
 from causalcast.model import Delivered, MembershipChanged, Subscribed, Unsubscribed
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Iterator, Mapping
 
     from causalcast.model import Event, ProcessId, Tag
     from causalcast.simulation import Simulator
@@ -30,6 +30,7 @@ class Reach(Probe):
     """How many of its audience deliver a broadcast. One byte for each broadcast and process.
 
     The audience are the other processes that were members, or subscribers, from the broadcast to the end of the run.
+    A process that reports a gap, or that is evicted although it runs, stays in the audience: it has missed messages.
     """
 
     metrics: ClassVar = (
@@ -43,6 +44,9 @@ class Reach(Probe):
         self._spreads: dict[tuple[str, ProcessId, int], _Spread] = {}
         self._since: dict[str, dict[ProcessId, int]] = {}
         """By topic, or "" for the group, since when each process belongs to it."""
+        self._left: set[ProcessId] = set()
+        """The processes that have left. If one of them joins again, that ends a gap."""
+        self._evicted: set[ProcessId] = set()
 
     def begin(self, simulator: Simulator) -> None:
         self._simulator = simulator
@@ -61,25 +65,31 @@ class Reach(Probe):
                 if spread is not None:
                     spread.reached[self._slots[process]] = True
                     spread.last_ns = now
-            case MembershipChanged(joined=joined) if process in joined:
-                self._since[""][process] = now
+            case MembershipChanged(joined, left, evicted):
+                self._evicted.update(evicted)
+                if process in left:
+                    self._left.add(process)
+                elif process in joined and process not in self._left:
+                    self._since[""][process] = now
             case Subscribed(topic):
                 self._since.setdefault(topic, {})[process] = now
             case Unsubscribed(topic):
                 self._since.get(topic, {}).pop(process, None)
 
-    def result(self) -> Mapping[str, Measured]:
-        stack = self._simulator.stack
+    def _audiences(self) -> Iterator[tuple[_Spread, list[int]]]:
+        """Yield each broadcast, with 1 for each process of its audience that it has reached, and 0 for each other."""
+        hosts = self._simulator.hosts
         here = set(members(self._simulator))
-        by_topic = stack.topic_message is None and not stack.one_order
+        here.update(name for name in self._evicted if name in hosts and not getattr(hosts[name], "absent", False))
+        for (topic, origin, _), spread in self._spreads.items():
+            since = self._since.get(topic, {})
+            owed = (name for name in since if since[name] <= spread.sent_ns and name in here and name != origin)
+            yield spread, [spread.reached[self._slots[name]] for name in owed]
+
+    def result(self) -> Mapping[str, Measured]:
         shares: Counter[float] = Counter()
         times: Counter[float] = Counter()
-        for (topic, origin, _), spread in self._spreads.items():
-            audience = [
-                spread.reached[self._slots[name]]
-                for name, since in self._since.get(topic if by_topic else "", {}).items()
-                if since <= spread.sent_ns and name in here and name != origin
-            ]
+        for spread, audience in self._audiences():
             if audience:
                 shares[100 * sum(audience) / len(audience)] += 1
             if any(audience):

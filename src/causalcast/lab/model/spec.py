@@ -13,6 +13,7 @@ from causalcast.protocols import Stack, parameters, stack
 from causalcast.runtime.limits import DENSE_MEMBERS
 from causalcast.simulation import Churn, ChurnTrace, Crash, Join, Leave, Publications, Stream, Turnover, process_names
 from causalcast.simulation.model.faults import plan_faults
+from causalcast.simulation.model.layout import Layout, lay_out
 from causalcast.simulation.simulator.scenario import Scenario
 
 
@@ -35,15 +36,23 @@ class RunSpec(Scenario, frozen=True, forbid_unknown_fields=True):
         return has_sessions or bool(self.faults or self.network.lossy or self.network.duplication)
 
     @property
+    def has_joins(self) -> bool:
+        """Whether the faults may bring new members."""
+        return any(isinstance(fault, Join | Churn | Turnover | ChurnTrace) for fault in self.faults)
+
+    @property
     def lacks_joins(self) -> bool:
         """Whether the faults have joins that this run does without."""
-        has_joins = any(isinstance(fault, Join | Churn | Turnover | ChurnTrace) for fault in self.faults)
-        return self.optional_joins and has_joins and not stack(self.stack).dynamic
+        return self.optional_joins and self.has_joins and not stack(self.stack).dynamic
 
     def simulated_stack(self) -> Stack:
         """Return the stack that the simulator runs."""
         chosen = stack(self.stack)
         return parameters.deployed(chosen, is_sparse=self.nodes > DENSE_MEMBERS) if self.deployed else chosen
+
+    def layout(self, seed: int) -> Layout:
+        """Return the processes, places and faults of one seed. Raises what `lay_out` raises."""
+        return lay_out(process_names(self.nodes), self.network, self.of_seed(seed).faults, stack(self.stack), seed)
 
     def of_seed(self, seed: int) -> RunSpec:
         """Return the run `with_roles`, and without `optional_joins` that its stack does not admit.

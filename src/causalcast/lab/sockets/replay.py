@@ -14,10 +14,10 @@ import msgspec
 
 from causalcast.lab.errors import MeasurementError
 from causalcast.lab.metrics import CALCULATIONS, CLOCK_ERROR, ENDED, LATENESS, arguments, probe
-from causalcast.lab.metrics.base import checked
+from causalcast.lab.metrics.base import Interests, checked
 from causalcast.lab.sockets import member
 from causalcast.lab.sweeps import records, task
-from causalcast.lab.sweeps.observe import LinkProbe
+from causalcast.lab.sweeps.events import EventProbe
 from causalcast.model import Delivered, Roster
 from causalcast.protocols import stack
 from causalcast.simulation import process_names
@@ -42,7 +42,8 @@ def replay(
     spec = run.spec
     assert spec is not None
     probes = {run.marks[name]: probe(name, options) for name, options in run.probes.items()}
-    watching = [*probes.values(), *([LinkProbe(events)] if events else ())]
+    noting = EventProbe(events) if events else None
+    watching = [*probes.values(), *([noting] if noting else ())]
     view = _Simulator(spec, run.seed)
     for each in watching:
         each.begin(view)  # type: ignore[arg-type]
@@ -59,7 +60,10 @@ def replay(
     own[LATENESS.name] = float(late_ns[len(late_ns) * 9 // 10]) if late_ns else None
     by_probe = {"": own} | {mark: checked(each) for mark, each in probes.items()}
     seconds = sum(log.seconds for log in logs)
-    return records.RunRecord(run.key, run.parameters, run.seed, records.chosen(by_probe, probes), seconds, by_probe)
+    measured = records.chosen(by_probe, probes)
+    return records.RunRecord(
+        run.key, run.parameters, run.seed, measured, seconds, by_probe, notes=noting.notes if noting else None
+    )
 
 
 class _Simulator:
@@ -69,6 +73,7 @@ class _Simulator:
         self.stack = stack(spec.stack)
         self.network = spec.network
         self.seed = seed
+        self.layout = spec.layout(seed)
         self.ended = ""
         self.roster = Roster(process_names(spec.nodes))
         self.members = self.roster
@@ -106,6 +111,7 @@ def _play(
 ) -> None:
     """Tell the probes what happened from time 0 to `until_ns`. The trace also gets the earlier rows, at time 0."""
     wanting = {hook: [each for each in probes if each.wants(hook)] for hook in member.HOOKS}
+    interests = Interests(view.stack)
     warming = spec.warmup_ns > 0
     for now, hook, given in calls:
         if now > (spec.until_ns or now):
@@ -118,10 +124,12 @@ def _play(
         if hook == member.ROW:
             row: TraceEvent = given[1]
             if row.event == "crash":
-                view.hosts[row.process] = SimpleNamespace(process=None)
+                view.hosts[row.process] = SimpleNamespace(absent=True)
             if sink is not None:
                 sink.write(msgspec.structs.replace(row, time_ns=max(now, 0)))
         elif now >= 0:
+            if hook == "taken":
+                given = given[0], interests.passed(*given)  # noqa: PLW2901
             for each in wanting[hook]:
                 if hook not in member.AT_PROCESSES or each.at is None or view.roster.slot(given[0]) in each.at:
                     getattr(each, hook)(*given)

@@ -25,6 +25,7 @@ SIMULATING: Final = (
     "lab/model/broker.py",
     "lab/model/roles.py",
     "lab/model/spec.py",
+    "lab/sweeps/events.py",
     "lab/sweeps/judge.py",
     "lab/sweeps/observe.py",
     "lab/sweeps/separation.py",

@@ -25,6 +25,7 @@ import msgspec
 import pyarrow as pa
 import pyarrow.parquet as pq
 from pyspark.errors import AnalysisException
+from pyspark.sql import functions as sql
 
 from causalcast.audit.engine.spark import as_frame, as_table
 from causalcast.audit.errors import EnvironmentUnusable, InputUnusable
@@ -47,6 +48,10 @@ EVENTS: Final = "events.json"
 VERSION: Final = 2
 _EVENTS_OF_0_4: Final = "event-runs.parquet"
 _OF_EVENTS: Final = (*TraceEvent.__struct_fields__, "run", "seed")
+_NOTED: Final = ("subscribed", "region", "fault", "until_ns")
+"""The columns that a sweep's events have beside those of a trace. A parameter with such a name keeps it."""
+_OF_TRACE: Final = "event not in ('send', 'receive', 'fault') and (label is null or origin is not null)"
+"""Whether a row is one of the run's trace. Subscriptions to labels are not."""
 _OF_RESULTS: Final = ("run", "seed", "metric", "value", "text", "values", "counts", "sum")
 _VALUE: Final = "coalesce(number, try_divide(sum, aggregate(counts, 0L, (total, each) -> total + each))) as value"
 
@@ -205,10 +210,18 @@ class SweepFolder:
             for file in (f"{self.path}/events/run={run.key}/events.parquet" for run in runs):
                 if storage.look_of(file) is None:
                     raise ResultsUnusableError(f"{file} is missing: repeat `lab run --events`")
-            rows = self._read(spark, "events", f"{records.EVENT_COLUMNS}, run string", pathGlobFilter="events.parquet")
+            rows = self._read(
+                spark,
+                "events",
+                f"{records.EVENT_COLUMNS}, {records.NOTED_COLUMNS}, run string",
+                pathGlobFilter="events.parquet",
+            )
             rows = rows.selectExpr("*", "'' as batch")
-        rows = rows.selectExpr("run", "batch as _batch", *TraceEvent.__struct_fields__)
         table = _table_of(runs, _OF_EVENTS).append_column("_batch", pa.array([run.batch for run in runs]))
+        parameters = set(map(str.lower, table.column_names))
+        noted = (f"{name} as event_{name}" if name in parameters else name for name in _NOTED)
+        rows = rows.withColumn("topic", sql.coalesce("topic", "label"))
+        rows = rows.selectExpr("run", "batch as _batch", *TraceEvent.__struct_fields__, *noted)
         return rows.join(as_frame(spark, table).hint("broadcast"), ["run", "_batch"]).drop("_batch")
 
     def check(self, spark: SparkSession, runs: Sequence[KeptRun]) -> None:
@@ -224,7 +237,7 @@ class SweepFolder:
             file = f"{self.path}/traces/{run.key}.parquet"
             if run.key not in earlier or storage.look_of(file) is None:
                 rows = self._read(spark, f"rows/batch={run.batch}", records.COLUMNS)
-                trace = rows.where(f"run = '{run.key}' and event not in ('send', 'receive')")
+                trace = rows.where(f"run = '{run.key}' and {_OF_TRACE}")
                 table = as_table(trace.select(*TraceEvent.__struct_fields__))
                 pq.write_table(table, content := io.BytesIO(), compression="zstd")
                 storage.write_whole(file, content.getvalue())

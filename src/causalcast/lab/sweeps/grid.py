@@ -26,11 +26,10 @@ from causalcast.lab.model.spec import RunSpec
 from causalcast.lab.sweeps import code, lint
 from causalcast.lab.sweeps.observe import prepare
 from causalcast.lab.sweeps.spare import spare_names
-from causalcast.model import CausalcastError, Roster
+from causalcast.model import CausalcastError
 from causalcast.protocols import stack
 from causalcast.protocols.parameters import split
 from causalcast.simulation import parse_delay, process_names, read_churn
-from causalcast.simulation.model.faults import check_faults, plan_faults
 from causalcast.simulation.model.measured import with_tables
 from causalcast.simulation.simulator.failure import failure_text
 from causalcast.simulation.simulator.topology import parse_overlay
@@ -113,7 +112,10 @@ def runs(
     spare_mark = functools.cache(lambda name: _mark(name, {}))
     tasks = []
     for cell in cells(experiment, quick=quick):
-        spec, probes = _resolve(experiment, cell, file, is_built=are_built)
+        own_seeds = (seeds if seeds is not None else seeds_of(experiment, quick=quick))[
+            : experiment.repetitions_of(cell)
+        ]
+        spec, probes = _resolve(experiment, cell, file, own_seeds if are_built else ())
         marks = {name: _mark(name, options) for name, options in probes.items()}
         protocol = _protocol(spec)
         own = set(protocol if spec is not None and ":" in spec.stack else ())
@@ -121,8 +123,7 @@ def runs(
         names = spare_names(sorted(source.module for source in own)) if all_probes else ()
         spare = {name: spare_mark(name) for name in names if spare_mark(name) != marks.get(name)}
         course = _digest(made, code.digest_of(each.text for each in protocol), cell, spec, experiment.calculate)
-        most = experiment.repetitions_of(cell)
-        for seed in (seeds if seeds is not None else seeds_of(experiment, quick=quick))[:most]:
+        for seed in own_seeds:
             key = _digest(course, seed)
             tasks.append(LabRun(key, cell, seed, spec, probes, experiment.calculate, marks, spare, tuple(sorted(own))))
     for mistake in lint.of_experiment(experiment):
@@ -201,8 +202,9 @@ def filled_in(experiment: Experiment, cell: Mapping[str, Scalar], file: str) -> 
 
 
 def _resolve(
-    experiment: Experiment, cell: Mapping[str, Scalar], file: str, *, is_built: bool
+    experiment: Experiment, cell: Mapping[str, Scalar], file: str, seeds: Sequence[int]
 ) -> tuple[RunSpec | None, dict[str, dict[str, Any]]]:
+    """Return the run and the probes' options of a cell, which is checked for the `seeds` that are about to run."""
     try:
         table, options = filled_in(experiment, cell, file)
         probes = [probe(name, chosen) for name, chosen in options.items()]
@@ -213,11 +215,16 @@ def _resolve(
         spec = msgspec.convert(table, RunSpec, strict=True)
         for mistake in (*lint.of_run(spec, options), *lint.of_senders(experiment, spec)):
             raise ExperimentInvalidError(file, mistake)
-        if is_built and spec.nodes <= MOST_BUILT:
+        if not seeds:
+            return spec, options
+        if spec.nodes <= MOST_BUILT:
             with watched(experiment.step_limit_s):
-                prepare(spec, 0, probes)
-        elif is_built:
-            _check_unbuilt(spec)
+                prepare(spec, seeds[0], probes)
+        else:
+            layout = spec.layout(seeds[0])
+            spec.network.check(layout.roster, spec.simulated_stack().wire_types, layout.places)
+        for mistake in itertools.chain(lint.of_faults(spec, seeds), lint.of_times(spec, seeds)):
+            raise ExperimentInvalidError(file, mistake)
     except ExperimentInvalidError:
         raise
     except MetricOptionsError as error:
@@ -233,16 +240,6 @@ def _resolve(
         where = ", ".join(f"{name} {value}" for name, value in cell.items())
         raise ExperimentInvalidError(file, f"run: {text}" + (f" (in the cell {where})" if where else "")) from None
     return spec, options
-
-
-def _check_unbuilt(spec: RunSpec) -> None:
-    """Raise what a simulator raises if its network or its faults do not fit its members and its stack."""
-    chosen = spec.simulated_stack()
-    members = Roster(process_names(spec.nodes))
-    faults, joiners = plan_faults(spec.of_seed(0).faults, members, chosen, 0)
-    roster = Roster((*members, *joiners))
-    spec.network.check(roster, chosen.wire_types)
-    check_faults(faults, members, roster)
 
 
 def input_files(experiment: Experiment, file: str) -> dict[Path, bytes]:

@@ -7,15 +7,19 @@ import re
 from typing import TYPE_CHECKING, Any, Final
 
 from causalcast.lab.metrics import arguments, metrics_of, probe_class
-from causalcast.simulation import NS_PER_MS, Crash, process_names
+from causalcast.lab.sweeps.rehearsal import last_broadcast_ns
+from causalcast.simulation import NS_PER_MS, ChurnTrace, Crash, Partition, process_names
+from causalcast.simulation.model.faults import beginning_of
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping
+    from collections.abc import Iterator, Mapping, Sequence
 
     from causalcast.lab.experiment import Experiment
     from causalcast.lab.model.spec import RunSpec
 
 PARAMETER: Final = re.compile(r"\$(\w+)")
+SETTLING_NS: Final = 1_000_000_000
+"""A run without `until_ns` is taken to end so long after its last broadcast."""
 
 
 def of_experiment(experiment: Experiment) -> Iterator[str]:
@@ -99,3 +103,38 @@ def of_run(spec: RunSpec, probes: Mapping[str, Mapping[str, Any]]) -> Iterator[s
         for number in options.get("at", ()):
             if number >= spec.nodes:
                 yield f"probes.{name}.at: there is no process {number} among {spec.nodes}"
+
+
+def of_times(spec: RunSpec, seeds: Sequence[int]) -> Iterator[str]:
+    """A sentence if the workload is over before the warm-up ends, or before a fault of a run without an end begins."""
+    faults = sorted(spec.faults, key=beginning_of)
+    # Joiners may send too, so with them only the first fault can be judged.
+    fault = faults[0 if spec.has_joins else -1] if faults and spec.until_ns is None else None
+    needed_ns = max(spec.warmup_ns, beginning_of(fault) - SETTLING_NS if fault else 0)
+    if needed_ns <= 0 or (last_ns := last_broadcast_ns(spec, seeds, needed_ns)) is None:
+        return
+    over = f"the workload sends its last message by {last_ns / 1e9:g} s"
+    if last_ns < spec.warmup_ns and not spec.has_joins:
+        yield (
+            f"run.warmup_ns: {over}, and the warm-up lasts until {spec.warmup_ns / 1e9:g} s, so no message would be "
+            "measured: shorten the warm-up, or begin later"
+        )
+    if fault and last_ns < beginning_of(fault) - SETTLING_NS:
+        yield (
+            f"run.faults: the fault {fault.__struct_config__.tag!r} begins at {beginning_of(fault) / 1e9:g} s, but "
+            f"{over}. Times count from the start of the run: move the fault, or set until_ns if the run is to go on"
+        )
+
+
+def of_faults(spec: RunSpec, seeds: Sequence[int]) -> Iterator[str]:
+    """A sentence for each fault that happens to no member. Raises what `RunSpec.layout` raises for any of `seeds`."""
+    if any(isinstance(fault, ChurnTrace) and not fault.events for fault in spec.faults):
+        yield "run.faults: a churn trace has no events; add some, or leave it out"
+    regions = spec.network.regions
+    # Only a drawn placement can leave a region empty with one seed and not with another.
+    is_drawn = regions is not None and regions.placement == "random"
+    for seed in seeds[: None if is_drawn else 1] if spec.faults else ():
+        layout = spec.layout(seed)
+        for groups in (fault.groups for fault in layout.faults if isinstance(fault, Partition)):
+            if not any(0 < len(group) < len(layout.roster) for group in groups):
+                yield "run.faults: a partition separates nobody; name the members or regions of one side in `groups`"

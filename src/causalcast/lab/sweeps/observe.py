@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, Final
 
 import msgspec
 
-from causalcast.lab.metrics.base import Probe, is_timed
+from causalcast.lab.metrics.base import Interests, Probe, is_timed
 from causalcast.model import Delivered
 from causalcast.protocols import Stack
 from causalcast.protocols.link_rows import LinkRows
@@ -86,6 +86,7 @@ class ObservedSimulator(Simulator):
         self._payloads: set[tuple[ProcessId, int, int]] = set()
         """The origin, the counter and the payload's hash of each broadcast of a traced run."""
         super().__init__(*arguments, **options)
+        self._interests = Interests(self.stack)
 
     def _sharing(self, stack: Stack) -> Stack:
         if not self._may_share:
@@ -159,6 +160,8 @@ class ObservedSimulator(Simulator):
         Simulator.log_event(self, host, event)
         if self._trace is not None and type(event) is Delivered:
             self.has_altered |= _fingerprint(event.message.tag, event.message.payload) not in self._payloads
+        if self._interests.is_unfiltered:
+            event = self._interests.passed(host.name, event)
         for tell in self._taken:
             tell(host.name, event)
 

@@ -13,6 +13,7 @@ import msgspec
 from causalcast.lab.experiment import Scalar
 from causalcast.lab.histogram import Histogram
 from causalcast.lab.metrics import Measured
+from causalcast.lab.sweeps.events import EventNotes, annotated
 from causalcast.trace.writer import parquet_schema
 
 if TYPE_CHECKING:
@@ -29,7 +30,9 @@ EVENT_COLUMNS: Final = f"{EVENT_SCALARS}, context array<struct<origin: string, c
 PROBE_COLUMNS: Final = (
     "probe string, metric string, number double, text string, values array<double>, counts array<long>, sum double"
 )
-COLUMNS: Final = f"run string, {PROBE_COLUMNS}, {EVENT_COLUMNS}"
+NOTED_COLUMNS: Final = "label string, subscribed boolean, region string, fault string, until_ns long"
+"""What `events.annotated` adds to the columns of a trace."""
+COLUMNS: Final = f"run string, {PROBE_COLUMNS}, {EVENT_COLUMNS}, {NOTED_COLUMNS}"
 
 RECEIPT: Final = "receipt"
 """The `probe` of the row whose `text` is a `RunReceipt`. That of other rows is a mark, or empty for the run itself."""
@@ -60,6 +63,8 @@ class RunRecord(msgspec.Struct, frozen=True):
     """See `Simulator.slowest_copy_ns`."""
     slowest_unsubscription_ns: int = 0
     """See `Simulator.slowest_unsubscription_ns`."""
+    notes: EventNotes | None = None
+    """What the run's events are annotated with, if they are kept."""
 
 
 class Audited(msgspec.Struct, frozen=True):
@@ -110,15 +115,18 @@ def probe_rows(key: str, receipt: RunReceipt, by_probe: Mapping[str, Mapping[str
     return pa.RecordBatch.from_pylist(rows, _schema())
 
 
-def event_rows(key: str, file: Path) -> Iterator[pa.RecordBatch]:
-    """Yield the rows of a trace in Parquet, in `COLUMNS`."""
+def event_rows(key: str, file: Path, notes: EventNotes | None = None) -> Iterator[pa.RecordBatch]:
+    """Yield the rows of a trace in Parquet, in `COLUMNS`, and annotated if there are `notes`."""
     import pyarrow as pa  # noqa: PLC0415 - an optional dependency
     import pyarrow.parquet as pq  # noqa: PLC0415
 
     with pq.ParquetFile(file) as opened:
-        for batch in opened.iter_batches(_ROWS_AT_ONCE, use_threads=False):
-            given = dict(zip(batch.schema.names, batch.columns, strict=True), run=pa.repeat(key, len(batch)))
-            columns = [given.get(field.name, pa.nulls(len(batch), field.type)).cast(field.type) for field in _schema()]
+        batches = opened.iter_batches(_ROWS_AT_ONCE, use_threads=False)
+        plain = (dict(zip(batch.schema.names, batch.columns, strict=True)) for batch in batches)
+        for given in plain if notes is None else annotated(batches, notes):
+            rows = len(given["event"])
+            given["run"] = pa.repeat(key, rows)
+            columns = [given.get(field.name, pa.nulls(rows, field.type)).cast(field.type) for field in _schema()]
             yield pa.record_batch(columns, schema=_schema())
 
 
@@ -146,4 +154,7 @@ def _schema() -> pa.Schema:
     names = [(name, pa.string()) for name in ("run", "probe", "metric")]
     value = [("number", pa.float64()), ("text", pa.string())]
     histogram = [("values", pa.list_(pa.float64())), ("counts", pa.list_(pa.int64())), ("sum", pa.float64())]
-    return pa.schema([*names, *value, *histogram, *(field.with_nullable(True) for field in parquet_schema())])
+    trace = [field.with_nullable(True) for field in parquet_schema()]
+    noted = [("label", pa.string()), ("subscribed", pa.bool_()), ("region", pa.string())]
+    faults = [("fault", pa.string()), ("until_ns", pa.int64())]
+    return pa.schema([*names, *value, *histogram, *trace, *noted, *faults])

@@ -19,8 +19,9 @@ from causalcast.lab.errors import MeasurementError
 from causalcast.lab.metrics import AUDIT, CALCULATIONS, ENDED, arguments, probe
 from causalcast.lab.metrics.base import checked
 from causalcast.lab.sweeps import code, judge, records
+from causalcast.lab.sweeps.events import EventProbe
 from causalcast.lab.sweeps.importing import importable
-from causalcast.lab.sweeps.observe import LinkProbe, prepare
+from causalcast.lab.sweeps.observe import prepare
 from causalcast.lab.sweeps.spare import Spare
 from causalcast.model.loading import describe
 from causalcast.model.properties import UNTRACED
@@ -121,13 +122,14 @@ def measure(run: LabRun, trace: TraceSink | None = None, events: TraceSink | Non
         name: CALCULATIONS[name](**arguments(name, run.parameters, run.seed)) for name in run.calculate
     }
     by_probe = {"": measured}
+    noting = EventProbe(events) if events and run.spec else None
     has_altered = False
     slowest_copy_ns = 0
     slowest_unsubscription_ns = 0
     if run.spec is not None:
         asked = {run.marks[name]: probe(name, options) for name, options in run.probes.items()}
         standard = {mark: Spare(name) for name, mark in run.standard.items()}
-        probes = [*asked.values(), *standard.values(), *([LinkProbe(events)] if events else ())]
+        probes = [*asked.values(), *standard.values(), *([noting] if noting else ())]
         simulator = prepare(run.spec, run.seed, probes, joined(trace, events))
         simulator.run(until_ns=run.spec.until_ns)
         measured[ENDED.name] = simulator.ended
@@ -153,6 +155,7 @@ def measure(run: LabRun, trace: TraceSink | None = None, events: TraceSink | Non
         lacks_joins=run.spec is not None and run.spec.lacks_joins,
         slowest_copy_ns=slowest_copy_ns,
         slowest_unsubscription_ns=slowest_unsubscription_ns,
+        notes=noting.notes if noting else None,
     )
 
 
@@ -231,7 +234,7 @@ def execute(run: LabRun, wishes: Wishes, measuring: Measuring = measure) -> Iter
             )
             return
         kinds: Counter[str] = Counter()
-        for batch in records.event_rows(run.key, file) if (file := events or trace) else ():
+        for batch in records.event_rows(run.key, file, record.notes) if (file := events or trace) else ():
             kinds.update({each["values"]: each["counts"] for each in batch["event"].value_counts().to_pylist()})
             yield batch
     by_probe = record.by_probe | ({records.AUDITED: {AUDIT.name: audit.findings}} if audit else {})
