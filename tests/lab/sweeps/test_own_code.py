@@ -315,7 +315,7 @@ def test_every_probe_leaves_out_the_warm_up_and_says_which_metrics_are_distribut
         warmup_ns = {warmup_ms * 10**6}
         network = {{ transmission_ns = 1000000 }}
         workload = {{ workload = "{workload}", messages = 10, interval = "constant:10" }}"""
-        return measure(runs(parse(text.encode(), "f"), "f")[0]).measured
+        return measure(runs(parse(text.encode(), "f"), "f", are_built=False)[0]).measured
 
     def total(found: dict[str, Any]) -> int:
         return sum(each.count for each in found.values() if isinstance(each, Histogram))
