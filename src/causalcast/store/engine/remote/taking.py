@@ -67,7 +67,7 @@ class Taking:
         request: Forward,
         asking: Coroutine[Any, Any, T],
         popped_of: Callable[[T], Popped],
-        withdraw: Callable[[asyncio.Task[T]], Coroutine[Any, Any, None]] | None = None,
+        withdraw: Callable[[], Coroutine[Any, Any, None]] | None = None,
     ) -> T:
         """Return the result of `asking`. If the caller is cancelled, `asking` goes on, and its elements go back.
 
@@ -85,7 +85,7 @@ class Taking:
                 self._abandoned += 1
                 self._start(self._return_elements(request, task, popped_of))
                 if withdraw is not None:
-                    self._start(withdraw(task))
+                    self._start(withdraw())
             raise
 
     def _start(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
