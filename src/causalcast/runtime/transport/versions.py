@@ -18,6 +18,8 @@ if TYPE_CHECKING:
 
 OLDEST_WIRE_VERSION: Final = 10
 """A hello with a lower `Hello.version` is refused."""
+OLDEST_RELEASE: Final = (0, 10)
+"""The first release with that version."""
 
 
 class VersionCheck:
