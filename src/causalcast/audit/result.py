@@ -436,7 +436,7 @@ class AuditResult:
     uncompared: tuple[str, ...] = ()
     """The processes of a broadcast for which the check for loss compared nothing, though they lack messages."""
     log_doubts: tuple[str, ...] = ()
-    """Why the logs of a broadcast can get no pass: the `uncompared`, members without events, ids that begin anew."""
+    """Why the logs of a broadcast can get no pass: messages that may be lost, silent members, ids that begin anew."""
 
     @property
     def doubts(self) -> tuple[str, ...]:

@@ -60,6 +60,10 @@ def rows_of(**logs: list[str]) -> list[Row]:
     return rows
 
 
+def without_times(rows: list[Row]) -> list[Row]:
+    return [{name: value for name, value in row.items() if name != "time_ns"} for row in rows]
+
+
 def some(event: str, numbers: Any, topic: str = "") -> list[str]:
     return [f"{event} ann {number} {topic} @{10 + number}" for number in numbers]
 
@@ -97,9 +101,10 @@ def test_what_may_be_a_loss_is_no_plain_pass_and_a_finding_by_either_rule(name: 
     assert (first.process, first.delivered, first.missing, first.excused) == ("cat", 50 - lost, 0, excused)
     assert f"whether {lost} absent deliveries" in result.not_judged["P2"]
     if first.delivered:
-        assert result.loss_undecided
-        with pytest.warns(UserWarning, match="loss was not judged"):
+        with pytest.raises(AssertionError, match="inconclusive: cat lacks messages"):
             assert_causal(rows)
+        with pytest.warns(UserWarning, match="loss was not judged"):
+            assert assert_causal(without_times(rows)).loss_undecided
     else:
         with pytest.raises(AssertionError, match="inconclusive: cat delivered nothing"):
             assert_causal(rows)
@@ -191,7 +196,8 @@ def test_a_rule_that_means_nothing_is_refused(rule: dict[str, Any]) -> None:
 def test_terminal_json_and_report_show_what_was_excused(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    trace, out = write_jsonl(rows_of(**UNDECIDED["the first"][0]), tmp_path / "trace.jsonl"), tmp_path / "out"
+    trace = write_jsonl(without_times(rows_of(**UNDECIDED["the first"][0])), tmp_path / "trace.jsonl")
+    out = tmp_path / "out"
 
     assert main_in_process(monkeypatch, "audit", str(trace), "--engine", "local", "--out", str(out)) == 0
 
@@ -209,7 +215,7 @@ def test_terminal_json_and_report_show_what_was_excused(
     ("logs", "options", "status", "not_judged"),
     [
         (UNDECIDED["nothing"][0], (), 4, {"P2"}),
-        (UNDECIDED["the last"][0], (), 0, {"P2"}),
+        (UNDECIDED["the last"][0], (), 4, {"P2"}),
         (UNDECIDED["nothing"][0], ("--members-throughout",), 1, set()),
         (UNDECIDED["the first"][0], ("--grace", "2"), 1, set()),
         (SHOP, (), 0, {"across-topics"}),

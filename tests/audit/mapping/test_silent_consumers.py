@@ -47,7 +47,7 @@ def audited(folder, form, got, *, has_banner=True, **promise):
     return run_audit(folder, mapping=mapping | {"options": options} | ({"promise": promise} if promise else {}))
 
 
-@pytest.mark.parametrize("form", [name for name in FORMS if name != "field of events"])
+@pytest.mark.parametrize("form", FORMS)
 @given(st.permutations(ALL), st.integers(0, len(ALL) - 1), st.sets(st.sampled_from(ALL)), st.booleans())
 @example(ALL, 1, set(), True)
 @example(ALL, 1, set(), False)
@@ -201,3 +201,17 @@ def test_a_guess_passes_beside_logs_without_events_and_names_them_in_its_verdict
     assert run_command(["audit", str(tmp_path), "--engine", "local", "--guess", "--grace", "0"]) == 0
     verdicts = [line for line in capsys.readouterr().out.splitlines() if line.lower().startswith("pass:")]
     assert [line.rpartition(". ")[2] for line in verdicts] == ["Logs without events: error, rabbitmq."] * 2
+
+
+@pytest.mark.parametrize("consumers", [["billing"], ["billing", "archive"]])
+@pytest.mark.parametrize(
+    ("silent", "verdict"),
+    [
+        *((name, "inconclusive") for name in ("mail", "mail-7d9f8c6b5-x2x4z", "kafka-consumer", "api-mail")),
+        *((name, "pass") for name in ("billing-2", "billing-error", "api-1", "redis-server", "shop-kafka-0")),
+    ],
+)
+def test_a_guess_does_not_pass_beside_the_log_of_a_dead_group(tmp_path, consumers, silent, verdict):
+    logs = write_orders(tmp_path / "logs", {name: {"orders"} for name in consumers}, names_topics=None)
+    (logs / f"{silent}.log").write_text("2026-03-02 09:00:00,000 ERROR Connection refused\n")
+    assert run_audit(logs, mapping="guess").verdict == verdict

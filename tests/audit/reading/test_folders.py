@@ -9,6 +9,7 @@ import os
 import sys
 from typing import TYPE_CHECKING
 
+import pyarrow.parquet as pq
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
@@ -106,9 +107,38 @@ def test_a_trace_that_a_second_run_has_set_aside_is_no_rotation(tmp_path: Path) 
 
     result = run_audit([tmp_path])
 
-    assert (result.verdict, result.events) == ("pass", len(PAIR))
-    assert "ab.jsonl.1 was not read: it is of an earlier run" in " ".join(result.notes)
+    assert (result.verdict, result.events) == ("inconclusive", len(PAIR))
+    assert "earlier run do not fit together" in result.doubts[0]
     assert [lines.data.decode() for lines in follow.poll(tmp_path, "")[0]] == [json_lines(PAIR)]
+
+
+def write_runs(folder: Path, *runs: list) -> None:
+    """Write a file for each process and run, as members do that restart without a journal."""
+    for number, rows in enumerate(runs, start=1):
+        for process in {row["process"] for row in rows}:
+            name = f"{process}.jsonl" if number == len(runs) else f"{process}.jsonl.{number}"
+            os.utime(
+                write(folder / name, json_lines([row for row in rows if row["process"] == process])), (number,) * 2
+            )
+
+
+@pytest.mark.parametrize("faulty", [None, 0, 1, 2])
+def test_a_misorder_fails_the_audit_in_whichever_run_it_is(faulty: int | None, tmp_path: Path) -> None:
+    healthy = [*PAIR, *log("c", "deliver a:1", "deliver b:1", "deliver a:2")]
+    write_runs(tmp_path, *([*PAIR, *THIRD] if number == faulty else healthy for number in range(3)))
+
+    result = run_audit([tmp_path], out=tmp_path / "out")
+
+    assert (result.verdict, result.counts) == (("pass", {}) if faulty is None else ("fail", {"causal-order": 1}))
+    assert pq.read_table(tmp_path / "out" / "findings.parquet").num_rows == (faulty is not None)
+    assert ["earlier run" in each.detail for each in result.findings] == ([] if faulty is None else [faulty < 2])
+
+
+def test_an_earlier_run_may_have_been_killed_or_have_done_nothing(tmp_path: Path) -> None:
+    killed = [*log("a", "broadcast a:1", "broadcast a:2"), *log("b", "deliver a:1")]
+    write_runs(tmp_path, [*log("a", "join"), *log("b", "join")], killed, PAIR)
+
+    assert run_audit([tmp_path]).verdict == "pass"
 
 
 class Rotated:

@@ -59,7 +59,8 @@ def test_json_is_one_object() -> None:
 def test_a_limit_is_admitted() -> None:
     done = invoke("explore", "--stack", "tcb", "--limit", "100", "--json")
     report = json.loads(done.stdout)
-    assert (done.returncode, report["verdict"], report["exhausted"]) == (0, "not exhausted", False)
+    assert (done.returncode, report["verdict"], report["exhausted"]) == (4, "not exhausted", False)
+    assert "no schedule was completed" in done.stderr
     assert "Not exhausted" in invoke("explore", "--stack", "tcb", "--limit", "100").stdout
 
 

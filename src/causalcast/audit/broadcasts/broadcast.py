@@ -18,6 +18,7 @@ import pyarrow as pa
 
 from causalcast.audit.broadcasts.carried.check import ClockCheckResult, add_carried, check_carried
 from causalcast.audit.broadcasts.checks.violations import PROPERTY
+from causalcast.audit.broadcasts.earlier_runs import EarlierRuns
 from causalcast.audit.broadcasts.findings import notes
 from causalcast.audit.broadcasts.findings.coverage import PROPERTIES, Coverage, absent_logs
 from causalcast.audit.broadcasts.findings.file import FindingsFile
@@ -43,8 +44,10 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
 
     from causalcast.audit.broadcasts.findings.case import ViolationCase
+    from causalcast.audit.broadcasts.findings.judged import Judged
     from causalcast.audit.engine.base import Tasks
     from causalcast.audit.mapping.file import LogMapping
+    from causalcast.audit.reading.formats import File
     from causalcast.audit.result import AuditResult
     from causalcast.audit.rules import AuditRules
 
@@ -77,15 +80,23 @@ class BroadcastAudit:
         With `take`, many violations go to that function instead, as the tasks of `Judged.spelled_out`.
         If an executor cannot use the folder that the engine shares, the audit starts over without a shared folder.
         """
+        earlier = EarlierRuns.judged(self.inputs.earlier, partial(self._of_earlier_run, engine))
         try:
             with self._reach(engine):
-                return self._judge(self._read(engine, kept), out, take)
+                return self._judge(self._read(engine, kept), out, take, earlier)
         except FolderNotShared as error:
             if engine.say is not None:
                 engine.say(f"Going on without a shared folder, since {error}")
             engine.folder = None
             with self._reach(engine):
-                return self._judge(self._read(engine, None), out, take)
+                return self._judge(self._read(engine, None), out, take, earlier)
+
+    def _of_earlier_run(self, engine: StageEngine, files: Sequence[File], crashed: frozenset[str]) -> AuditResult:
+        """Audit the files of one earlier run. Small ones are not worth the jobs of Spark."""
+        inputs = Inputs(tuple(files))
+        is_small = inputs.size <= reader.SPAN_BYTES and not any(by_connector(file.path) for file in files)
+        audit = replace(self, inputs=inputs, processes=None, crashed=crashed)
+        return audit.run(LocalEngine() if is_small else engine, None, None)
 
     def _reach(self, engine: StageEngine) -> contextlib.AbstractContextManager[None]:
         """Return a context in which the driver reads local files, if the executors do not see those files."""
@@ -137,7 +148,9 @@ class BroadcastAudit:
         else:
             yield (reader.from_arrow if isinstance(table, pa.Table) else reader.from_rows)(table, name).table
 
-    def _judge(self, intake: Intake, out: Path | None, take: Callable[[Tasks], None] | None) -> AuditResult:
+    def _judge(
+        self, intake: Intake, out: Path | None, take: Callable[[Tasks], None] | None, earlier: EarlierRuns
+    ) -> AuditResult:
         """Check the rows and the carried clocks, add the findings about the logs themselves, and return the result."""
         engine = intake.engine
         where = notes.listed(self.names)
@@ -181,7 +194,7 @@ class BroadcastAudit:
 
         # Without any finding, a trace in which nothing could be judged must not pass.
         number = len(found) + sum(len(part) for replay in judged.faulty for part in replay.violations)
-        has_other_grounds = number or carried.events or carried.counts
+        has_other_grounds = number or carried.events or carried.counts or earlier.counts
         if not has_other_grounds:
             coverage.refuse_empty(where)
             if not self.further:
@@ -204,7 +217,7 @@ class BroadcastAudit:
                 else:
                     for table in itertools.chain.from_iterable(judged.spelled_out(LocalEngine(), grouped=grouped)):
                         file.add_rows(table)
-                file.add_plain(carried.findings)
+                file.add_plain([*carried.findings, *earlier.findings])
         if out is not None:
             write_table(judged.entitlements, out / ENTITLEMENTS)
         not_judged = self._not_judged(coverage, carried)
@@ -222,24 +235,31 @@ class BroadcastAudit:
         if dropped:
             all_notes.append(f"Findings of properties that were not asked for, and do not count: {dropped}.")
         result = add_carried(replace(result, notes=tuple(all_notes), not_judged=not_judged), carried)
-        return self._with_doubts(result, judged.entitlements, silent - excused, translation).by_guess(translation.guess)
+        result = self._with_doubts(result, judged, silent - excused, translation)
+        return earlier.added_to(result).by_guess(translation.guess)
 
     def _process_of(self, path: str) -> str:
         """Return the process that an empty file stands for."""
         return Extractor(self.mapping, path).process_of_file() if self.mapping else Path(rotation.log_of(path)).stem
 
     def _with_doubts(
-        self, result: AuditResult, entitlements: pa.Table, silent: frozenset[str], translation: Translation
+        self, result: AuditResult, judged: Judged, silent: frozenset[str], translation: Translation
     ) -> AuditResult:
         """Return a result that is no pass if loss is asked for, and the logs could hide one."""
         if "P2" in self.unwanted:
             return result
         doubts = list(translation.restarts)
-        if processes := uncompared(entitlements):
+        if processes := uncompared(judged.entitlements):
             more = f" and {len(processes) - 1:,} more" if processes[1:] else ""
             doubts.append(
                 f"{processes[0]}{more} delivered nothing, and the logs do not show what was owed: "
                 "give --members-throughout or --grace, or leave P2 out of --properties",
+            )
+        elif lacking := judged.measures.entitlements.well_inside(judged.measures.latency.largest_magnitude):
+            more = f", and so do {len(lacking) - 1:,} more" if lacking[1:] else ""
+            doubts.append(
+                f"{lacking[0]} lacks messages that were sent well inside its subscription{more}: if the logs have one "
+                "clock, give --grace to have that judged; or leave P2 out of --properties"
             )
         if silent:
             doubts.append(

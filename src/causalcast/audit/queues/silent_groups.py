@@ -8,24 +8,41 @@ of its own, and with `group = "$service"` it is an idle pod of `orders`.
 A file without an ending, such as `archive`, counts as a log only if a log with events is named like it. So `DONE` and
 `NOTES` are no logs beside `billing.log`, nor beside `billing`.
 
-A guessed mapping raises no such doubt, since it cannot tell a dead consumer from a broker. Its verdict names the logs.
+Where the mapping is guessed, or takes the group from the lines of events, it makes no group of such a log. The log is
+then a doubt unless it has the name of a broker, of a process with events, or of no process, such as `error.log`.
 """
 
 from __future__ import annotations
 
 import os
-from typing import TYPE_CHECKING
+import re
+from typing import TYPE_CHECKING, Final
 
 from causalcast.audit.broadcasts.findings.notes import listed
 from causalcast.audit.mapping.extraction import Extractor
+from causalcast.audit.mapping.patterns import service_of
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
+    from collections.abc import Collection, Iterator, Sequence
 
     from causalcast.audit.broadcasts.mapped.account import MappingAccount
     from causalcast.audit.queues.checks import CheckTerms
     from causalcast.audit.queues.database import SqlDatabase
     from causalcast.audit.reading.sources import Unread
+
+_BROKERS: Final = frozenset(
+    (
+        *("broker", "mq", "kafka", "zookeeper", "redpanda", "rabbit", "rabbitmq", "activemq", "artemis", "pulsar"),
+        *("redis", "valkey", "sentinel", "nats", "nsqd", "mosquitto", "emqx", "beanstalkd", "beat", "flower"),
+    )
+)
+"""The last word in the names of brokers, and of their companions that handle no message."""
+_ANY_SERVICE: Final = frozenset(
+    (
+        *("log", "out", "err", "error", "errors", "stdout", "stderr", "access", "debug", "syslog"),
+        *("server", "node", "master", "primary", "replica", "controller"),
+    )
+)
 
 
 def silent_logs(account: MappingAccount, unread: Sequence[Unread]) -> tuple[str, ...]:
@@ -40,19 +57,37 @@ def doubts_on_groups(
     """Yield a sentence if a log without events, or one that was not read, is all that shows of a consumer group."""
     mapping = account.mapping
     may_show_loss = terms.has_publisher and terms.promise.delivery != "at-most-once"
-    has_groups = "group" in mapping.fields and mapping.guessed_text is None
-    if not (may_show_loss and has_groups) or terms.promise.groups is not None:
+    is_guessed = mapping.guessed_text is not None
+    has_open_groups = "group" in mapping.fields and terms.promise.groups is None
+    if not (may_show_loss and (is_guessed or has_open_groups)):
+        return
+    unread = _unread_logs(account, unread)
+    logs = list(account.groups_of_silent(each.path for each in unread if each.is_empty))
+    services = {_words_of(process) for _, _, tally in account.spans for process in tally.periods}
+    silent = {name for name, groups in logs if (is_guessed or not groups) and _may_be_consumer(name, services)}
+    advice = "name the groups that are owed the messages, with groups in [promise]"
+    if is_guessed:
+        if silent:
+            yield f"{listed(sorted(silent))} logged no event, and may be a consumer: save the mapping, and {advice}"
         return
     active = account.groups_of_active() | {row["grp"] for row in database.rows("SELECT DISTINCT grp FROM writers")}
-    unread = _unread_logs(account, unread)
-    empty = [each.path for each in unread if each.is_empty]
-    silent = {name for _, groups in account.groups_of_silent(empty) if groups.isdisjoint(active) for name in groups}
-    advice = "name the groups that are owed the messages, with groups in [promise]"
+    silent.update(name for _, groups in logs if groups.isdisjoint(active) for name in groups)
     if silent:
         yield f"{listed(sorted(silent))} logged no event, and may have missed every message: {advice}"
     skipped = [each.path for each in unread if not each.is_empty]
     if files := [path for path in skipped if Extractor(mapping, path).group_of_file() not in {None, *active}]:
         yield f"the mapping makes a group of {listed(files)}, which was not read: give it as a source, or {advice}"
+
+
+def _may_be_consumer(process: str, services: Collection[tuple[str, ...]]) -> bool:
+    """Return whether a process is named neither as a broker nor as a pod of one of the `services` that have events."""
+    words = _words_of(process)
+    return bool(words) and words[-1] not in _BROKERS and not any({*words} <= {*each} for each in services)
+
+
+def _words_of(process: str) -> tuple[str, ...]:
+    """Return the words of a name that tell its service from others."""
+    return tuple(word for word in re.findall(r"[^\W\d_]+", service_of(process).casefold()) if word not in _ANY_SERVICE)
 
 
 def _unread_logs(account: MappingAccount, unread: Sequence[Unread]) -> list[Unread]:

@@ -63,6 +63,18 @@ def earlier_runs(files: Sequence[File]) -> dict[str, str]:
     return earlier
 
 
+def split_into_runs(files: Sequence[File]) -> list[list[File]]:
+    """Return the runs to which some files of one log belong, the latest first."""
+    runs: list[list[File]] = []
+    for file in sorted(files, key=age):
+        row = parsed(_first_line(file))
+        is_start = isinstance(row, dict) and row.get("seq") == 1
+        if not runs or (is_start and generation(file.path) != generation(runs[-1][0].path)):
+            runs.append([])
+        runs[-1].append(file)
+    return [mended(run) for run in reversed(runs)]
+
+
 def mended(files: Sequence[File]) -> list[File]:
     """Return the files of one log. A line that a rotation split in two is given to the file that has its start."""
     found = {file.path: file for file in files}

@@ -77,6 +77,8 @@ class Inputs:
     """Files that an importer wrote: clocks, and lines that it rejected."""
     recognised: bool = True
     """Whether any file begins with what looks like events."""
+    earlier: tuple[list[list[File]], ...] = ()
+    """For each log that has any, the files of its earlier runs, the latest run first. They are not among `files`."""
 
     @property
     def size(self) -> int:
@@ -119,7 +121,8 @@ def find_inputs(
     unread = (*(each for path, each in search.unread.items() if path not in read), *search.versions())
     if not files and not search.imports:
         raise NoTraceFile(f"{next(iter(search.found))}: no rows" if search.found else f"no rows: {unread[-1].detail}")
-    return Inputs(tuple(files), unread, tuple(search.imports), any(each.events for each in search.found.values()))
+    recognised = any(each.events for each in search.found.values())
+    return Inputs(tuple(files), unread, tuple(search.imports), recognised, tuple(search.earlier))
 
 
 def refuse_changed(inputs: Inputs) -> None:
@@ -154,6 +157,7 @@ class _FileSearch:
         self.found: dict[str, Sniffed] = {}
         self.unread: dict[str, Unread] = {}
         self.imports: dict[str, None] = {}
+        self.earlier: list[list[list[File]]] = []
         self._named: set[str] = set()
         self._tables = SourceTables()
 
@@ -213,16 +217,16 @@ class _FileSearch:
             yield Unread(root, f"{_printable(root)} was read as version {table.version} of a Delta table{rest}", False)
 
     def files_of(self, log: Sequence[Sniffed]) -> list[File]:
-        """Return the files of one log that are read."""
+        """Return the files of one log that are of its last run."""
         files = [each.file for each in log if not each.empty]
         for path in (each.file.path for each in log if each.empty):
             self.unread[path] = _empty(path, alone=not files)
         if len(files) < 2:
             return files
         runs = {} if self._examine else rotation.earlier_runs(files)
-        earlier = {path: last for path, last in runs.items() if path not in self._named}
-        for path, last in earlier.items():
-            self.unread[path] = _unread(path, f"it is of an earlier run, since {last} begins again with seq 1")
+        earlier = runs.keys() - self._named
+        if earlier:
+            self.earlier.append(rotation.split_into_runs([file for file in files if file.path in earlier]))
         return rotation.mended([file for file in files if file.path not in earlier])
 
     def _visible(self, root: str, entries: Sequence[ListedFile]) -> Iterator[ListedFile]:

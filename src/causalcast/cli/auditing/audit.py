@@ -14,7 +14,7 @@ import typer
 from rich.text import Text
 
 from causalcast.cli.common.console import forget_stdout, stderr_console, stdout_console
-from causalcast.cli.common.errors import EXIT_PASS, EXIT_VIOLATED, CommandError
+from causalcast.cli.common.errors import EXIT_INCONCLUSIVE, EXIT_PASS, EXIT_VIOLATED, CommandError
 from causalcast.decoding import read_text
 from causalcast.extras import require
 from causalcast.model.properties import UNTRACED
@@ -28,7 +28,6 @@ if TYPE_CHECKING:
     from causalcast.audit.watching import WatchResult
 
 EXIT_ENVIRONMENT: Final = 3
-EXIT_INCONCLUSIVE: Final = 4
 
 NEEDED: Final = ("pyarrow", "numpy", "jinja2", "filelock")
 """The libraries that both engines need."""

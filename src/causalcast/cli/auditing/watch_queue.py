@@ -11,9 +11,9 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
-from causalcast.cli.auditing.audit import EXIT_INCONCLUSIVE, exit_status, print_result, showing_progress
+from causalcast.cli.auditing.audit import exit_status, print_result, showing_progress
 from causalcast.cli.common.console import stderr_console, stdout_console
-from causalcast.cli.common.errors import EXIT_PASS, EXIT_VIOLATED, CommandError
+from causalcast.cli.common.errors import EXIT_INCONCLUSIVE, EXIT_PASS, EXIT_VIOLATED, CommandError
 from causalcast.extras import require
 from causalcast.version import __version__
 

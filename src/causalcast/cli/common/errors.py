@@ -11,6 +11,7 @@ EXIT_VIOLATED: Final = 1
 EXIT_FAILED: Final = 1
 EXIT_UNDECIDED: Final = 2
 EXIT_NO_NODE: Final = 2
+EXIT_INCONCLUSIVE: Final = 4
 EXIT_EVICTED: Final = 4
 """The exit status of a member that the others have evicted."""
 

@@ -10,7 +10,7 @@ import msgspec
 import typer
 
 from causalcast.cli.common.console import stdout_console
-from causalcast.cli.common.errors import CommandError
+from causalcast.cli.common.errors import EXIT_INCONCLUSIVE, CommandError
 from causalcast.cli.common.progress import showing
 from causalcast.cli.common.tolerance import Tolerance, tolerating
 from causalcast.cli.research.breach import properties_of, save_schedule, show_schedule
@@ -114,7 +114,7 @@ def explore(  # noqa: PLR0913 - one parameter per option
     """Try every schedule of a small case: each order of messages, timers, applications and faults.
 
     Exits with 1 if a schedule violates a property, and prints a minimal counterexample. `--save` writes it to a file
-    for `causalcast simulate --replay`.
+    for `causalcast simulate --replay`. Exits with 4 if the search has not completed a single schedule.
 
     Links are FIFO and lossless unless `--faults` says otherwise. Processes are called p0, p1, and so on. One whose
     script begins with `join` is absent until then. On an overlay, the others join p0. For a built-in stack, the default
@@ -146,6 +146,8 @@ def explore(  # noqa: PLR0913 - one parameter per option
         _show(stdout_console(), case, outcome, schedule, save)
     if schedule is not None:
         raise typer.Exit(EXIT_VIOLATED)
+    if not outcome.schedules:
+        raise CommandError("no schedule was completed, so delivery was not checked: raise --limit", EXIT_INCONCLUSIVE)
 
 
 def _case(  # noqa: PLR0913, PLR0917 - what the options say, in their order

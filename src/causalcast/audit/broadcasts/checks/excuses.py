@@ -8,6 +8,7 @@ import numpy as np
 
 from causalcast.audit.broadcasts.logs.membership import FOREVER
 from causalcast.audit.events import NO_VALUE
+from causalcast.audit.result import UNDECIDED
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -43,6 +44,8 @@ def account(view: ProcessView) -> None:
         for reason, applies in _reasons(view, delivered):
             if number := int(np.count_nonzero(left & applies)):
                 excused[reason] = number
+                if reason in UNDECIDED and view.clock.rules.grace is None:
+                    view.sums.entitlements.add_depth(view.process, _depth(view, left & applies))
                 left &= ~applies
                 if not left.any():
                     break
@@ -97,6 +100,26 @@ def _outside(view: ProcessView, margin: int) -> Bools:
         after = time > span.end_ns - margin if span.end != FOREVER and span.end_ns != NO_VALUE else np.False_
         outside &= before | after
     return outside
+
+
+def _depth(view: ProcessView, absent: Bools) -> int:
+    """Return the most nanoseconds that an absent message lies within an interval, from both of its ends.
+
+    An interval that stays open ends with the topic's last message, which may be under way. One that an eviction may
+    have ended has no known end, and does not count.
+    """
+    time = view.topic.time[absent]
+    time = time[time != NO_VALUE]
+    deepest = 0
+    for span in view.spans if time.size and not view.member.crashed else ():
+        evicted = span.evicted or any(
+            each.time == NO_VALUE or each.time >= span.joined_ns for each in view.member.evictions
+        )
+        end = int(view.topic.time.max()) if span.end == FOREVER else span.end_ns
+        if not evicted and end != NO_VALUE and (span.start == 0 or span.start_ns != NO_VALUE):
+            depth = end - time if span.start == 0 else np.minimum(end - time, time - span.start_ns)
+            deepest = max(deepest, int(depth.max()))
+    return deepest
 
 
 def _neighbours(view: ProcessView, delivered: Bools) -> tuple[Bools, Bools]:

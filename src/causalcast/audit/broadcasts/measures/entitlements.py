@@ -20,6 +20,10 @@ if TYPE_CHECKING:
 
 SHOWN: Final = 1_000
 """The most rows in a result."""
+LEAST_MARGIN_NS: Final = 10**9
+"""A subscription may take so long to begin or to end, however quick the deliveries of a run are."""
+MARGIN_DELIVERIES: Final = 2
+"""It may also take as long as so many of the slowest deliveries, which include any skew of the clocks."""
 _COUNTS: Final = ("delivered", "missing", *EXCUSES)
 
 
@@ -30,6 +34,8 @@ class Entitlements:
         self._complete: list[tuple[pa.Array, pa.Array, Ints]] = []
         """Processes, topics and deliveries of the rows in which nothing is absent."""
         self._others: list[tuple[str, str, tuple[int, ...]]] = []
+        self._depths: dict[str, int] = {}
+        """For each process, the most nanoseconds that an undecided message lies within one of its subscriptions."""
 
     def add_complete(
         self, processes: Sequence[str], process: Ints, topics: Sequence[str], topic: Ints, delivered: Ints
@@ -43,10 +49,21 @@ class Entitlements:
         if any(counts := (delivered, missing, *(excused.get(reason, 0) for reason in EXCUSES))):
             self._others.append((process, topic, counts))
 
+    def add_depth(self, process: str, depth_ns: int) -> None:
+        """Record that a process lacks an undecided message, which was sent so far within its subscription."""
+        self._depths[process] = max(self._depths.get(process, 0), depth_ns)
+
+    def well_inside(self, slowest_delivery_ns: float) -> list[str]:
+        """Return the processes that lack an undecided message which neither their arrival nor their end explains."""
+        margin = max(LEAST_MARGIN_NS, MARGIN_DELIVERIES * slowest_delivery_ns)
+        return sorted(process for process, depth in self._depths.items() if depth > margin)
+
     def merge(self, other: Entitlements) -> None:
         """Add the rows of other processes."""
         self._complete += other._complete
         self._others += other._others
+        for process, depth in other._depths.items():
+            self.add_depth(process, depth)
 
     def table(self) -> pa.Table:
         """Return all rows: those with missing messages first, then undecided ones, then other excused ones."""

@@ -80,6 +80,11 @@ class DurationHistogram:
         """How many values are below zero."""
         return sum(number for key, number in self.bins.items() if key < 0)
 
+    @property
+    def largest_magnitude(self) -> float:
+        """The largest distance of a value from zero."""
+        return value_of(max(map(abs, self.bins), default=0))
+
     def milliseconds(self) -> Distribution:
         """Return the count, mean, quantiles and maximum, in milliseconds."""
         if self.count == 0 or self.maximum is None:
