@@ -172,7 +172,7 @@ groups:
         for: 1h
         labels: {severity: warning}
         annotations:
-          summary: "Whoever reaches {{ $labels.member }} can join and has all data. Give all members --secret-file."
+          summary: "Whoever reaches {{ $labels.member }} can join and has all data. Remove the secret none."
       - alert: CausalcastBackupFailed
         expr: causalcast_store_last_backup_failed == 1
         for: 1m

@@ -183,7 +183,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, member: paris}
             exp_annotations:
-              summary: "Whoever reaches paris can join and has all data. Give all members --secret-file."
+              summary: "Whoever reaches paris can join and has all data. Remove the secret none."
   - interval: 1m
     input_series:
       - {series: 'causalcast_store_last_backup_failed{site="paris"}', values: 0x60 1x90}

@@ -2,7 +2,8 @@
 
 The first example::
 
-    async with causalcast.Bus("paris", listen="0.0.0.0:7400", peers={"london": "london:7400"}) as bus:
+    peers = {"london": "london:7400"}
+    async with causalcast.Bus("paris", listen="0.0.0.0:7400", peers=peers, secret_file="group.secret") as bus:
         async with bus.subscribe("news") as messages:
             await bus.publish("news", b"hello")
             async for message in messages:

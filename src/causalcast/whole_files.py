@@ -106,11 +106,11 @@ def _remove_abandoned_drafts(path: Path) -> None:
                 draft.unlink()
 
 
-def write_lines(path: Path, lines: Iterable[bytes]) -> None:
-    """Put a file with these lines in the place of `path`, and on the disk."""
+def write_lines(path: Path, lines: Iterable[bytes], mode: int = 0o666) -> None:
+    """Put a file with these lines in the place of `path`, and on the disk. `mode` is that of `os.open`."""
     if path.exists() and not path.is_file():  # such as a pipe, which must not be replaced
         with path.open("wb") as file:
             file.writelines(line + b"\n" for line in lines)
         return
-    with replacing(path.resolve()) as file:
+    with replacing(path.resolve(), mode) as file:
         file.writelines(line + b"\n" for line in lines)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import functools
+import json
 from pathlib import Path
 from typing import Any
 
@@ -189,6 +190,11 @@ async def test_an_evicted_replica_says_so_and_comes_back_with_the_groups_values(
                 await asyncio.sleep(0.01)
             assert [(each.certain, *each.writes) for each in b.lost] == [
                 (True, (("lost",), "register", "set", (number,))) for number in (1, 2)
+            ]
+            kept = [json.loads(line) for line in (tmp_path / "b.lost.jsonl").read_text().splitlines()]
+            assert [(each["id"], each["writes"][0]["arguments"]) for each in kept] == [
+                (b.lost[0].id, [1]),
+                (b.lost[1].id, [2]),
             ]
             await asyncio.sleep(0)  # the warning comes one turn of the event loop after the list
             assert caplog.text.count("its group lacks 2 batches that b wrote to 'lost'") == 1

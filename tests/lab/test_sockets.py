@@ -153,7 +153,7 @@ def test_nobody_else_gets_a_members_port_before_it_enters(tmp_path, monkeypatch)
         await member.listen(LOOPBACK)
         with pytest.raises(OSError, match="in use"):
             socket.create_server((LOOPBACK, ports[0]))
-        await member.open("tcb-dynamic", {"ross": f"{LOOPBACK}:{ports[0]}"}, "", tmp_path)
+        await member.open("tcb-dynamic", {"ross": f"{LOOPBACK}:{ports[0]}"}, "", "a secret of 16 bytes", tmp_path)
         socket.create_connection((LOOPBACK, ports[0])).close()
         await member.close()
 

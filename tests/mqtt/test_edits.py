@@ -98,7 +98,8 @@ def test_in_place_a_new_user_and_its_rules_count_at_once_and_a_removal_after_a_r
 def test_a_rule_that_is_widened_in_place_counts_at_once_and_every_deny_stays(tmp_path, old, new, allowed, forbidden):
     async def scene(start):
         edits.replace(tmp_path / "acl", f"{old}\nuser office\ntopic #\n")
-        node = await start(access=MqttAccess(None, tmp_path / "acl"))
+        edits.replace(tmp_path / "users", users("office", "u"))
+        node = await start(access=MqttAccess(tmp_path / "users", tmp_path / "acl"))
         office = await node.client("office", b"#", **login("office"))
         writer = await node.client("writer", **login("u"))
         (tmp_path / "acl").write_text(f"{new}\nuser office\ntopic #\n")

@@ -15,6 +15,7 @@ from causalcast.mqtt.auth.acl import READ, WRITE, TopicAcl
 from causalcast.mqtt.auth.passwords import PasswordHash, parse_passwords
 from harness.mqtt import password_line as line
 from harness.mqtt_packets import connect, framed, publish
+from tests.mqtt import edits
 from tests.mqtt.nodes import PUBACK, PUBREC, PUBREL, login, play
 from tests.runtime.certificates import Files
 
@@ -285,5 +286,34 @@ def test_a_device_keeps_its_session_when_users_are_introduced_or_abolished(tmp_p
         for node.access in (access_in(tmp_path), MqttAccess()):
             await node.crash()
             assert (await node.client("c", **login("ann"))).connack == b"\1\0"
+
+    play(scene, tmp_path)
+
+
+@pytest.mark.parametrize("users", [None, "one-password-for-all"])
+@pytest.mark.parametrize("rule", ["user admin\ntopic #", "pattern of/%u/#"])
+def test_an_acl_that_names_users_needs_listeners_that_check_names(tmp_path, users, rule):
+    async def scene(start):
+        edits.replace(tmp_path / "users", users or "")
+        edits.replace(tmp_path / "acl", rule)
+        with pytest.raises(SecretError, match="checks no user names"):
+            await start(access=MqttAccess(users and tmp_path / "users", tmp_path / "acl"))
+
+    play(scene, tmp_path)
+
+
+def test_an_edit_that_names_users_lets_no_unchecked_client_claim_one(tmp_path):
+    async def scene(start):
+        edits.replace(tmp_path / "acl", "pattern public/#")
+        node = await start(access=MqttAccess(None, tmp_path / "acl"))
+        early = await node.client("early", b"#", **login("admin"))
+        edits.replace(tmp_path / "acl", "user admin\ntopic #")
+        late = await node.client("late", **login("admin"))
+        assert late.connack != b"\0\0"
+        await asyncio.sleep(10)
+        for topic in b"private/a", b"public/a":
+            await early.publish(topic, topic)
+        assert await early.payloads(1) == [b"public/a"]
+        assert "checks no user names" in node.access.lockout()
 
     play(scene, tmp_path)

@@ -8,10 +8,12 @@ import ssl
 
 import pytest
 from websockets.asyncio.client import connect as open_websocket
+from websockets.exceptions import InvalidStatus
 from websockets.frames import Opcode
 
 from causalcast.client_tls import renewing_context
 from causalcast.mqtt import limits as bounds
+from causalcast.mqtt.auth.access import MqttAccess
 from harness.mqtt_packets import connect, framed, publish, subscribe
 from harness.ports import HOST
 from tests.mqtt.nodes import REQUEST, RawClient, frame, play
@@ -108,5 +110,27 @@ def test_all_listeners_share_the_limits_of_connections_and_of_a_client_that_does
         deaf.send(frame(bytes(125), Opcode.PING) * 3000)
         assert await writer.is_idle()
         assert len(node.server.listener.clients) == 1
+
+    play(scene, tmp_path)
+
+
+@pytest.mark.parametrize("allows_anonymous", [False, True])
+def test_without_logins_only_pages_of_this_machine_connect(tmp_path, allows_anonymous):
+    local = [None, "http://localhost:8000", "http://127.0.0.1", "http://[::1]:3000", "https://app.localhost"]
+    foreign = ["https://news.example", "null", "http://localhost.news.example", "http://127.0.0.1.example", "http://["]
+
+    async def connects(node, origin):
+        try:
+            url = f"ws://{HOST}:{node.web_port}"
+            async with open_websocket(url, subprotocols=["mqtt"], origin=origin, proxy=None) as socket:
+                await socket.send(connect("page", clean=True))
+                return await socket.recv() == b"\x20\2\0\0"
+        except InvalidStatus:
+            return False
+
+    async def scene(start):
+        node = await start(access=MqttAccess(allow_anonymous=allows_anonymous))
+        admitted = [origin for origin in (*local, *foreign) if await connects(node, origin)]
+        assert admitted == local + foreign * allows_anonymous
 
     play(scene, tmp_path)

@@ -131,7 +131,9 @@ class Sites:
             line = [python, "-m", "causalcast", "store", name, f"--port={port}", f"--listen={address}"]
             line += [f"--join={','.join(listen)}"]
             line += [] if mode == "none" else [f"--journal={name}", f"--durability={mode}"]
-            stack.enter_context(running(line, cwd=folder, stderr=subprocess.DEVNULL))
+            # A variable, since an earlier release lacks the flag. `--journal` overrides it.
+            variables = os.environ | {"CAUSALCAST_NO_JOURNAL": "1"}
+            stack.enter_context(running(line, cwd=folder, env=variables, stderr=subprocess.DEVNULL))
         self._clients = [_connect(port) for port in self._ports]
 
     def _load(self, depth: int, count: int) -> list[str]:

@@ -6,6 +6,7 @@ Paris and London are 10 ms apart, and Tokyo is 220 ms from both. Both kinds of s
 from __future__ import annotations
 
 import contextlib
+import secrets
 import sys
 import tempfile
 import time
@@ -38,6 +39,8 @@ class FarServers:
         self.folder = folder
         self._options = options
         self._processes: dict[str, SyncChild] = {}
+        (folder / "secret").touch(0o600)
+        (folder / "secret").write_text(secrets.token_hex(32))
 
     def start(self, name: str) -> None:
         """Start the server of a machine. All but the one in Paris join there."""
@@ -50,7 +53,7 @@ class FarServers:
             line += [] if name == "paris" else ["--replicaof", paris, "6379"]
         else:
             line = [sys.executable, "-m", "causalcast", "store", name, f"--unixsocket={socket}", *self._options]
-            line += [f"--listen={self.network.address(name)}:7400", f"--journal={name}/journal"]
+            line += [f"--listen={self.network.address(name)}:7400", f"--journal={name}/journal", "--secret-file=secret"]
             line += [] if name == "paris" else [f"--join={paris}:7400"]
         self._processes[name] = self.network.start(name, line, self.folder)
 

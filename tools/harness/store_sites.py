@@ -131,7 +131,9 @@ class SiteProcess:
         """Start the process, and wait until it serves clients."""
         with self.log.open("ab") as log:
             before = log.tell()
-            self.process = SyncChild(self.line, stderr=log, cwd=self.folder, env=self.environment)
+            self.process = SyncChild(
+                [*self.line, *self._without_journal()], stderr=log, cwd=self.folder, env=self.environment
+            )
         try:
             until(lambda: b"is ready" in self.log.read_bytes()[before:] or self.process.poll() is not None, self.name)
         except BaseException:
@@ -139,6 +141,12 @@ class SiteProcess:
             raise
         if self.process.poll() is not None:
             raise RunError(f"{self.name} ended with status {self.process.returncode}: {self.log.read_text()}")
+
+    def _without_journal(self) -> list[str]:
+        """Return the flag for a site that was given no journal. Releases up to 0.10.0 keep none by default."""
+        is_earlier_release = "PYTHONPATH" in dict((self.environment or {}).items() - os.environ.items())
+        has_choice = any(word.startswith(("--journal", "--config", "--no-journal")) for word in self.line)
+        return [] if is_earlier_release or has_choice else ["--no-journal"]
 
     def kill(self) -> None:
         """End the process by SIGKILL."""

@@ -1,6 +1,6 @@
 """Replicated data types (operation-based CRDTs) on causal tags and stability, and the replica that keeps them.
 
-    async with causalcast.datatypes.open("paris", listen="0.0.0.0:7400", journal="paris.journal") as replica:
+    async with causalcast.datatypes.open("paris", listen="127.0.0.1:7400", journal="paris.journal") as replica:
         replica.counter("visits").increment()
 
 The names below are public. From the bottom: `core` (the contract of a type, and the order and stability of batches),

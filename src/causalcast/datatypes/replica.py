@@ -25,7 +25,7 @@ from causalcast.datatypes.recovery.export import ExportLoad, exported
 from causalcast.datatypes.replica_base import NotEntered, ReplicaBase
 from causalcast.model import CausalcastError, NotAMemberError
 from causalcast.runtime import member_name
-from causalcast.whole_files import write_lines
+from causalcast.whole_files import PRIVATE, write_lines
 
 if TYPE_CHECKING:
     import os
@@ -407,11 +407,12 @@ class Replica(ReplicaBase):
     async def export(self, file: str | os.PathLike[str]) -> int:
         """Write all values with their types to a file of JSON lines, and return how many there are.
 
-        The values are read in one step of the event loop, so they are of one moment. Raises `OSError`.
+        The values are read in one step of the event loop, so they are of one moment. Only its owner can read the file.
+        Raises `OSError`.
         """
         self._require_no_batch("export")
         lines = exported(self, self.held)
-        await asyncio.to_thread(write_lines, Path(file), lines)
+        await asyncio.to_thread(write_lines, Path(file), lines, PRIVATE)
         return len(lines) - 2
 
     async def load(self, file: str | os.PathLike[str]) -> int:

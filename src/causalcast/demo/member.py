@@ -46,11 +46,13 @@ class DemoMember(ChildMember):
     def delay(self, sender: str, receiver: str) -> float:
         return network.delay(self._plan.seed, sender, receiver, time.time() - self._start_at)
 
-    async def open(self, system: str, addresses: Mapping[str, str], contact: str, folder: Path) -> None:
+    async def open(self, system: str, addresses: Mapping[str, str], contact: str, secret: str, folder: Path) -> None:
         """Enter a group on the stack `system`, with its traces below `folder`."""
         self._topic = ""
         self._stability = "stability" in stack(system).capabilities
-        await self.enter(stack(system), addresses, contact, trace=folder / "traces", link_trace=folder / "links")
+        await self.enter(
+            stack(system), addresses, contact, secret, trace=folder / "traces", link_trace=folder / "links"
+        )
 
     async def take_topic(self) -> None:
         """Subscribe to `TOPIC`, and talk there."""

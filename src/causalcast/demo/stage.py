@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import secrets
 import shutil
 import time
 from functools import partial
@@ -90,8 +91,9 @@ def _run(system: System, members: Mapping[str, MemberProcess], folder: Path) -> 
     for part in ("traces", "links", "audit"):
         shutil.rmtree(folder / part, ignore_errors=True)
     addresses = ask_all(members.values(), "listen", LOOPBACK)
+    secret = secrets.token_hex()
     for name, contact in CONTACTS.items():
-        members[name].ask("open", system.stack, addresses, contact, folder)
+        members[name].ask("open", system.stack, addresses, contact, secret, folder)
     if "subscribers" in stack(system.stack).capabilities:
         ask_all(members.values(), "take_topic")
     played = ask_all(members.values(), "talk", time.time() + LEAD_SECONDS, judges_prices(system), patience=RUN_SECONDS)

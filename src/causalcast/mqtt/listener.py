@@ -66,6 +66,7 @@ class MqttListener:
         self.scheduled: list[MqttConnection] = []
         self.waiting: dict[MqttConnection, str] = {}
         """The connections that wait for room, each with the reach that it needs."""
+        self._access = access
         self.logins = MqttLogins(access, broker, self._accept)
         self._wake = wake
         self._strangers: dict[MqttConnection, int] = {}
@@ -95,7 +96,7 @@ class MqttListener:
         if port.is_websocket:
             from causalcast.mqtt.websocket import WebSocketLayer  # noqa: PLC0415 - needs the extra
 
-            protocol = WebSocketLayer(connection)
+            protocol = WebSocketLayer(connection, is_for_local_pages=self._access.trusts_loopback(port))
         if port.tls is not None:
             protocol = TlsLayer(protocol, port.tls, partial(self.broker.tree.report, "refusals"))
         return SocketReader(protocol, partial(self._count_input, connection))

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import ipaddress
 import logging
+from http import HTTPStatus
 from typing import TYPE_CHECKING, Any, Final
+from urllib.parse import urlsplit
 
 from websockets.frames import CloseCode, Frame, Opcode
 from websockets.http11 import Request
@@ -19,13 +22,24 @@ if TYPE_CHECKING:
     from causalcast.mqtt.connection import MqttConnection
 
 _SILENT: Final = logging.Logger("websockets", logging.CRITICAL)  # it would log frames, with their passwords
+_FOREIGN_PAGE: Final = "A page of another machine needs --mqtt-password-file, or a listener with ?login=anonymous.\n"
+
+
+def _is_local(origin: str) -> bool:
+    """Return whether a browser has loaded a page from this machine. It lets any page connect to loopback."""
+    try:
+        host = urlsplit(origin).hostname or ""
+        return host.rpartition(".")[2] == "localhost" or ipaddress.ip_address(host).is_loopback
+    except ValueError:
+        return False
 
 
 class WebSocketLayer(StreamLayer):
     """The transport of an `MqttConnection`, whose limits and timeouts thus apply."""
 
-    def __init__(self, connection: MqttConnection) -> None:
+    def __init__(self, connection: MqttConnection, *, is_for_local_pages: bool = False) -> None:
         super().__init__(connection)
+        self._is_for_local_pages = is_for_local_pages
         self._connection = connection
         self._frames = ServerProtocol(subprotocols=[Subprotocol("mqtt")], max_size=None, logger=_SILENT)  # [6.0.0-4]
         self._incomplete = 0
@@ -49,6 +63,9 @@ class WebSocketLayer(StreamLayer):
         for event in frames.events_received():
             self._incomplete = 0
             if isinstance(event, Request) and frames.state is State.CONNECTING and not frames.eof_sent:
+                if self._is_for_local_pages and not all(map(_is_local, event.headers.get_all("Origin"))):
+                    frames.send_response(frames.reject(HTTPStatus.FORBIDDEN, _FOREIGN_PAGE))
+                    break
                 frames.send_response(frames.accept(event))
             elif isinstance(event, Frame) and event.opcode in (Opcode.BINARY, Opcode.CONT):
                 parts.append(event.data)  # a packet may begin and end anywhere [6.0.0-2]

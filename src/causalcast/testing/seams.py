@@ -29,6 +29,7 @@ import causalcast.runtime.hosts.locamu.host
 import causalcast.runtime.hosts.overlay.host
 import causalcast.runtime.hosts.vcube.host  # noqa: F401
 from causalcast.datatypes.threads import replica_thread
+from causalcast.runtime.api.address_pin import inode_of
 from causalcast.runtime.journal.disk import DiskWorker
 from causalcast.runtime.journal.tail import machine_start
 from causalcast.runtime.links.clocks import wall_clock
@@ -92,6 +93,7 @@ class Seams:
         self._undo = ExitStack()
         self._stand_ins: dict[int, object] = {}
         """By the `id` of what they replace."""
+        self._real_inode_of = inode_of
 
     def __enter__(self) -> Self:
         if not _open.acquire(blocking=False):
@@ -109,6 +111,8 @@ class Seams:
         self._stand_ins[id(wall_clock)] = self._new_wall_clock
         self._stand_ins[id(table_of_process)] = self._name_table
         self._stand_ins[id(machine_start)] = _machine_start
+        # A simulated disk copies its files for each process, so their inodes say nothing.
+        self._stand_ins[id(inode_of)] = lambda path: 0 if self._applies() else self._real_inode_of(path)
         primitives.use_clock(clock)
         self._undo.callback(primitives.use_clock, None)
         self.cover_imported()

@@ -109,7 +109,7 @@ def test_flags_win_over_variables_and_variables_over_the_file(tmp_path, monkeypa
     [
         (b"jornal = 'x'", "did you mean 'journal'?"),
         (b"listen: 1", "is not TOML"),
-        (b"\xff", "is not TOML"),
+        (b"\xff", ":1: not UTF-8"),
         (b"grace-period = 'soon'", "'soon'"),
         (None, "No such file"),
     ],

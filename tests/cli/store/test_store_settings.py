@@ -44,7 +44,7 @@ def test_the_variables_of_a_kubernetes_service_and_empty_values_are_no_settings(
     monkeypatch.setenv("CAUSALCAST_PORT_6379_TCP", "tcp://10.0.0.7:6379")
     monkeypatch.setenv("CAUSALCAST_ACL_FILE", " ")
     site = started("--config=site", site='journal = ""\njoin = [""]\nmaxmemory = ""\nport = 7000\nhome = []')
-    assert (site["journal"], site["join"], site["clients"][1]) == (None, (), 7000)
+    assert (site["journal"], site["join"], site["clients"][1]) == (Path.cwd() / "paris.journal", (), 7000)
 
 
 @pytest.mark.parametrize("flag", ["--journal=", "--password-file=", "--secret-file=", "--config=site"])
@@ -76,7 +76,6 @@ include mor*
 requirepass "a b\\x21"
 user app on >pw ~app:* +@read +cluster|info
 notify-keyspace-events ""
-rename-command FLUSHALL ""
 """
 
 
@@ -87,7 +86,23 @@ def test_a_redis_conf_gives_what_the_store_supports_and_the_rest_is_listed(start
     assert (site["maxmemory"], site["timeout"], site["maxclients"]) == (str(2 * 2**30), "7", "9")
     assert site["users"].log_in(b"default", b"a b!", "10.0.0.8:1").unrestricted
     assert not site["users"].log_in(b"app", b"pw", "10.0.0.8:1").unrestricted
-    assert "no effect here: bind 127.0.0.1, daemonize, dbfilename, rename-command\n" in caplog.text
+    assert "no effect here: bind 127.0.0.1, daemonize, dbfilename\n" in caplog.text
+
+
+@pytest.mark.parametrize("line", ['rename-command FLUSHALL ""', "RENAME-COMMAND flushall b840fc02"])
+def test_a_renamed_command_is_refused_with_a_rule_that_forbids_it(started, line):
+    error = started("--config=conf", conf="include more", more=line)
+    assert "rename-command is not supported" in error
+    assert "b840fc02" not in error
+    rule = error.split("`")[1]
+    assert not started("--config=conf", conf=rule)["users"].log_in(b"default", b"PASSWORD", "10.0.0.8:1").unrestricted
+
+
+def test_a_flag_or_a_variable_gives_a_journal_to_a_redis_conf_without_persistence(started, monkeypatch):
+    assert started("--config=conf", "--journal=j", conf='save ""')["journal"] == Path("j")
+    monkeypatch.setenv("CAUSALCAST_JOURNAL", "k")
+    assert started("--config=conf")["journal"] == Path("k")
+    assert started("--no-journal")["journal"] is None
 
 
 def test_a_redis_that_served_only_a_unix_socket_becomes_a_site_without_a_port(started):

@@ -134,7 +134,10 @@ def test_a_node_exports_the_names_that_it_holds_and_says_which_it_lacks(tmp_path
         paris["eu"], paris["us"] = "Lisbon", "Boston"
         guest = "node", "guest", "--listen", "127.0.0.1:0", "--join", address, "--hold"
         assert_one_line(invoke(*guest, "uk", "--export", str(file)), 2, "no member holds 'uk'")
-        done = invoke(*guest, "eu", "--export", str(file))
+        assert_one_line(invoke(*guest, "eu", "--export", str(file)), 1, "would lack 'us'", "--partial")
+        assert not file.exists()
+        done = invoke(*guest, "eu", "--export", str(file), "--partial")
+        assert file.stat().st_mode & 0o777 == 0o600
         assert (done.returncode, "the export lacks 'us'" in done.stderr) == (0, True)
         assert ("Lisbon" in file.read_text(), "Boston" in file.read_text()) == (True, False)
         paris["eu"] = "Porto"

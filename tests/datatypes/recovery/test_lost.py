@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import json
+
 import pytest
 
-from causalcast.datatypes.recovery.lost import lost_batch
+from causalcast.datatypes.recovery.lost import append_to_file, lost_batch
 from causalcast.model import Dot, Lost
 from tests.datatypes.network import Network
 from tests.datatypes.schedules import WRITES, attempt
@@ -49,3 +51,18 @@ def test_edits_of_a_text_are_told_and_empty_batches_are_not():
         None,
     ]
     assert lost_batch(Lost(Dot("a", 1), b"no batch")) is None
+
+
+@pytest.mark.parametrize("kind", sorted(WRITES))
+def test_every_kind_of_write_is_kept_in_a_private_file(kind, tmp_path):
+    (loser,) = (network := Network(1)).members
+    for number in range(60):
+        attempt(WRITES[kind][number % len(WRITES[kind])], loser.map("outer"), number)
+    lost = list(filter(None, batches(network)))
+    for batch in lost:
+        append_to_file(str(tmp_path / "lost"), batch)
+    kept = map(json.loads, (tmp_path / "lost").read_text().splitlines())
+    assert [[write["method"] for write in each["writes"]] for each in kept] == [
+        [w.method for w in each.writes] for each in lost
+    ]
+    assert (tmp_path / "lost").stat().st_mode & 0o777 == 0o600

@@ -1,4 +1,4 @@
-"""A copy of a journal at a new address warns; with a pin it keeps away from the group until its move is confirmed."""
+"""A copy of a journal at a new address is refused, or with a pin isolated, until its move is confirmed."""
 
 import asyncio
 import shutil
@@ -59,11 +59,46 @@ def test_a_pinned_copy_works_alone_until_its_move_is_confirmed(tmp_path, stack):
     run(main())
 
 
-def test_without_a_pin_a_new_address_warns_once(tmp_path, caplog):
+@pytest.mark.parametrize("stack", ["tcb-dynamic", "tcb", "locamu", "vcube-ps"])
+def test_an_unpinned_copy_is_refused_and_unchanged_until_its_move_is_confirmed(tmp_path, stack):
+    places = Places(tmp_path, stack)
+
+    def files():
+        return {each.name: each.read_bytes() for each in tmp_path.glob("copy*")}
+
+    async def main():
+        await places.prepare()
+        before = files()
+        with pytest.raises(causalcast.JournalError, match=r"is a copy.*causalcast moved --journal.*--pin-address"):
+            await places.open("copy").__aenter__()
+        assert files() == before
+        async with places.open("copy", pin_address=True) as staging:
+            assert staging.status().isolated
+        moved(journal=tmp_path / "copy")
+        async with places.open("r.a", finds="copy"), places.open("copy") as copy:
+            await until(lambda: copy.status().connected)
+
+    run(main())
+
+
+def test_a_copy_at_the_same_address_goes_on_and_is_the_original_from_then_on(tmp_path):
     places = Places(tmp_path, "tcb-dynamic")
 
     async def main():
         await places.prepare()
+        for listen in places.where["r"], places.where["copy"]:
+            async with places.open("r.a"), places.open("copy", listen=listen) as copy:
+                await until(lambda: copy.status().connected)
+
+    run(main())
+
+
+def test_the_same_file_at_a_new_address_goes_on_and_warns_once(tmp_path, caplog):
+    places = Places(tmp_path, "tcb-dynamic")
+
+    async def main():
+        await places.prepare()
+        (tmp_path / "r").replace(tmp_path / "copy")
         async with places.open("r.a"):
             for _ in range(2):
                 async with places.open("copy") as copy:

@@ -56,7 +56,7 @@ def test_a_member_warns_once_before_the_end_and_once_after_it_until_the_renewal(
 def test_a_broker_reports_its_certificate_for_clients(tmp_path):
     tls = issue(tmp_path, "r", trustme.CA(), not_after=datetime.now(UTC) + timedelta(1))
     address = free_address()
-    line = [COMMAND, "node", "r", "--stack=locamu", f"--listen={address}", f"--mqtt={free_address()}"]
+    line = [COMMAND, "node", "r", "--stack=locamu", f"--listen={address}", f"--mqtt={free_address()}", "--no-journal"]
     with running([*line, f"--client-tls-certificate={tls.certificate}", f"--client-tls-key={tls.key}"]):
         wait_until(lambda: f"{tls.certificate} expires at" in invoke("status", address).stdout)
 

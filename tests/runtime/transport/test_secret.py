@@ -129,7 +129,12 @@ def test_a_secret_from_a_pipe_is_read_once():
 
 @pytest.mark.parametrize(
     ("host", "lines", "exposed"),
-    [("0.0.0.0", (), True), ("0.0.0.0", ("none", NEW), True), ("0.0.0.0", (NEW,), False), ("127.0.0.1", (), False)],
+    [
+        ("0.0.0.0", ("none",), True),
+        ("0.0.0.0", ("none", NEW), True),
+        ("0.0.0.0", (NEW,), False),
+        ("127.0.0.1", (), False),
+    ],
 )
 def test_a_member_that_anyone_can_join_says_so(tmp_path, caplog, host, lines, exposed):
     async def main():

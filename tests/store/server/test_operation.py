@@ -141,7 +141,7 @@ def test_a_site_that_waits_to_join_answers_info_and_resync_to_those_who_may_ask(
     (tmp_path / "password").touch(0o600)
     (tmp_path / "password").write_text("secret")
     site = SiteProcess("paris", tmp_path, ["--password-file=password"])
-    line = [*site.line, f"--join={site.address},127.0.0.1:{free_port()}"]
+    line = [*site.line, "--no-journal", f"--join={site.address},127.0.0.1:{free_port()}"]
     with SyncChild(line, cwd=tmp_path, stderr=subprocess.DEVNULL) as process:
         try:
             clients = [connect(site.port, password="secret", protocol=protocol) for protocol in (2, 3)]
@@ -165,7 +165,7 @@ def test_a_site_that_becomes_ready_serves_the_clients_that_are_connected_already
     (tmp_path / "password").touch(0o600)
     (tmp_path / "password").write_text("secret")
     site = SiteProcess("paris", tmp_path, ["--password-file=password"])
-    line = [*site.line, f"--join={site.address},127.0.0.1:{free_port()}"]
+    line = [*site.line, "--no-journal", f"--join={site.address},127.0.0.1:{free_port()}"]
     # What a client sends before, how many lines it gets for that, what it sends afterwards, and the reply.
     stories = [
         (b"", 0, b"auth secret\r\nincr n\r\n", b"+OK\r\n:1\r\n"),

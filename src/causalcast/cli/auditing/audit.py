@@ -13,6 +13,7 @@ import msgspec
 import typer
 from rich.text import Text
 
+from causalcast.cli.auditing.privacy import as_private_as
 from causalcast.cli.common.console import forget_stdout, stderr_console, stdout_console
 from causalcast.cli.common.errors import EXIT_INCONCLUSIVE, EXIT_PASS, EXIT_VIOLATED, CommandError
 from causalcast.decoding import read_text
@@ -86,6 +87,7 @@ KafkaOption = Annotated[
 ]
 
 
+@as_private_as("traces")
 def audit(  # noqa: PLR0913, PLR0917 - the options of the command
     traces: Annotated[list[str], typer.Argument(metavar="TRACE...", help="Trace files or folders, as paths or URIs.")],
     json: Annotated[bool, typer.Option("--json", help="Print one JSON object and nothing else.")] = False,

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Annotated, Final
 import msgspec
 import typer
 
+from causalcast.cli.auditing.privacy import as_private_as
 from causalcast.cli.common.console import stderr_console, stdout_console
 from causalcast.cli.common.errors import CommandError
 
@@ -33,6 +34,7 @@ class Format(StrEnum):
     schema1 = "schema1"
 
 
+@as_private_as("files")
 def import_(  # noqa: PLR0913, PLR0917 - one argument an option
     source: Annotated[Format, typer.Argument(metavar="FORMAT", help="What wrote the logs.")],
     files: Annotated[list[Path], typer.Argument(metavar="FILE...", help="The logs of one run.")],

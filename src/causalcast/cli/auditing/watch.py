@@ -32,6 +32,7 @@ from causalcast.cli.auditing.audit import (
     names_in,
     showing_progress,
 )
+from causalcast.cli.auditing.privacy import as_private_as
 from causalcast.cli.auditing.watch_queue import QueueOptions, conclude_queue, follow_queue
 from causalcast.cli.common.console import stderr_console, stdout_console
 from causalcast.cli.common.errors import CommandError
@@ -47,6 +48,7 @@ if TYPE_CHECKING:
     from causalcast.audit.watching import WatchResult
 
 
+@as_private_as("folder")
 def watch(  # noqa: PLR0913, PLR0917 - the options of the command
     folder: Annotated[
         str,

@@ -63,7 +63,7 @@ _SERVE: Final = Form(
         "Serving - clients": "--port --bind --unixsocket --unixsocketperm --unixsocket-only --sentinel-port",
         "Serving - other sites": "--listen --join --advertise --group --compression --keep-alive "
         "--backlog --backlog-policy",
-        "Serving - disk and memory": "--journal --durability --pin-address --maxmemory --maxmemory-policy",
+        "Serving - disk and memory": "--journal --no-journal --durability --pin-address --maxmemory --maxmemory-policy",
         "Serving - homes (leaders of keys) and places": "--exact --free --home --home-for --place --strict-place",
         "Serving - security of clients": (
             "--password-file --acl-file --client-tls-certificate --client-tls-key --client-tls-authority"
@@ -116,8 +116,8 @@ _NODE: Final = Form(
         "The group": "--listen --join --peers --advertise --group --stack --f --topics --compression "
         "--keep-alive --ack-delay",
         "Absent members": "--grace-period --evict-after --backlog-limit",
-        "Disk": "--journal --durability --pin-address",
-        "As a replica of the data types": "--replica --hold --followers --load --export",
+        "Disk": "--journal --no-journal --durability --pin-address",
+        "As a replica of the data types": "--replica --hold --followers --load --export --partial",
         "As an MQTT broker": (
             "--mqtt --mqtt-local --mqtt-up --mqtt-all --mqtt-prefix --mqtt-qos0-max-age --mqtt-password-file "
             "--mqtt-acl-file --mqtt-allow-anonymous --client-tls-certificate --client-tls-key --client-tls-authority "

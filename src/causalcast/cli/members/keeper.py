@@ -27,6 +27,8 @@ class Keeper(NamedTuple):
     export: Path | None
     copied: Sequence[str] = ()
     """Names to hold only if another member does, since this one takes its values with it when it ends."""
+    is_partial: bool = False
+    """Whether an export may lack the names that only other members hold."""
 
     async def work(self) -> None:
         """Load and export, if asked to. Otherwise return only when the member has ended."""
@@ -43,16 +45,22 @@ class Keeper(NamedTuple):
                 await replica.flush()
                 print(f"causalcast: loaded {count:,} values from {self.load}", file=sys.stderr)
             if self.export is not None:
+                self._check_complete()
                 count = await replica.export(self.export)
                 print(f"causalcast: exported {count:,} values to {self.export}", file=sys.stderr)
-                if lacking := sorted(replica.group.holdings.keys() - replica.held):
-                    names = ", ".join(f"{name!r:.80}" for name in lacking[:SHOWN_NAMES])
-                    more = " and more" if lacking[SHOWN_NAMES:] else ""
-                    print(f"causalcast: the export lacks {names}{more}, for holders only: give --hold", file=sys.stderr)
             if self.load is None and self.export is None:
                 await replica.wait_closed()
         except EvictedError:
             return  # the node says so, with its own status
+
+    def _check_complete(self) -> None:
+        """Raise `CommandError` if an export would lack held names, so that it replaces no complete one."""
+        if lacking := sorted(self.replica.group.holdings.keys() - self.replica.held):
+            names = ", ".join(f"{name!r:.80}" for name in lacking[:SHOWN_NAMES])
+            lack = f"{names}{' and more' if lacking[SHOWN_NAMES:] else ''}, for holders only"
+            if not self.is_partial:
+                raise CommandError(f"the export would lack {lack}: give --hold, or --partial", EXIT_FAILED)
+            print(f"causalcast: the export lacks {lack}", file=sys.stderr)
 
     async def wait_to_leave(self, asked: LeaveRequest) -> None:
         """Return once the node is asked to leave and has handed its names over. A last holder stays, and says why.

@@ -9,7 +9,8 @@ Flags and variables win over the file.
 | `requirepass`, `user`, `aclfile` | as in Redis; a file with passwords must not be readable by all |
 | `tls-port`, and the files and `tls-auth-clients` | TLS for clients, and no plain port beside it |
 | `dir`, `appendonly`, `appendfsync` | the journal `causalcast.journal` in `dir`, unless Redis kept nothing on disk |
-| `save`, `dbfilename`, `rename-command` | ignored |
+| `save`, `dbfilename` | ignored |
+| `rename-command` | refused, since the command would work under its own name; the error has the ACL rule to write |
 
 Redis allows no comment behind a directive. Here an unquoted `#` behind a value begins one, with a warning. Behind a
 password or a path it is refused, since it may be meant as a part of that, and in `user` it begins a password's hash.
@@ -96,6 +97,7 @@ def read(path: Path) -> RedisConf:
     password = b""
     commented = dict[str, None]()
     for file, name, arguments, has_comment in _directives(path):
+        _refuse_renaming(file, name, arguments)
         if has_comment:
             commented[name] = None
         if name in {"requirepass", "user"} and any(arguments):
@@ -123,6 +125,17 @@ def read(path: Path) -> RedisConf:
         else:
             conf.ignored.append(name)
     return conf
+
+
+def _refuse_renaming(file: Path, name: str, arguments: list[bytes]) -> None:
+    """Raise `CommandError` for `rename-command`, which protects a command that every client could run here."""
+    if name == "rename-command" and arguments:
+        command = os.fsdecode(arguments[0]).lower()
+        raise CommandError(
+            f"{file}: rename-command is not supported, so every client could run {command}: remove the line, and "
+            f"forbid the command by an ACL rule, as in `user default on >PASSWORD ~* &* +@all -{command}`",
+            2,
+        )
 
 
 def _take_bind(conf: RedisConf, texts: dict[str, str]) -> None:
@@ -172,8 +185,10 @@ def _take_files(conf: RedisConf, texts: dict[str, str], *, is_save_commented: bo
         conf.options["journal"] = str(folder / JOURNAL)
         pace = texts.pop("appendfsync", "everysec").lower()
         conf.options["durability"] = _DURABILITIES.get(pace, pace)
-    elif folder != Path():
-        conf.settings.append(f"dir={folder}")
+    else:
+        conf.options["no-journal"] = "true"
+        if folder != Path():
+            conf.settings.append(f"dir={folder}")
 
 
 def _directives(path: Path) -> Iterator[_Directive]:

@@ -32,7 +32,7 @@ from causalcast.datatypes.hosting.holder import Holder
 from causalcast.datatypes.hosting.migrations import CLAIM, Migrations
 from causalcast.datatypes.hosting.owner import DocumentOwner
 from causalcast.datatypes.hosting.record_sweeper import RecordSweeper
-from causalcast.datatypes.recovery.lost import LostBatch, lost_batch
+from causalcast.datatypes.recovery.lost import LostBatch, append_to_file, lost_batch
 from causalcast.datatypes.recovery.replay import LostBatchReplayer
 from causalcast.model import (
     ApplyError,
@@ -126,6 +126,9 @@ class GroupHost(DocumentOwner):
         self.internals.count_writes_by(self._count_writes)
         self.internals.replicate_state()
         self._followers = followers
+        journal = None if options.get("durability") == "none" else options.get("journal")
+        self._lost_file = f"{os.path.abspath(journal)}.lost.jsonl" if journal else ""
+        """Keeps what `lost` lists only until the process ends."""
         self._server: FollowerServer | None = None
         self._sent = 0
         """How many own batches were sent."""
@@ -461,6 +464,11 @@ class GroupHost(DocumentOwner):
                 self.loop.call_soon(self._report_losses)
             self._unreported.append(batch)
             self.lost.append(batch)
+            if self._lost_file:
+                try:
+                    append_to_file(self._lost_file, batch)
+                except OSError as error:
+                    _log.error("%s: cannot write %s: %s", self.group.name, self._lost_file, error.strerror)
 
     def _replay(self, event: Lost) -> bool:
         """Apply a lost batch again as a new one, and return whether that was done.

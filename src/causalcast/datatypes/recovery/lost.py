@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import os
 import zlib
+from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 import msgspec
@@ -20,7 +22,9 @@ from causalcast.datatypes.crdts.map import TYPES, Map
 from causalcast.datatypes.crdts.register import MultiValueRegister, Register
 from causalcast.datatypes.crdts.sequence import Sequence, position_of
 from causalcast.datatypes.crdts.sorted_set import ScoredSet
+from causalcast.datatypes.recovery.export import as_json
 from causalcast.model import Dot
+from causalcast.whole_files import PRIVATE
 
 if TYPE_CHECKING:
     from causalcast.datatypes.core.base import DataType
@@ -68,6 +72,16 @@ def lost_batch(event: Lost) -> LostBatch | None:
     origin, counter = event.dot
     name = f"{origin}:{counter}:{zlib.crc32(event.payload):08x}"
     return LostBatch(event.dot, name, event.certain, seconds_of(batch.clock), writes) if writes else None
+
+
+def append_to_file(path: str, batch: LostBatch) -> None:
+    """Add a batch to a private file of JSON lines, whose values are written as in an export. Raises `OSError`."""
+    writes = [
+        write._asdict() | {"path": list(write.path), "arguments": list(write.arguments)} for write in batch.writes
+    ]
+    line = as_json({"id": batch.id, "certain": batch.certain, "time": batch.time, "writes": writes})
+    with open(path, "a", encoding="ascii", opener=partial(os.open, mode=PRIVATE)) as file:
+        file.write(f"{line}\n")
 
 
 def lost_steps(batch: Batch) -> list[tuple[Path, Any, LostWrite]]:

@@ -126,10 +126,13 @@ class ChildMember(ABC):
         self._relay = DelayingRelay(self.name, self._reserved.getsockname()[1], self.delay)
         return await self._relay.start(host)
 
-    async def enter(self, stack: Stack, addresses: Mapping[str, str], contact: str, **options: Any) -> None:
+    async def enter(
+        self, stack: Stack, addresses: Mapping[str, str], contact: str, secret: str, **options: Any
+    ) -> None:
         """Enter the group of the members at `addresses`. On an overlay or a tree, join through `contact`.
 
-        The first member has no contact. `options` are those of `causalcast.open`.
+        The first member has no contact. Anybody may reach a relay, so the members share a `secret`.
+        `options` are those of `causalcast.open`.
         """
         if not stack.dynamic or "state" in stack.capabilities:
             options["peers"] = {name: address for name, address in addresses.items() if name != self.name}
@@ -139,7 +142,7 @@ class ChildMember(ABC):
             options["advertise"] = addresses[self.name]
         with self._reserved:
             listen = f"{LOOPBACK}:{self._reserved.getsockname()[1]}"
-            group = causalcast.open(self.name, listen=listen, stack=stack, **options)
+            group = causalcast.open(self.name, listen=listen, stack=stack, secret=secret, **options)
         self.group = await group.__aenter__()
 
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import json
+import secrets
 import tempfile
 import time
 from functools import partial
@@ -140,8 +141,9 @@ class _Conductor:
         return answers
 
     def _form_group(self, addresses: dict[str, str], tasks: int) -> None:
+        secret = self._together(secrets.token_hex)[0]
         for turn in range(tasks):  # A contact must be there before those who join through it.
-            self._together(partial(self._ask, "open", addresses) if turn == self._number else list)
+            self._together(partial(self._ask, "open", addresses, secret) if turn == self._number else list)
         deadline = time.monotonic() + PATIENCE_S
 
         def is_connected() -> bool:

@@ -172,7 +172,7 @@ class SocketMember(ChildMember):
     def delay(self, sender: str, receiver: str) -> float:
         return self._spec.network.delay.draw(self._delays) / 1e9
 
-    async def open(self, addresses: Mapping[ProcessId, str]) -> None:
+    async def open(self, addresses: Mapping[ProcessId, str], secret: str) -> None:
         """Enter the group. Those before it in the roster are there."""
         position = self.roster.slot(self.name)
         if self._stack.dynamic and isinstance(self._stack, TreeStack):
@@ -180,7 +180,7 @@ class SocketMember(ChildMember):
         else:
             contact = random.Random(f"{self._seed}=contact/{self.name}").randrange(position or 1)
         through = self.roster.names[contact] if position else ""
-        await self.enter(_observed(self._stack, self._log), addresses, through, trace=self._log)
+        await self.enter(_observed(self._stack, self._log), addresses, through, secret, trace=self._log)
         self._taking = asyncio.create_task(self._take())
 
     async def connected(self) -> bool:

@@ -104,7 +104,7 @@ class MqttAccess:
         self._edit_thread = ThreadPoolExecutor(1, "causalcast new passwords")
 
     def guard(self, ports: Sequence[MqttPort]) -> None:
-        """Learn the node's listeners, and warn of what its administrator will hardly have meant."""
+        """Learn the node's listeners. Raises `SecretError` if the ACL relies on names that one does not check."""
         self._ports = ports
         self._warn_if_exposed()
         passwords = self.passwords
@@ -114,11 +114,23 @@ class MqttAccess:
             logger.warning(
                 "MQTT: the one word in the password file is everybody's password, even if meant as a comment"
             )
-        for port in ports:
-            is_checked = isinstance(passwords, dict) or port.demands_certificates or port.login == "anonymous"
-            if self.acl is not None and not is_checked:
-                advice = "give a file of mosquitto_passwd too, or demand client certificates there"
-                logger.warning("MQTT: at port %d a client can claim any user of the ACL: %s", port.port, advice)
+        if reason := self.open_claims():
+            raise SecretError(reason)
+
+    def open_claims(self) -> str:
+        """Return at which listener a client could claim any user of the ACL, and what to do; or nothing."""
+        if self.acl is not None and self.acl.names_users and not isinstance(self.passwords, dict):
+            for port in self._ports:
+                if not port.demands_certificates and port.login != "anonymous":
+                    return (
+                        f"the ACL has a `user` line or %u, and port {port.port} checks no user names: give a file of "
+                        "mosquitto_passwd, demand client certificates there, or end its address with ?login=anonymous"
+                    )
+        return ""
+
+    def trusts_loopback(self, port: MqttPort) -> bool:
+        """Return whether a listener admits clients for no other reason than that they are on this machine."""
+        return not (port.login or self._password_file or self._allows_anonymous or port.demands_certificates)
 
     def _warn_if_exposed(self) -> None:
         """Warn if all users can read the password file. A refusal would lock devices out, or keep an old password."""
@@ -134,6 +146,8 @@ class MqttAccess:
         methods = [port.login for port in self._ports]
         if damage := next(filter(None, map(self._damage, methods)), ""):
             return damage
+        if reason := self.open_claims():
+            return reason
         if self.passwords == {} and all(map(self._needs_own_password, methods)):
             return f"{self._password_path} has no users: add one with mosquitto_passwd"
         return ""
@@ -181,12 +195,15 @@ class MqttAccess:
                 return
             self._refreshes += 1
             passwords = self.passwords
+            was_open = self.open_claims()
             for file in self._files:
                 try:
                     await file.refresh()
                 except SecretError as error:
                     outcome = "admits no further client" if self._files_name_users else "keeps its earlier password"
                     logger.warning("MQTT: %s: %s", outcome, error)
+            if not was_open and (reason := self.open_claims()):
+                logger.warning("MQTT: keeps its earlier ACL, and admits no further client there: %s", reason)
             if self.passwords is not passwords:
                 self._warn_if_exposed()
 
@@ -263,4 +280,8 @@ class MqttAccess:
             return None
         if self.acl is None or login.method == "anonymous":
             return ""
-        return (login.user or "") if login.common_name is None else login.common_name
+        if login.common_name is not None:
+            return login.common_name
+        if self.acl.names_users and not isinstance(passwords, dict):  # an edit has made it so since the start
+            raise PacketError(Reason.UNAVAILABLE, "the ACL names users, and this listener checks no user names")
+        return login.user or ""

@@ -58,6 +58,7 @@ class TopicAcl:
                 raise ValueError(f"line {number} is not UTF-8: save the file in that encoding")
             if named := re.fullmatch(rb"user\s+(.+)", line):
                 user = named[1]
+                self._lines.setdefault(user, set())
             elif (rule := _RULE(line)) is None or not is_filter(pattern := rule[3] or rule[4]):
                 forms = "`user NAME`, or `topic` or `pattern` with read, write, readwrite or deny and a valid filter"
                 raise ValueError(f"line {number} is no rule: write {forms}")
@@ -92,6 +93,11 @@ class TopicAcl:
         else:
             merged._patterns = self._patterns | draft._patterns
         return merged
+
+    @property
+    def names_users(self) -> bool:
+        """Whether a client's rights depend on its user name."""
+        return any(self._lines) or any(b"%u" in pattern for pattern, _ in self._patterns | self._draft_patterns)
 
     def rights(self, user: str, client: str) -> TopicRights:
         """Return the rights of a client, in O(patterns). `user` is empty if it has no name."""

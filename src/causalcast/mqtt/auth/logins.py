@@ -89,7 +89,8 @@ class MqttLogins:
         """Take up the edits of both files, and disconnect the clients of a removed user or a replaced password."""
         access = self._access
         await access.refresh()
-        self._broker.enforce(access.acl)
+        if not access.open_claims():  # a connected client may have claimed a user of the new rules
+            self._broker.enforce(access.acl)
         if self._passwords is access.passwords and self._complete_passwords is access.complete_passwords:
             return
         self._passwords = access.passwords

@@ -1,7 +1,9 @@
 """The address pin keeps a copy of a journal, such as one for staging, from replacing its member in the group.
 
-Nothing tells a copy from a member that has moved, so an operator decides. The journal records its member's address, and
-whether that is pinned. The pin is in the journal so that it also applies to a copy that is started without the option.
+Nothing tells a copy from a member that has moved, so an operator decides. The journal records its member's address and
+its own inode, and another file at another address does not start. The same file may get a new address, as a volume does
+in a container. A snapshot of a disk keeps its inodes, so a *pinned* journal is isolated at any other address. The pin
+is in the journal so that it also applies to a copy that is started without the option.
 """
 
 from __future__ import annotations
@@ -10,6 +12,8 @@ import logging
 import socket
 from typing import TYPE_CHECKING, Final
 
+from msgspec.structs import replace
+
 from causalcast.runtime.hosts.durable import DurableHost
 from causalcast.runtime.hosts.dynamic.host import DynamicHost
 from causalcast.runtime.journal.database import JournalError, LastAddress
@@ -17,6 +21,8 @@ from causalcast.runtime.transport.address import Address, is_loopback
 from causalcast.runtime.transport.address_book import EVERYWHERE
 
 if TYPE_CHECKING:
+    from pathlib import Path
+
     from causalcast.runtime.hosts.base import BaseHost
     from causalcast.runtime.journal.journal import Journal
 
@@ -34,6 +40,20 @@ class AddressPin:
         if address.host in EVERYWHERE:
             address = address._replace(host=socket.gethostname())
         self._here = LastAddress(str(address), pinned)
+
+    def refuse_copy(self, path: Path, last: LastAddress | None) -> None:
+        """Before the journal at `path` is written to: raise `JournalError` if it is an unpinned copy at a new address.
+
+        Isolation would be no remedy here, since the member would acknowledge writes that reach nobody.
+        """
+        if last is None or last.address == self._here.address or last.pinned or self._here.pinned:
+            return
+        if last.inode not in (0, inode_of(path)):
+            raise JournalError(
+                f"the journal {path} is a copy of one that was last used at {last.address}, not at "
+                f"{self._here.address}; if the member has moved, run `causalcast moved --journal {path}`; to start a "
+                "copy for staging that connects to nobody, give --pin-address (pin_address=True); it is left as it is"
+            )
 
     def check(self, host: BaseHost) -> None:
         """Before `host` starts: warn of a new address, and isolate it if either address is pinned.
@@ -63,16 +83,27 @@ class AddressPin:
     async def record(self, host: BaseHost) -> None:
         """`host` has started: its address is now that of its journal, unless it is isolated. Raises `JournalError`."""
         if (journal := _journal(host)) is not None and not host.mesh.isolation:
-            await journal.record_address(self._here)
+            await self._record_in(journal)
+
+    async def _record_in(self, journal: Journal) -> None:
+        await journal.record_address(replace(self._here, inode=inode_of(journal.path)))
 
     async def confirm_move(self, host: BaseHost) -> bool:
         """End the isolation of `host` for good; returns whether there was one. Raises `JournalError`."""
         if (journal := _journal(host)) is None or not host.mesh.isolation:
             return False
-        await journal.record_address(self._here)
+        await self._record_in(journal)
         host.mesh.isolation = ""
         host.log(logging.WARNING, f"has moved to {self._here.address}, and looks for its group")
         return True
+
+
+def inode_of(path: Path) -> int:
+    """Return the inode of a file, or 0 if there is none. Windows may give more bits than a journal stores."""
+    try:
+        return path.stat().st_ino % 2**64
+    except OSError:
+        return 0
 
 
 def _is_local(address: str) -> bool:

@@ -67,6 +67,12 @@ class Channel:
         """The same of the peer, once it is admitted."""
         self.check_version: Callable[[Hello], None] | None = None
         """Called with the hello of a peer that has proved its secret. It raises `LinkError` to refuse that peer."""
+        self.directory = b""
+        """See `Hello.directory`. Set it before the first `send`."""
+        self.exempts_rpcs = False
+        """Whether a connection that this side opens for an RPC states no `directory`."""
+        self.refusal: LinkError | None = None
+        """If the peer is known beforehand not to be trusted, this is raised at its first bytes."""
         self._secrets = secrets - {NONE}
         self._secrecy = EAGER if NONE not in secrets else ABLE if self._secrets else UNABLE
         self._compression = compression
@@ -99,7 +105,9 @@ class Channel:
             found = read_hello(bytes(data[: HEADER.size + length]))
             assert found is not None
             hello = replace(found[0], secret=self._secrecy, compression=self._compression, keep_alive=self.keep_alive_s)
-            self._hello = hello_frame(hello)
+            if hello.once and self.exempts_rpcs:
+                self.directory = b""
+            self._hello = hello_frame(replace(hello, directory=self.directory))
             return self._hello + self.send(data[found[1] :])
         return data if self._deflater is None else self._deflater.pack(data)
 
@@ -107,6 +115,8 @@ class Channel:
         """Return what the link is to see of `data`, which may be nothing yet. Raises `LinkError`."""
         passed = b""
         if self._step is not None:
+            if self.refusal is not None:
+                raise self.refusal
             buffer = self._buffer
             buffer += data
             while self._step is not None:
@@ -184,6 +194,9 @@ class Channel:
         hello = _hello_in(frame)
         if self.check_version is not None:
             self.check_version(hello)
+        if self.directory and hello.directory not in (b"", self.directory):
+            advice = "give each application its own ports, with listen="
+            raise LinkError(f"{hello.sender!r} and its peer are workers of different folders: {advice}", REFUSED)
         self.peer_keep_alive_s = hello.keep_alive
         wishes = hello.compression, self._compression
         if UNABLE not in wishes and EAGER in wishes:

@@ -487,7 +487,7 @@ TABLE: Final = (
             "warning",
             "1h",
             "causalcast_exposure == 1",
-            "Whoever reaches {{ $labels.member }} can join and has all data. Give all members --secret-file.",
+            "Whoever reaches {{ $labels.member }} can join and has all data. Remove the secret none.",
         ),
     ),
     ProblemKind(

@@ -23,6 +23,9 @@ VERSION_WITH_FUNCTIONS: Final = 10
 VERSION_WITH_FIELD_DEADLINES: Final = 12
 HEADER_BYTES: Final = 16
 """The number of bytes of a file's header that precede its time."""
+SITE: Final = b"causalcast-site"
+"""The auxiliary field, behind the time, with a digest of the name of the site that has written a backup."""
+SITE_HEADER_BYTES: Final = 512
 NODE_ENTRIES: Final = 100
 NODE_BYTES: Final = 4096
 """A node of a stream ends at either bound, as by Redis's default settings."""
@@ -160,6 +163,12 @@ def header(
 def is_own(beginning: bytes) -> bool:
     """Return whether the first `HEADER_BYTES` of a file are those of `header`. Redis begins with its own version."""
     return beginning[:5] == b"REDIS" and beginning[9:] == header(0, functions=False)[9:HEADER_BYTES]
+
+
+def is_of_another_site(beginning: bytes, site: bytes) -> bool:
+    """Return whether a file's first `SITE_HEADER_BYTES` name a site in the field `SITE`, and not this one."""
+    _, has_field, rest = beginning.partition(model.AUX.to_bytes() + _string(SITE))
+    return bool(has_field) and not rest.startswith(_string(site))
 
 
 def select(database: int) -> bytes:

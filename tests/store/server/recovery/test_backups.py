@@ -208,3 +208,20 @@ def test_a_bitmap_larger_than_a_message_reaches_other_sites_a_joiner_and_a_resto
         site.kill()
     cluster.sites.clear()
     assert has_all(cluster.add("lima", "--restore=out.rdb"))
+
+
+def test_two_sites_in_one_folder_keep_a_backup_each(tmp_path):
+    with Cluster(tmp_path, direct=True) as cluster:
+        paris = cluster.add("paris", "--place=eu:*=paris")
+        paris.client.set("eu:user", "Lovelace")
+        paris.client.save()
+        tokyo = cluster.add("tokyo")
+        for number in range(4):
+            tokyo.client.set("visits", number)
+            tokyo.client.save()
+        assert keys_in(tmp_path / "dump.rdb") == {b"eu:user": b"Lovelace"}
+        (tmp_path / "dump.rdb").unlink()
+        tokyo.client.save()
+        paris.client.save()
+        assert b"eu:user" in keys_in(tmp_path / "dump.rdb")
+        assert keys_in(tmp_path / "dump-tokyo.rdb") == {b"visits": b"3"}

@@ -327,6 +327,22 @@ def test_a_strict_write_that_dies_with_its_holder_is_given_up_and_stops_nobody(t
     placed(tmp_path, scenario, places=[STRICT_EU])
 
 
+@pytest.mark.parametrize("is_forwarded", [False, True])
+def test_a_strict_place_stays_strict_until_it_is_loosened(tmp_path, is_forwarded):
+    async def scenario(_sites, paris, _london, tokyo):
+        operator = tokyo if is_forwarded else paris
+        assert await paris.pipeline("SET eu:a 1", "SET eu:vip:a 1") == ["OK", "OK"]
+        for change in "eu:* paris", "eu:* paris,london", "eu:vip:* london":
+            assert await operator(f"CAUSAL PLACE {change}") == "OK"
+            await asyncio.sleep(1)
+            assert [reply[0] for reply in await tokyo.pipeline("GET eu:a", "GET eu:vip:a")] == ["-", "-"]
+        assert await operator("CAUSAL PLACE eu:* paris,london loose") == "OK"
+        await tokyo.until("GET eu:a", "1")
+        assert (await tokyo("GET eu:vip:a")).startswith("-")
+
+    placed(tmp_path, scenario, places=[STRICT_EU])
+
+
 def test_a_joiner_gets_the_keys_of_a_place_that_ends_during_its_copy(tmp_path):
     async def scenario(sites, paris, _tokyo):
         await paris("SET eu:a 1")

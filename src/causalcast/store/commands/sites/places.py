@@ -68,7 +68,8 @@ def _places(client: Client, _args: Arguments) -> Reply:
 def _place(client: Client, args: Arguments) -> Reply:
     engine = client.engine
     pattern = args[2]
-    strict = bool(choice(b" ".join(args[4:]), b"", b"strict"))
+    word = b" ".join(args[4:]).lower()
+    choice(word, b"", b"strict", b"loose")
     matcher(pattern)  # refuses one that is too long
     try:
         sites = check_sites(args[3].decode()) if args[3] else ()
@@ -77,6 +78,8 @@ def _place(client: Client, args: Arguments) -> Reply:
     if not sites:
         named(client, pattern)
     engine.peers.require_members(list(sites))
+    source = engine.places.directory.source_of(pattern)
+    strict = word == b"strict" if word else bool(sites and source and source.strict)  # keys keep their protection
     return Wait(partial(change_place, client, Place(pattern, sites, strict)), finite=True)
 
 
@@ -87,7 +90,9 @@ async def change_place(client: Client, place: Place) -> Reply:
     if source is None or places.holds(source) or not places.present(source):
         await client.engine.places.moving.change(place)
         return "OK"
-    request = [b"causal", b"place", place.pattern, ",".join(place.sites).encode(), *[b"strict"] * place.strict]
+    request = [b"causal", b"place", place.pattern, ",".join(place.sites).encode()]
+    if place.strict or (source.strict and place.sites):
+        request.append(b"strict" if place.strict else b"loose")
     return await client.engine.places.forwarding.ask_about(client, source, request)
 
 

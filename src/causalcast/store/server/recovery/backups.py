@@ -15,6 +15,7 @@ import asyncio
 import contextlib
 import errno
 import gc
+import hashlib
 import logging
 import math
 import os
@@ -26,15 +27,17 @@ import warnings
 from functools import partial
 from itertools import takewhile
 from pathlib import Path
-from typing import IO, TYPE_CHECKING, Any, Final, NamedTuple, NoReturn, TypeAlias, TypeVar
+from typing import IO, TYPE_CHECKING, Any, Final, NamedTuple, NoReturn, TypeVar
+from urllib.parse import quote
 
 from causalcast.store.data.exchange.digests import Digests
 from causalcast.store.data.exchange.snapshot import SEGMENT_BYTES, BackupSnapshot, Merge
 from causalcast.store.errors import ReplyError
 from causalcast.store.migration.rules import BackupRules, listed
-from causalcast.store.rdb.writing import HEADER_BYTES, is_own
+from causalcast.store.rdb.writing import HEADER_BYTES, SITE, SITE_HEADER_BYTES, is_of_another_site, is_own
 from causalcast.store.resp import Reply, Several
 from causalcast.store.server.recovery import group_memory
+from causalcast.store.server.recovery.restore_record import is_restored_file, publish_backup
 from causalcast.waiting import poll_until
 
 if TYPE_CHECKING:
@@ -48,8 +51,6 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger("causalcast")
 T = TypeVar("T")
-Publish: TypeAlias = "Callable[[Path, Iterable[bytes], int], None]"
-"""Writes the pieces of a backup to a path, and keeps so many backups. It blocks, and raises `OSError`."""
 
 LEAST_TURN_S: Final = 0.002
 MOST_TURN_S: Final = 0.008
@@ -86,11 +87,13 @@ class Backups:
     end of the encoding.
     """
 
-    def __init__(self, core: SiteCore, places: PlaceDirectory, home_directory: HomeDirectory, publish: Publish) -> None:
-        self._publish = publish
+    def __init__(self, core: SiteCore, places: PlaceDirectory, home_directory: HomeDirectory, journal: Path) -> None:
+        self._journal = journal
         self._replica = core.replica
         self._config = core.config
         self._name = core.name
+        self._mark = hashlib.sha256(core.name.encode()).hexdigest()[:16].encode()
+        """Tells this site's backups from those of others, without naming it in a file that may be passed on."""
         self._statistics = core.statistics
         self._places = places
         self._databases = core.databases
@@ -118,8 +121,8 @@ class Backups:
         self.saved_s = 0
         """When the last backup was made, in seconds since 1970; 0 if there is none."""
         with contextlib.suppress(OSError):
-            if not _is_foreign(self._path):
-                found = self._path.stat()
+            if not _is_foreign(path := self._own_path(self._path)):
+                found = path.stat()
                 self.saved_s = int(found.st_mtime)
                 self._bytes = found.st_size
         self._since = time.monotonic() - (max(time.time() - self.saved_s, 0) if self.saved_s else 0)
@@ -127,6 +130,25 @@ class Backups:
     @property
     def _path(self) -> Path:
         return Path(self._config.dir, self._config.dbfilename)
+
+    def _own_path(self, path: Path) -> Path:
+        """Return `path`, or a name of this site's own if another site in that directory has it. Blocks.
+
+        The own name stays in use once its file exists, so that a backup which is moved away does not swap the names.
+        """
+        own = path.with_stem(f"{path.stem}-{quote(self._name, safe='')}")
+        if os.path.exists(own):
+            return own
+        with contextlib.suppress(FileNotFoundError), path.open("rb") as file:
+            is_anothers = is_of_another_site(file.read(SITE_HEADER_BYTES), self._mark)
+            return own if is_anothers and not is_restored_file(self._journal, path) else path
+        return path
+
+    def _write(self, path: Path, pieces: Iterable[bytes]) -> Path:
+        """Write a backup, and return its path. Blocks, and raises `OSError`."""
+        path = self._own_path(path)
+        publish_backup(self._journal, path, pieces, self._config.backups_kept)
+        return path
 
     def record(self, payload: bytes) -> None:
         """Count the writes of a batch that was sent or applied, and tell the snapshot of them."""
@@ -211,8 +233,8 @@ class Backups:
             if await asyncio.to_thread(_is_foreign, path):
                 raise FileExistsError(errno.EEXIST, "no site wrote that file; move it away, or set dbfilename or dir")
             async with self._spooled(path.parent) as (merge, moment):
-                pieces = merge.pieces(moment.second, moment.rules.fields())
-                await _in_thread(lambda guarded: self._publish(path, guarded, self._config.backups_kept), pieces)
+                pieces = merge.pieces(moment.second, {SITE: self._mark} | moment.rules.fields())
+                path = await _in_thread(partial(self._write, path), pieces)
             self._bytes = path.stat().st_size
         except Exception as error:  # a backup that fails must not end the site
             self._failed_at = time.monotonic()

@@ -88,6 +88,12 @@ def end_record(journal: Path) -> None:
         record_file(journal).unlink()
 
 
+def is_restored_file(journal: Path, path: Path) -> bool:
+    """Return whether the site of a journal was restored from the file at `path`. Blocks."""
+    record = RestoreRecord.beside(journal)
+    return record is not None and any(each.path == _absolute(path) for each in record.files)
+
+
 def publish_backup(journal: Path, path: Path, pieces: Iterable[bytes], kept: int) -> None:
     """Write a site's backup as `publish` does. If it replaces a restored file, such as `dump.rdb`, record that.
 
