@@ -249,6 +249,14 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The backlog of {{ $labels.member }} is over half full. Bring the absent member back."
+      - alert: CausalcastMemberLags
+        expr: >-
+          causalcast_link_lag_seconds > 30 unless causalcast_link_up == 0
+          unless on (job, instance) causalcast_store_ready
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.peer }} is connected and does not keep up with {{ $labels.member }}."
       - alert: CausalcastMemberStabilityStalled
         expr: >-
           causalcast_unstable > 0 and changes(causalcast_stable_total[5m]) == 0

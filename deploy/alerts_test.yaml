@@ -446,6 +446,20 @@ tests:
               summary: "The backlog of hq is over half full. Bring the absent member back."
   - interval: 1m
     input_series:
+      - {series: 'causalcast_link_lag_seconds{member="hq",peer="slow"}', values: 2x60 45x90}
+      - {series: 'causalcast_link_up{member="hq",peer="slow"}', values: 1x150}
+      - {series: 'causalcast_link_lag_seconds{member="hq",peer="away"}', values: 0+60x150}
+      - {series: 'causalcast_link_up{member="hq",peer="away"}', values: 0x150}
+    alert_rule_test:
+      - {eval_time: 55m, alertname: CausalcastMemberLags}
+      - eval_time: 140m
+        alertname: CausalcastMemberLags
+        exp_alerts:
+          - exp_labels: {severity: warning, member: hq, peer: slow}
+            exp_annotations:
+              summary: "slow is connected and does not keep up with hq."
+  - interval: 1m
+    input_series:
       - {series: 'causalcast_unstable{member="hq"}', values: 5x150}
       - {series: 'causalcast_stable_total{member="hq"}', values: 0+9x60 540x90}
     alert_rule_test:

@@ -72,6 +72,13 @@ MEMBER_ALERTS = {
         "The backlog of {{ $labels.member }} is over half full. Bring the absent member back.",
     ): "operate/troubleshooting.md#a-broadcast-hangs",
     Alert(
+        "CausalcastMemberLags",
+        "warning",
+        "5m",
+        "causalcast_link_lag_seconds > 30 unless causalcast_link_up == 0",
+        "{{ $labels.peer }} is connected and does not keep up with {{ $labels.member }}.",
+    ): "operate/troubleshooting.md#a-member-lags",
+    Alert(
         "CausalcastMemberStabilityStalled",
         "warning",
         "10m",

@@ -144,7 +144,7 @@ class SampleMember:
     def __init__(self) -> None:
         self.tables = {"graph": 1}
         self.links = [SimpleNamespace(peer="tokyo", connected=True)]
-        self.peers = {"tokyo": SimpleNamespace(state="up", lag=1)}
+        self.peers = {"tokyo": SimpleNamespace(state="up", lag=1, lag_s=0)}
         self.silent = {"tokyo": 1}
         self.lagging = ["tokyo"]
         self.pacing = {"tokyo": 1}

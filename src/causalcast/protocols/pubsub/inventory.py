@@ -49,6 +49,23 @@ class Inventory:
         view = self._topics[name].view if name in self._topics else 0
         return [self._membership.roster.names[slot] for slot in members_of(view)]
 
+    def behind(self, child: ProcessId, name: str) -> list[ProcessId]:
+        """Return the trusted subscribers of a topic that get this process's publications through `child`."""
+        membership = self._membership
+        slot = membership.roster.slots[child]
+        cluster = (slot ^ membership.slot).bit_length()
+        others = members_of(self._topics[name].view & membership.correct & ~(1 << slot))
+        return [membership.roster.names[each] for each in others if (each ^ membership.slot).bit_length() == cluster]
+
+    def queued(self, name: str) -> range:
+        """Return the counters of the own publications of a topic that wait for their turn."""
+        queue = self._topics[name].queue if name in self._topics else ()
+        first, last = (
+            next((each.counter for each in order if isinstance(each, Publication)), 0)
+            for order in (queue, reversed(queue))
+        )
+        return range(first, last + 1 if last else 0)
+
     def in_memory(self, *, with_retained: bool) -> Iterator[Publication]:
         """Yield the own publications that wait for their turn, and with `with_retained` all retained waves."""
         for topic in self._topics.values():

@@ -54,6 +54,12 @@ class PeerStatus(msgspec.Struct, frozen=True):
     """How many messages of this member the peer is not known to have consumed."""
     reason: str = ""
     """Why the peer is silent or refused, or what keeps messages from it. Empty if nothing is known to."""
+    lag_s: float | None = None
+    """The age in seconds of the oldest message that the peer has not acknowledged, or 0 if there is none.
+
+    On `tcb-dynamic` a peer acknowledges what it has consumed, and on other stacks what it has received. The age is
+    unknown while this member is itself behind on the peer's data, since the acknowledgements wait behind that.
+    """
 
 
 class PeerFacts(Protocol):
@@ -101,8 +107,10 @@ class PeerTable:
         """Return the peers whose messages arrive now, in order of name."""
         return sorted(name for name, state in self._states().items() if state in REACHABLE)
 
-    def records(self, names: Iterable[ProcessId], links: Iterable[LinkState]) -> dict[ProcessId, PeerStatus]:
-        """Return the record of each of `names` and of each watched peer, in order of name."""
+    def records(
+        self, names: Iterable[ProcessId], links: Iterable[LinkState], ages: Mapping[ProcessId, float | None]
+    ) -> dict[ProcessId, PeerStatus]:
+        """Return the record of each of `names` and of each watched peer, in order of name. `ages` give `lag_s`."""
         facts = self._facts
         suspects = facts.suspects
         by_peer = {link.peer: link for link in links}
@@ -118,6 +126,7 @@ class PeerTable:
                 relayed_by=facts.relay_of(name),
                 lag=None if link is None else link.lag,
                 reason=self._reason(name, state, link),
+                lag_s=ages.get(name, None if link is None else 0.0),
             )
         return records
 

@@ -1,4 +1,4 @@
-"""This module tells how far another site is behind this one, in writes and in seconds. It has no input or output."""
+"""This module tells how far a peer is behind this member, in writes and in seconds. It has no input or output."""
 
 from __future__ import annotations
 
@@ -13,9 +13,9 @@ MAX_ENTRIES: Final = 8192
 
 
 class Lag:
-    """A ledger of this process's batches with writes that are not stable yet.
+    """A ledger of this process's numbered batches with writes that some peer lacks.
 
-    It is exact until some site lacks `MAX_ENTRIES` of them. Then it may overstate a lag by one span. Of a batch that an
+    It is exact until some peer lacks `MAX_ENTRIES` of them. Then it may overstate a lag by one span. Of a batch that an
     earlier process sent, it knows nothing, and takes it for one write made at the start of this one.
     """
 
@@ -24,14 +24,14 @@ class Lag:
         self._entries: deque[tuple[int, int, int]] = deque()
         """For each batch, or span of merged batches: its last counter, its first time, and the writes before it."""
         self._writes = 0
-        self._last = 0
+        self.last = 0
         """The counter of this process's last batch."""
         self._first = 0
         """The counter of this process's first batch; 0 before it has sent one."""
 
     def sent(self, counter: int, writes: int, now_ms: int) -> None:
         """Record a batch with so many writes. Amortised O(1)."""
-        self._last = counter
+        self.last = counter
         self._first = self._first or counter
         if writes:
             self._entries.append((counter, now_ms, self._writes))
@@ -40,13 +40,13 @@ class Lag:
                 self._merge()
 
     def stable(self, counter: int) -> None:
-        """Forget the batches up to this one, which all sites have."""
+        """Forget the batches up to this one, which all peers have."""
         while self._entries and self._entries[0][0] <= counter:
             self._entries.popleft()
 
     def of(self, batches: int, now_ms: int) -> tuple[int, float]:
         """Return the writes in the last so many batches, and the age of the oldest in seconds."""
-        has = self._last - batches
+        has = self.last - batches
         earlier = max(self._first - 1 - has, 0) if self._first else batches
         index = bisect_right(self._entries, has, key=itemgetter(0))
         _, since, before = self._entries[index] if index < len(self._entries) else (0, now_ms, self._writes)

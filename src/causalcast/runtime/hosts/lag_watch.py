@@ -1,0 +1,138 @@
+"""`LagWatch` measures the age of the oldest message that each peer has not acknowledged, and warns of a slow peer.
+
+No message is given a time, so the measurement costs a message nothing. The watch samples the host's queues instead, and
+an age counts from the first sample that had the message. So it can be too low by `LAG_IDLE_S`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from functools import partial
+from typing import TYPE_CHECKING, NamedTuple, Protocol
+
+from causalcast.lag import Lag
+from causalcast.runtime.hosts.peers import DOWN
+from causalcast.runtime.limits import LAG_IDLE_S, LAG_WARNING_S, NEXT_BEAT_S, STALL_WARNING_S
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Hashable, Iterable, Mapping
+
+    from causalcast.model import ProcessId
+    from causalcast.runtime.hosts.peers import PeerTable
+    from causalcast.runtime.transport.shared_timers import SharedTimers
+
+
+class Unacknowledged(NamedTuple):
+    """The last `length` items of a numbered sequence, which some peers have yet to acknowledge."""
+
+    sequence: Hashable
+    """What tells the sequence from the host's others, such as a link or a topic."""
+    last: int
+    length: int
+    peers: tuple[ProcessId, ...]
+
+
+class LagFacts(Protocol):
+    """What a `LagWatch` needs of its host. `BaseHost` describes the members."""
+
+    @property
+    def peers(self) -> PeerTable: ...
+
+    @property
+    def is_held_up(self) -> bool: ...
+
+    def unacknowledged(self, counts: Mapping[type, int]) -> Iterable[Unacknowledged]: ...
+
+    def is_behind_on(self, peer: ProcessId) -> bool: ...
+
+    def log(self, level: int, text: str) -> None: ...
+
+
+class LagWatch:
+    """The ages of one host's unacknowledged messages. A sample costs O(links)."""
+
+    def __init__(self, host: LagFacts, end_grant: Callable[[], object]) -> None:
+        """`end_grant` brings the counts of the host and of its group up to date."""
+        self._host = host
+        self._end_grant = end_grant
+        self._counts: Mapping[type, int] | None = None
+        self._ledgers: dict[Hashable, Lag] = {}
+        """One for each sequence of which something is unacknowledged."""
+        self._behind_on: dict[ProcessId, float] = {}
+        """The peers whose acknowledgements wait behind their data, each with the last time at which that showed."""
+        self._slow_since: dict[ProcessId, float] = {}
+        self._warned: dict[ProcessId, float] = {}
+        """The peers that a warning has named, each with the last time at which it was slow."""
+        self._looking: asyncio.TimerHandle | None = None
+
+    def start(self, counts: Mapping[type, int], timers: SharedTimers) -> None:
+        """Begin to sample. `counts` are those of the group, by type of event."""
+        self._counts = counts
+        self._looking = timers.call_within(LAG_IDLE_S, partial(self._look, timers))
+
+    def stop(self) -> None:
+        """Stop sampling."""
+        self._counts = None
+        if self._looking is not None:
+            self._looking.cancel()
+
+    def ages(self) -> dict[ProcessId, float | None]:
+        """Take a sample, and return the age in seconds, if known, for each peer that has something to acknowledge."""
+        return {peer: None if peer in self._behind_on else seconds for peer, seconds in self._sample().items()}
+
+    def _sample(self) -> dict[ProcessId, float]:
+        if self._counts is None:
+            return {}
+        self._end_grant()
+        now_ms = int(asyncio.get_running_loop().time() * 1000)
+        ages: dict[ProcessId, float] = {}
+        ledgers: dict[Hashable, Lag] = {}
+        longest: dict[Hashable, int] = {}
+        for sequence, last, length, peers in self._host.unacknowledged(self._counts):
+            ledger = ledgers.get(sequence) or self._ledgers.get(sequence)
+            if ledger is None or last < ledger.last:  # a link's frames can be numbered anew
+                ledger = Lag(now_ms)
+            if last > ledger.last:
+                ledger.sent(last, 1, now_ms)
+            ledgers[sequence] = ledger
+            longest[sequence] = max(longest.get(sequence, 0), length)
+            _, seconds = ledger.of(length, now_ms)
+            ages |= {peer: max(ages.get(peer, 0.0), seconds) for peer in peers}
+        for sequence, ledger in ledgers.items():
+            ledger.stable(ledger.last - longest[sequence])
+        self._ledgers = ledgers
+        return ages
+
+    def _look(self, timers: SharedTimers) -> None:
+        ages = self._sample()
+        self._looking = timers.call_within(NEXT_BEAT_S if ages else LAG_IDLE_S, partial(self._look, timers))
+        now = asyncio.get_running_loop().time()
+        late = [peer for peer, seconds in ages.items() if seconds > STALL_WARNING_S]
+        # The evidence lapses with each echo of a probe, so it is remembered for a while.
+        self._behind_on = {peer: then for peer, then in self._behind_on.items() if now - then < LAG_WARNING_S}
+        self._behind_on |= dict.fromkeys(filter(self._host.is_behind_on, late), now)
+        slow = self._slow_peers(ages)
+        self._slow_since = {peer: self._slow_since.get(peer, now) for peer in slow}
+        self._warned = {
+            peer: now if peer in slow else then for peer, then in self._warned.items() if now - then < 2 * LAG_WARNING_S
+        }
+        # A peer that has just come back gets a moment to catch up.
+        lasting = (peer for peer, since in self._slow_since.items() if now - since >= STALL_WARNING_S)
+        if names := sorted(peer for peer in lasting if peer not in self._warned):
+            self._warned |= dict.fromkeys(names, now)
+            self._host.log(
+                logging.WARNING,
+                f"a message has waited {max(map(ages.__getitem__, names)):,.0f} s for {', '.join(names[:3])}"
+                f"{' and others' if names[3:] else ''} to acknowledge it, although no link is known to be down; "
+                "send less, or look at the bandwidth, the disk and the application there",
+            )
+
+    def _slow_peers(self, ages: Mapping[ProcessId, float]) -> set[ProcessId]:
+        host = self._host
+        late = [peer for peer, seconds in ages.items() if seconds > LAG_WARNING_S and peer not in self._behind_on]
+        # While this member does not write or read, every peer seems to be slow.
+        if not late or host.is_held_up:
+            return set()
+        records = host.peers.records(late, (), ages)
+        return {peer for peer in late if records[peer].state not in DOWN}
