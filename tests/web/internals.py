@@ -1,6 +1,7 @@
 """The private names that the tests of the back ends need."""
 
 import os
+import time
 
 
 def channels_of(layer):
@@ -53,3 +54,18 @@ def record_packets(server, packets):
 def finish_job(layer):
     """Do what a child of `multiprocessing` does at its end."""
     member_of(layer)._finish_job()
+
+
+def is_receiving(layer, channel):
+    """Whether a layer has announced itself for a named channel."""
+    return os.getpid() in layer._inboxes and layer._inboxes[os.getpid()].named.is_receiving(channel)
+
+
+def count_receivers(layer, channel):
+    """How many receivers of a named channel a layer knows, itself included."""
+    return layer._inboxes[os.getpid()].named.count_receivers(channel, time.monotonic())
+
+
+def silence_receivers(monkeypatch):
+    """Let no layer announce itself or ask any more."""
+    monkeypatch.setattr("causalcast.web.named_channels.NamedChannels._announce", lambda *_, **__: None)

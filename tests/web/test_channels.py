@@ -5,6 +5,7 @@ import collections
 import enum
 import gc
 import logging
+import signal
 import subprocess
 import sys
 import threading
@@ -20,10 +21,22 @@ from django.utils.html import format_html
 import causalcast
 from causalcast.web.channels import BusChannelLayer
 from causalcast.web.outbox import OUTBOX_MESSAGES
+from causalcast.web.post_office import REACHABLE_FOR_S
 from causalcast.web.socketio import BusManager
 from harness.ports import HOST, free_range
+from harness.processes import running
+from tests.clock import until
 from tests.waiting import wait_until
-from tests.web.internals import channels_of, close_manager, finish_job, member_of, stand_for_a_process
+from tests.web.internals import (
+    channels_of,
+    close_manager,
+    count_receivers,
+    finish_job,
+    is_receiving,
+    member_of,
+    silence_receivers,
+    stand_for_a_process,
+)
 
 
 @pytest.fixture
@@ -407,3 +420,110 @@ def test_a_lone_job_that_sends_after_its_end_warns_only_if_it_has_never_received
     finish_job(job)
     async_to_sync(job.group_send)("room", {"n": 0})
     assert ("sends to nobody" in caplog.text) != has_received
+
+
+async def work(layer, done):
+    while True:
+        done.append((await layer.receive("mail"))["n"])
+
+
+async def start_worker(layer, done):
+    """Return the task of a `runworker`, once it receives."""
+    task = asyncio.create_task(work(layer, done))
+    await until(lambda: is_receiving(layer, "mail"))
+    return task
+
+
+@pytest.mark.parametrize("stack", ["tcb-dynamic", "pc", "cptcast"])
+def test_two_workers_share_the_jobs_of_a_sender_that_has_just_started(layer, stack):
+    async def main(one, two, sender):
+        done = [], []
+        tasks = [await start_worker(each, jobs) for each, jobs in zip((one, two), done, strict=True)]
+        for number in range(40):
+            await sender.send("mail", {"n": number})
+            if number == 10:
+                await until(lambda: all(count_receivers(each, "mail") == 2 for each in (one, two, sender)))
+        await until(lambda: sum(map(len, done)) >= 40)
+        for each in (one, two):
+            await each.group_add("all", "mail")
+        await sender.group_send("all", {"n": 40})
+        for number in (41, 42):
+            await sender.send("mail", {"n": number})
+        await until(lambda: {41, 42} <= {*done[0], *done[1]})
+        assert sorted(done[0] + done[1]) == list(range(43))
+        assert all(len(jobs) > 10 and jobs == sorted(jobs) for jobs in done)
+        for task in tasks:
+            task.cancel()
+
+    asyncio.run(main(*(layer(stack=stack) for _ in range(3))))
+
+
+@pytest.mark.parametrize("ending", ["closes", "exits", "stops receiving"])
+def test_a_worker_passes_on_the_jobs_that_it_has_not_taken(layer, ending, monkeypatch):
+    async def main(old, new, sender):
+        done = []
+        (await start_worker(old, done)).cancel()
+        for number in range(10):
+            await sender.send("mail", {"n": number})
+        task = await start_worker(new, done)
+        ending_now = {"closes": old.close, "exits": lambda: asyncio.to_thread(finish_job, old)}.get(ending)
+        if ending_now is None:
+            monkeypatch.setattr("causalcast.web.inboxes.IDLE_RECEIVER_S", 0)
+        await until(lambda: count_receivers(old, "mail") == 2)
+        leaving = asyncio.create_task(ending_now() if ending_now else asyncio.sleep(0))
+        for number in range(10, 200):
+            await sender.send("mail", {"n": number})
+        await leaving
+        await until(lambda: len(done) >= 200)
+        assert sorted(done) == list(range(200))
+        task.cancel()
+
+    asyncio.run(main(layer(), layer(), layer()))
+
+
+def test_a_job_waits_for_a_receive_of_its_sender_and_reaches_a_worker_that_does_not_answer(layer, monkeypatch):
+    async def main(one, two):
+        await one.send("own", {"n": 0})
+        assert await receive(one, "own") == 0
+        done = []
+        task = await start_worker(one, done)
+        silence_receivers(monkeypatch)
+        await two.send("mail", {"n": 1})
+        await until(lambda: done == [1])
+        task.cancel()
+
+    asyncio.run(main(layer(), layer()))
+
+
+WORKER = """
+import asyncio, sys
+from causalcast.web.channels import BusChannelLayer
+
+async def main(layer):
+    while True:
+        print((await layer.receive("mail"))["n"], flush=True)
+
+asyncio.run(main(BusChannelLayer(sys.argv[1], listen=sys.argv[2])))
+"""
+
+
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGKILL])
+def test_jobs_go_to_the_other_worker_once_a_workers_process_has_ended(layer, config, number):
+    async def main(survivor, sender, child):
+        done = []
+        task = await start_worker(survivor, done)
+        await sender.send("mail", {"n": -1})
+        await until(lambda: count_receivers(sender, "mail") == 2)
+        await sender.send("mail", {"n": -2})
+        child.send_signal(number)
+        await asyncio.to_thread(child.wait)
+        await until(lambda: sum(each.state == "up" for each in sender.status().peers.values()) == 1)
+        await asyncio.sleep(2 * REACHABLE_FOR_S)
+        for job in range(20):
+            await sender.send("mail", {"n": job})
+        await until(lambda: done[-20:] == list(range(20)))
+        task.cancel()
+
+    line = [sys.executable, "-c", WORKER, config["folder"], config["listen"]]
+    with running(line, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as child:
+        asyncio.run(main(layer(), layer(), child))

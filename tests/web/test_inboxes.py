@@ -17,7 +17,7 @@ GROUP_EXPIRY_S = 1000
 class Process:
     def __init__(self):
         self.now = 0
-        self.inboxes = Inboxes(lambda _: 100, EXPIRY_S, GROUP_EXPIRY_S)
+        self.inboxes = Inboxes(lambda _: 100, EXPIRY_S, GROUP_EXPIRY_S, "worker")
 
     def send(self, kind, name, number):
         self.inboxes.file([msgspec.msgpack.encode((kind, name, number))])

@@ -1,0 +1,121 @@
+"""Each job of a named channel is taken once, whatever the order in which processes get the bus's messages."""
+
+import random
+
+import msgspec
+import pytest
+
+from causalcast.web.named_channels import LEASE_S, NamedChannels
+from tests.effort import SEED
+
+decode = msgspec.msgpack.Decoder(tuple[int, str, msgspec.Raw]).decode
+
+
+class Process:
+    """It gets the messages of a shared log in any causal order."""
+
+    def __init__(self, log, name):
+        self.log = log
+        self.named = NamedChannels(name)
+        self.got = set(range(len(log)))  # a subscription begins now
+        self.unread = []
+
+    def flush(self, now=0):
+        while self.named.outgoing:
+            self.log.append((self.named.outgoing.pop(0), frozenset(self.got)))
+            self.get(len(self.log) - 1, now)
+
+    def get(self, index, now=0):
+        self.got.add(index)
+        self.unread += self.named.handle(*decode(self.log[index][0]), now)
+
+    def step(self, chance, now=0):
+        ready = [index for index, (_, past) in enumerate(self.log) if index not in self.got and past <= self.got]
+        if ready:
+            self.get(chance.choice(ready), now)
+            self.flush(now)
+        return bool(ready)
+
+
+def settle(processes, chance, now=0):
+    while sum(each.step(chance, now) for each in processes):
+        pass
+
+
+def start(log, name, *, receives, now=0):
+    process = Process(log, name)
+    (process.named.begin("mail", now) if receives else process.named.ask(now))
+    process.flush(now)
+    return process
+
+
+def job(number):
+    return msgspec.Raw(msgspec.msgpack.encode(number))
+
+
+def deploy(seed):
+    """Replace receivers one at a time under load. Return how many jobs were sent, and those that were taken."""
+    chance = random.Random(seed)
+    log = []
+    receivers = [start(log, "first", receives=True)]
+    senders = [start(log, f"sender {number}", receives=False) for number in range(2)]
+    settle([*receivers, *senders], chance)
+    taken = []
+    sent = 0
+    for turn in range(4):
+        receivers.append(start(log, f"receiver {turn}", receives=True))
+        if chance.random() < 0.5:
+            receivers.append(start(log, f"spare {turn}", receives=True))
+        settle(receivers, chance)
+        for step in range(30):
+            if step == 15:
+                leaver = receivers.pop(chance.randrange(len(receivers)))
+                leaver.named.withdraw("mail", leaver.unread, 0)
+                leaver.flush()
+            sender = chance.choice([*senders, *receivers])
+            assert sender.named.send("mail", job(sent), 0)
+            sender.flush()
+            sent += 1
+            for process in chance.choices([*receivers, *senders], k=3):
+                process.step(chance)
+                if process.unread and chance.random() < 0.5:
+                    taken.append(process.unread.pop(0))
+    settle([*receivers, *senders], chance)
+    taken += [content for each in receivers for content in each.unread]
+    return sent, sorted(map(msgspec.msgpack.decode, taken))
+
+
+@pytest.mark.parametrize("number", range(20))
+def test_no_job_is_lost_or_taken_twice_while_receivers_come_and_go(number):
+    sent, taken = deploy(f"{SEED} {number}")
+    assert taken == list(range(sent))
+
+
+def test_the_check_finds_an_heir_that_forgets_the_jobs_under_way(monkeypatch):
+    monkeypatch.setattr("causalcast.web.named_channels.RECENT_JOBS", 0)
+    assert any(len(taken) < sent for sent, taken in map(deploy, range(5)))
+
+
+@pytest.mark.parametrize("sign", ["a replacement starts", "its link is down", "its lease ends"])
+def test_a_killed_receiver_gets_no_more_jobs(sign):
+    chance = random.Random(SEED)
+    log = []
+    killed, survivor = (start(log, name, receives=True) for name in ("killed", "survivor"))
+    sender = start(log, "sender", receives=False)
+    settle([killed, survivor, sender], chance)
+    running = [survivor]
+    now = 0
+    if sign == "a replacement starts":
+        running.append(start(log, "new", receives=True))
+    elif sign == "its link is down":
+        sender.named.note_links({"survivor"}, sees_all=True)
+    else:
+        now = LEASE_S
+        survivor.named.beat(now)
+        survivor.flush(now)
+    settle([*running, sender], chance, now)
+    for number in range(10):
+        sender.named.send("mail", job(number), now)
+    sender.flush(now)
+    settle([*running, sender], chance, now)
+    assert [len(each.unread) for each in running] == [10 // len(running)] * len(running)
