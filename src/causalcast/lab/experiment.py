@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Any, Final, Literal, TypeAlias
 
 import msgspec
 
+from causalcast.decoding import NOT_UTF8, UndecodableError, decode
 from causalcast.lab.errors import ExperimentInvalidError, UnknownExperimentError
 from causalcast.lab.histogram import InvalidStatisticError, check_statistic
 from causalcast.lab.model.aliases import MERGED, current_name, first_name
@@ -326,13 +327,13 @@ def parse(content: bytes, file: str, *, earlier: str = "") -> Experiment:
     With `earlier`, such as `0.9`, it extends the form that its base had in that release.
     """
     try:
-        table = _extended(tomllib.loads(content.decode("utf-8-sig")), file, earlier=earlier)
+        table = _extended(tomllib.loads(decode(content, file)), file, earlier=earlier)
         experiment = msgspec.convert(table, Experiment)
         probes = {rooted(name, Path(file).parent): options for name, options in experiment.probes.items()}
         experiment = msgspec.structs.replace(experiment, probes=probes)
         mistake = next(_mistakes(experiment), None)
-    except UnicodeDecodeError:
-        raise ExperimentInvalidError(file, "is not UTF-8") from None
+    except UndecodableError as error:
+        raise ExperimentInvalidError(file, f"line {error.line} is {NOT_UTF8}") from None
     except tomllib.TOMLDecodeError as error:
         raise ExperimentInvalidError(file, f"is not TOML: {error}") from None
     except (msgspec.ValidationError, LoadError) as error:
