@@ -1,13 +1,17 @@
 """With `echo`, a member's own messages come among its events, so that one loop can write its database."""
 
 import asyncio
+import errno
 import random
+from unittest import mock
 
 import pytest
 
 import causalcast
 from causalcast import Delivered, Message
+from causalcast.runtime.journal import tail, writer
 from causalcast.testing import Cluster
+from tests.clock import until
 from tests.effort import SEED
 
 STACKS = ["tcb-dynamic", "tcb", "vcube-ps", "locamu", "locamu(routed=true)"]
@@ -113,20 +117,21 @@ def test_an_own_message_comes_in_its_causal_place_and_is_marked_only_when_it_com
 
 
 @pytest.mark.parametrize("durability", ["every-message", "interval"])
-def test_a_message_that_was_echoed_survives_a_crash_at_that_moment(durability):
-    with Cluster(seed=1) as cluster:
-        cluster.group("london", send_only=True)
-        site = cluster.group("paris", redeliver=True, echo=True, durability=durability)
+def test_an_own_message_comes_only_once_it_is_on_the_disk(durability, tmp_path, limits):
+    limits(writer, RETRY_S=0.001)
+    options = {"journal": tmp_path / "a", "redeliver": True, "echo": True, "durability": durability}
 
-        async def echo_and_crash():
-            site.send(b"last words")
-            event = await delivered(site)
-            cluster.kill("paris")
-            return event.message.id
+    async def main():
+        async with causalcast.open("a", listen="127.0.0.1:0", **options) as site:
+            reading = asyncio.create_task(delivered(site))
+            with mock.patch.object(tail, "sync_data", side_effect=OSError(errno.EIO, "the disk fails")):
+                site.send(b"own")
+                await until(lambda: site.status().obstacle_kind == "disk")
+                assert not reading.done()
+            event = await reading
+            assert (event.message.payload, event.again) == (b"own", False)
 
-        echoed = cluster.run(echo_and_crash())
-        again = cluster.run(delivered(cluster.restart("paris")))
-        assert (again.message.id, again.again) == (echoed, True)
+    asyncio.run(main())
 
 
 def test_a_threaded_program_gets_its_own_message(tmp_path):
