@@ -219,7 +219,7 @@ PLANTED: Final = (
     Planted(
         "overlay-leaver-hands-nothing-over",
         "runtime/hosts/overlay/handover.py",
-        "while not (self._is_closing or self._is_answered() or await self._is_last(seconds)):",
+        "while not (self._is_closing or self._is_taken_over or await self._is_last(seconds)):",
         "while False:",
         "two_members_of_an_overlay_leave_behind_a_cut",
     ),
@@ -273,14 +273,14 @@ PLANTED: Final = (
     Planted(
         "cube-gives-way-by-its-table",
         "protocols/pubsub/admission.py",
-        "(own.hears, own.founders.rank, own.sender) < (their_side, theirs.founders.rank, theirs.sender)",
+        "(own.hears, own.founders.rank, own.sender) < (theirs.hears, theirs.founders.rank, theirs.sender)",
         "(own.founders.rank, own.sender) < (theirs.founders.rank, theirs.sender)",
         "restart-without-journals on vcube-ps",
     ),
     Planted(
         "cube-with-journals-gives-way",
         "protocols/pubsub/admission.py",
-        "return {own.has_journal, theirs.has_journal} == {True, False}",
+        "return own.has_journal != theirs.has_journal",
         "return False",
         "the_smaller_side_of_a_cube_alone_has_journals",
     ),
@@ -321,9 +321,9 @@ PLANTED: Final = (
     ),
     Planted(
         "cube-tells-no-suffix-of-far-founders",
-        "runtime/hosts/vcube/reopening_mesh.py",
-        "with_marks=self.peer_version >= 8",
-        "with_marks=False",
+        "protocols/pubsub/founders.py",
+        "marks = self.marks & ~earlier.marks",
+        "marks = 0",
         "start-at-once on vcube-ps",
     ),
     Planted(
