@@ -56,6 +56,7 @@ nav:
       - Your own protocol: research/tutorial.md
       - Layers of your own protocol: research/layers.md
       - From a protocol to a paper's figure: research/paper.md
+      - Your own workload and network: research/scenarios.md
       - Errata: research/errata.md
       - References: research/references.md
   - Replicated data:

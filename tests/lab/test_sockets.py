@@ -29,6 +29,7 @@ from causalcast.lab.sweeps import grid, task
 from causalcast.lab.sweeps.summary import Summary, SummaryCell, this_machine
 from tests.cli.command import assert_one_line
 from tests.cli.in_process import invoke
+from tests.lab.scenes import REGIONS, saved
 
 LIFE = """
 title = "A question and its answers"
@@ -40,6 +41,22 @@ stack = "tcb-dynamic"
 nodes = 3
 workload = { workload = "replies", wait = "constant:0" }
 network = { delay = "constant:10", links = [] }
+"""
+FAULTY = f"""
+[run]
+stack = "tcb-dynamic"
+nodes = 3
+workload = {{ file = "messages.csv", begin_ns = 0 }}
+faults = [
+    {{ fault = "partition", groups = [["asia"]], at_ns = 1_000_000_000, for_ns = 2_000_000_000 }},
+    {{ fault = "pause", process = "eu", at_ns = 4_000_000_000, for_ns = 2_000_000_000 }},
+]
+until_ns = 10_000_000_000
+[run.network]
+{REGIONS}
+[probes]
+latency = {{}}
+timeline = {{ every_ms = 1000 }}
 """
 HOUR_NS = 3600 * 10**9
 
@@ -68,6 +85,20 @@ def test_real_processes_give_the_same_counts_no_shorter_delays_and_events(spark,
     assert (tmp_path / "sockets" / "life.json").exists()
     redundancy = frames.redundancy(lab.events(spark, tmp_path / "sockets" / "life")).first()
     assert (redundancy["count"], redundancy["max"]) == (2, 0)
+
+
+@pytest.mark.usefixtures("spark")
+def test_a_recorded_workload_meets_regions_a_partition_and_a_pause(tmp_path):
+    rows = (f"{number / 4},p{number % 3},50" for number in range(24))
+    (tmp_path / "messages.csv").write_text("\n".join(["time,sender,bytes", *rows]))
+    done = invoke("lab", "run", saved(tmp_path, FAULTY), "--sockets", "--json", "--out", str(tmp_path))
+    assert done.returncode == 0, done
+    said = {(row["metric"], row["statistic"]): row for row in json.loads(done.stdout)["beside"]}
+    assert said["deliveries", "value"]["sockets"] == said["deliveries", "value"]["simulator"] == 48
+    assert said["latency_ns", "min"]["sockets"] >= 45_000_000
+    found = json.loads((tmp_path / "sockets" / "mine.json").read_text())["cells"][0]["measured"]
+    # Asia is partitioned from 1 s to 3 s, and the member in Europe pauses from 4 s to 6 s.
+    assert found["latency_ns_at.1000"]["max"][0] > 1.3e9 < found["latency_ns_at.4000"]["max"][0]
 
 
 def in_two_tasks(run):
@@ -123,10 +154,10 @@ def test_a_member_crashes_as_planned_and_a_wrong_clock_is_an_error(tmp_path, lim
 def test_a_member_that_dies_unplanned_ends_the_run_in_all_tasks(tmp_path, monkeypatch):
     ask = MemberProcess.ask
 
-    def killing(member, command, *given):
+    def killing(member, command, *given, **named):
         if (member.name, command) == ("p1", "connected"):
             member.send()  # no command, which ends its process
-        return ask(member, command, *given)
+        return ask(member, command, *given, **named)
 
     monkeypatch.setattr(MemberProcess, "ask", killing)
     file = experiment(tmp_path, ("nodes = 3", "nodes = 2"))
@@ -176,7 +207,8 @@ def test_a_child_ends_with_the_connection_to_its_parent():
     [
         (("links = []", "loss = 0.1"), "cannot have run.network.loss"),
         (("nodes = 3", 'nodes = 3\nthinking = "constant:1"'), "cannot have run.thinking"),
-        (("nodes = 3", 'nodes = 3\nfaults = [{ fault = "leave", process = "@1", at_ns = 1 }]'), "other than a crash"),
+        (("nodes = 3", 'nodes = 3\nfaults = [{ fault = "leave", process = "@1", at_ns = 1 }]'), "the fault 'leave'"),
+        (("links = []", "bits_per_second = 9"), "run.network.bits_per_second, which --hosts has"),
         (("order = {}", "tables = {}"), "cannot have the probe tables"),
     ],
 )

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 __all__ = ["events", "results", "run"]
 
 
-def run(
+def run(  # noqa: PLR0913 - the options of the command
     spark: SparkSession,
     experiment: str | os.PathLike[str],
     out: str | os.PathLike[str] = "build/lab",
@@ -30,13 +30,15 @@ def run(
     events: bool = False,
     traces: bool = False,
     stacks: Iterable[str] = (),
+    hosts: bool = False,
 ) -> DataFrame:
     """Sweep an experiment on your own Spark session, as `causalcast lab run` does, and return its own `results`.
 
     `experiment` is a bundled name or a `.toml` file. The rows go to the folder `out/NAME`, a path or a URI, and runs
     that are there already are not repeated. The other arguments are the command's options. The audit's verdicts on
     `traces` are the metric `findings`. The session, classic or Connect, keeps its settings and goes on afterwards.
-    `stacks`, such as `["mine:STACK"]`, run beside the experiment's own, as with `--with`.
+    `stacks`, such as `["mine:STACK"]`, run beside the experiment's own, as with `--with`. With `hosts`, the
+    production hosts run in virtual time, and the rows go to `out/hosts/NAME`.
 
     Raises:
         ExperimentInvalidError: the experiment cannot be used.
@@ -52,6 +54,8 @@ def run(
     added = (stacks,) if isinstance(stacks, str) else tuple(stacks)
     chosen = with_stacks(load(file), added, file)
     plan = SweepPlan(chosen, file, os.fspath(out), given, quick, traces, events, stacks=added)
+    if hosts:
+        plan = plan.on("hosts")
     outcome = plan.carry_out(spark)
     if outcome.warning:
         warnings.warn(outcome.warning, stacklevel=2)

@@ -21,6 +21,8 @@ import msgspec
 from causalcast.decoding import NOT_UTF8, UndecodableError, decode
 from causalcast.lab.errors import ExperimentInvalidError, UnknownExperimentError
 from causalcast.lab.histogram import InvalidStatisticError, check_statistic
+from causalcast.lab.metrics import CALCULATIONS, PROBES, metrics_of
+from causalcast.lab.metrics.timeline import FAULT_SPANS, OVER_TIME
 from causalcast.lab.model.aliases import MERGED, current_name, first_name
 from causalcast.lab.model.references import Reference, references
 from causalcast.lab.model.tolerance import InvalidToleranceError, check_tolerance, expected_number
@@ -140,7 +142,7 @@ class Plot(_ExperimentPart, frozen=True):
     title: str
     metric: str
     x: str = ""
-    """The parameter along the horizontal axis; none in a `cdf` or a `histogram`."""
+    """The parameter along the horizontal axis; only a `line` has one."""
     statistic: str = "value"
     where: dict[str, Scalar | tuple[Scalar, ...]] = {}
     series: tuple[str, ...] = ()
@@ -150,7 +152,7 @@ class Plot(_ExperimentPart, frozen=True):
     """What stands along the axis of the metric."""
     log_x: bool = False
     log_y: bool = False
-    kind: Literal["line", "cdf", "histogram"] = "line"
+    kind: Literal["line", "cdf", "histogram", "timeline"] = "line"
     x_label: str = ""
     y_label: str = ""
     legend: dict[str, str | dict[str, str]] = {}
@@ -171,6 +173,8 @@ class Plot(_ExperimentPart, frozen=True):
     @property
     def statistics(self) -> tuple[str, ...]:
         """The statistics that it is drawn from."""
+        if self.kind == "timeline":
+            return ("mean" if self.statistic == "value" else self.statistic,)
         return tuple(QUANTILES) if self.kind == "cdf" else self.bins or (self.statistic,)
 
 
@@ -248,7 +252,11 @@ class Experiment(_ExperimentPart, frozen=True, dict=True):
                 statistic = check.over.statistic or check.statistic
                 asked.setdefault(metric, set()).add(statistic)
         for plot in self.plots:
-            asked.setdefault(plot.metric, set()).update(plot.statistics)
+            if plot.kind == "timeline":
+                asked.setdefault(f"{OVER_TIME.get(plot.metric)}.*", set()).update(plot.statistics)
+                asked[FAULT_SPANS] = {"value"}
+            else:
+                asked.setdefault(plot.metric, set()).update(plot.statistics)
         for metric in ORDER_METRICS if asked and "order" in self.probes else ():
             asked.setdefault(metric, set()).add("value")
         return {metric: frozenset(statistics) for metric, statistics in asked.items()}
@@ -493,7 +501,9 @@ def _mistakes(experiment: Experiment) -> Iterator[str]:
 
 
 def _plot_mistakes(experiment: Experiment, plot: Plot, where: str) -> Iterator[str]:
-    if plot.kind != "line" and (plot.x or plot.statistic != "value"):
+    if plot.kind == "timeline" and plot.x:
+        yield f"{where}: a timeline has the time of sending along x; leave out x"
+    if plot.kind in {"cdf", "histogram"} and (plot.x or plot.statistic != "value"):
         yield f"{where}: a {plot.kind} shows the whole distribution; leave out x and statistic"
     if (plot.kind == "histogram") != bool(plot.bins):
         yield f'{where}: `bins` and kind = "histogram" need each other'
@@ -569,8 +579,6 @@ def _value_mistakes(experiment: Experiment, known: Mapping[str, tuple[Scalar, ..
 
 
 def _measure_mistakes(experiment: Experiment) -> Iterator[str]:
-    from causalcast.lab.metrics import CALCULATIONS, PROBES, metrics_of  # noqa: PLC0415 - metrics measure experiments
-
     for name in experiment.probes:
         if name not in PROBES and ":" not in name:
             yield f"probes: no probe is called {name!r}; there are {', '.join(sorted(PROBES))}"
@@ -581,6 +589,11 @@ def _measure_mistakes(experiment: Experiment) -> Iterator[str]:
             return
     if experiment.probes and not experiment.run:
         yield "run: missing, but probes need something to observe"
+    for plot in (plot for plot in experiment.plots if plot.kind == "timeline"):
+        if plot.metric not in OVER_TIME:
+            yield f"figure {plot.figure}: a timeline shows {' or '.join(OVER_TIME)}, not {plot.metric!r}"
+        if "timeline" not in experiment.probes:
+            yield f"figure {plot.figure}: a timeline needs `timeline = {{ every_ms = 1000 }}` in [probes]"
     metrics = metrics_of(experiment.probes, experiment.calculate)
     for metric in experiment.statistics:
         if not metrics.find(metric):

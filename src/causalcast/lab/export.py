@@ -15,6 +15,7 @@ import msgspec
 from causalcast.extras import require
 from causalcast.lab.errors import ResultsUnusableError
 from causalcast.lab.metrics import metrics_of
+from causalcast.lab.metrics.timeline import is_of_timeline
 from causalcast.lab.reports import captions, latex, page, plots
 from causalcast.lab.sweeps.code import write_sources
 from causalcast.lab.sweeps.judge import column_beside
@@ -145,7 +146,7 @@ def _figure(stem: str, plot: Plot, experiment: Experiment, summary: Summary, mad
     for form in ("svg", "pdf"):
         yield f"{stem}.{form}", plots.image(plot, lines, marks, form, legend, paper=True)
     yield captions.bare_file(stem), plots.image(plot, lines, marks, "pdf", legend, paper=True, has_notes=False)
-    across = plot.x or ("bin" if plot.bins else "share")
+    across = plot.x or {"histogram": "bin", "timeline": "time_s"}.get(plot.kind, "share")
     points = [
         (label, x, seeds, y, *((y - below, y + above) if seeds > 1 else (None, None)))
         for label, line in lines.items()
@@ -200,7 +201,7 @@ def _means(names: Sequence[str], summary: Iterable[tuple[Any, ...]], made: str) 
             latex.estimate(mean, 0) if low is None else latex.estimate(mean, mean - low, high - mean),
         ]
         for *where, metric, statistic, unit, _, mean, low, high in summary
-        if statistic in {"p90", "p99"} or not re.fullmatch(r"p[\d.]+", statistic)
+        if (statistic in {"p90", "p99"} or not re.fullmatch(r"p[\d.]+", statistic)) and not is_of_timeline(metric)
     ]
     return latex.tabular(made, [*names, "metric", "statistic", "unit", "mean"], rows, len(names) + 3)
 

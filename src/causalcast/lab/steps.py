@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import os
 import shlex
+import sys
+import warnings
 from collections import Counter
 from dataclasses import dataclass, replace
 from functools import cached_property
@@ -12,6 +14,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
 
+from causalcast.lab.deployed import limits
 from causalcast.lab.errors import ExperimentInvalidError
 from causalcast.lab.experiment import name_of, rooted_stack
 from causalcast.lab.metrics import probe_class
@@ -28,8 +31,15 @@ if TYPE_CHECKING:
 
     from causalcast.lab.experiment import Experiment
     from causalcast.lab.sweeps.grid import LabRun
-    from causalcast.lab.sweeps.records import Audited
+    from causalcast.lab.sweeps.records import Audited, RunRecord
     from causalcast.lab.sweeps.summary import Summary, SummaryCell
+    from causalcast.trace import TraceSink
+
+
+def _on_hosts(run: LabRun, trace: TraceSink | None, events: TraceSink | None) -> RunRecord:
+    from causalcast.lab.deployed import hosts  # noqa: PLC0415 - it imports the store and the command, which take long
+
+    return hosts.measure(run, trace, events)
 
 
 class SweepOutcome(NamedTuple):
@@ -65,14 +75,17 @@ class SweepPlan:
     events: bool = False
     all_probes: bool | None = None
     cpu_limit: float = task.CPU_LIMIT
-    sockets: bool = False
-    """Whether the members are real processes."""
+    engine: grid.Engine = "simulator"
     stacks: Sequence[str] = ()
     """The stacks that `with_stacks` has added to `experiment`, as the user has given them."""
     kept: Summary | None = None
     """A summary of the experiment without `stacks`. If it is of the same code and settings, only `stacks` run."""
     on_outdated: Callable[[str], None] = lambda _: None
     """Is told why `kept` cannot stand in for any run, before the first run begins."""
+
+    def on(self, engine: grid.Engine) -> SweepPlan:
+        """Return the plan for an engine of real members. It has a folder of its own, beside the simulator's results."""
+        return replace(self, out=os.path.join(self.out, engine), engine=engine)
 
     @property
     def command(self) -> str:
@@ -84,7 +97,7 @@ class SweepPlan:
             "--quick": self.quick,
             f"--seeds {listed}": seeds,
             "--traces": self.traces,
-            "--sockets": self.sockets,
+            f"--{self.engine}": self.engine != "simulator",
         }
         added = (f"--with {shlex.quote(each)}" for each in self.stacks)
         return " ".join(["causalcast lab run", self.file, *filter(options.get, options), *added])
@@ -116,7 +129,15 @@ class SweepPlan:
         if self.events and not self.experiment.run:
             raise ExperimentInvalidError(self.file, "--events needs a [run], and this experiment only calculates")
         try:
-            return grid.runs(self.experiment, self.file, quick=self.quick, seeds=self.seeds, all_probes=self.all_probes)
+            all_probes = self.all_probes if self.engine == "simulator" else False
+            return grid.runs(
+                self.experiment,
+                self.file,
+                quick=self.quick,
+                seeds=self.seeds,
+                all_probes=all_probes,
+                engine=self.engine,
+            )
         except LoadError as error:
             raise ExperimentInvalidError(self.file, str(error)) from None
 
@@ -136,7 +157,11 @@ class SweepPlan:
     def check(self) -> None:
         """Raise `ExperimentInvalidError` for the mistakes that show without Spark."""
         runs = self.runs
-        if self.sockets:
+        if self.engine != "simulator":
+            limits.check(runs, self.engine, self.file)
+        if self.engine == "hosts" and sys.platform == "win32":
+            raise ExperimentInvalidError(self.file, "--hosts needs Linux or macOS; on Windows, use WSL")
+        if self.engine == "sockets":
             job.check(runs, self.file)
 
     def carry_out(
@@ -147,10 +172,16 @@ class SweepPlan:
         Raises `AuditError`, `ExperimentInvalidError` and `ResultsUnusableError`.
         """
         self.check()
-        if not self.sockets:
-            return self._sweep(spark, progress, sweep.Simulated())
+        if self.engine != "sockets":
+            return self._sweep(spark, progress, sweep.Simulated(_on_hosts if self.engine == "hosts" else task.measure))
         real = self._sweep(spark, progress, job.OnSockets(spark, self.runs, self.file))
-        twin = replace(self, out=os.path.join(self.out, "simulated"), traces=False, events=False, sockets=False)
+        twin = replace(self, out=os.path.join(self.out, "simulated"), traces=False, events=False)
+        twin = replace(twin, engine="simulator", all_probes=False)
+        try:
+            twin.check()
+        except ExperimentInvalidError as error:
+            warnings.warn(f"The simulator's figures are left out: {error}", stacklevel=1)
+            return real
         return real._replace(beside=beside(twin.carry_out(spark).summary, real.summary))
 
     def _sweep(
@@ -208,7 +239,7 @@ class SweepPlan:
         """
         added = {rooted_stack(each, Path()) for each in self.stacks}
         others = [run for run in self.runs if run.parameters.get("stack") not in added]
-        if self.kept is None or not added or self.sockets or wishes.traces or wishes.events:
+        if self.kept is None or not added or self.engine != "simulator" or wishes.traces or wishes.events:
             return [], ""
         earlier = there.index(folder.RESULTS)
         if {run.key for run in others} <= {run.key for run in (earlier.runs if earlier else ())}:
@@ -292,7 +323,9 @@ class SweepPlan:
         if keys <= {run.key for run in self.runs}:
             return keys
         seeds = list(dict.fromkeys(run.seed for run in earlier.runs))
-        every = grid.runs(self.experiment, self.file, seeds=seeds, all_probes=False, are_built=False)
+        every = grid.runs(
+            self.experiment, self.file, seeds=seeds, all_probes=False, are_built=False, engine=self.engine
+        )
         current = keys & {run.key for run in every}
         absent = set(earlier.stacks).difference(self.experiment.grid.get("stack", ()))
         return current | {run.key for run in earlier.runs if run.parameters.get("stack") in absent}

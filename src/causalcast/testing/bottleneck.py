@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextvars
 from collections import deque
-from typing import TYPE_CHECKING, Final, Protocol
+from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
 
 if TYPE_CHECKING:
     import asyncio
@@ -74,3 +74,36 @@ class Bottleneck:
             self._waiting[receiver] = segments
         # In no process's context: the line goes on while a process is stopped.
         self._loop.call_later(size / self.bytes_per_s, self._send_next, context=contextvars.Context())
+
+
+class InSeries(Bottleneck):
+    """Two bottlenecks that bytes pass one after the other, as a machine's uplink and then a line between two sites."""
+
+    def __init__(self, first: Bottleneck, second: Bottleneck) -> None:
+        super().__init__(first._loop, min(first.bytes_per_s, second.bytes_per_s), first.buffer_bytes)
+        self._first = first
+        self._second = second
+
+    def put(self, receiver: FarEnd, data: bytes) -> None:
+        self._first.put(_Hop(self._second, receiver), data)
+
+    def wake(self) -> None:
+        self._first.wake()
+        self._second.wake()
+
+
+class _Hop(NamedTuple):
+    """The far end of the first of two bottlenecks: it queues each segment in the second."""
+
+    second: Bottleneck
+    receiver: FarEnd
+
+    @property
+    def is_severed(self) -> bool:
+        return self.receiver.is_severed
+
+    def is_closing(self) -> bool:
+        return self.receiver.is_closing()
+
+    def travel(self, segment: bytes, after_s: float) -> None:
+        self.second._loop.call_later(after_s, self.second.put, self.receiver, segment, context=contextvars.Context())

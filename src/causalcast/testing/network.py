@@ -16,7 +16,7 @@ from causalcast.waiting import poll_until
 
 if TYPE_CHECKING:
     import random
-    from collections.abc import Callable
+    from collections.abc import Callable, Sequence
 
     from causalcast.runtime.transport.resolver import Answer
     from causalcast.testing.bottleneck import Bottleneck
@@ -194,7 +194,7 @@ class Wire(asyncio.Transport):
         network = self._network
         link = self.other.host, self.host
         network.carried[link] += len(segment)
-        self._coming.append((network.loop.time() + after_s + network.latency_s.get(link, 0), segment))
+        self._coming.append((network.loop.time() + after_s + network.latency(*link), segment))
         self.plan()
 
     def begin(self, new_protocol: Callable[[], Any]) -> None:
@@ -343,6 +343,8 @@ class VirtualNetwork:
         """Is called with the sender's host, the receiver's host and the bytes of each write."""
         self.latency_s: dict[tuple[str, str], float] = {}
         """What the link from one host to another adds to each delay."""
+        self.latency_model: Callable[[str, str], float] | None = None
+        """Draws the whole delay from one host to another. It replaces `latency_s`, and the network's own chance."""
         self.bottlenecks: dict[tuple[str, str], Bottleneck] = {}
         """What limits the rate from one host to another. A link without an entry has no limit."""
         self.carried: Counter[tuple[str, str]] = Counter()
@@ -362,8 +364,16 @@ class VirtualNetwork:
         self._severed: Counter[tuple[str, str]] = Counter()
         self._dead: set[object] = set()
 
+    def latency(self, sender: str, receiver: str) -> float:
+        """Return the time that the link from one host to another takes now."""
+        if self.latency_model is not None:
+            return self.latency_model(sender, receiver)
+        return self.latency_s.get((sender, receiver), 0)
+
     def delay(self, sender: str, receiver: str) -> float:
         """Draw the time that a write takes to arrive, apart from the link's latency."""
+        if self.latency_model is not None:
+            return 0
         if CLIENT in (sender, receiver):
             return self._chance.expovariate(1 / CLIENT_DELAY_S)
         return self._chance.expovariate(1 / (SLOW_DELAY_S if self._chance.random() < SLOW_SHARE else MEAN_DELAY_S))
@@ -391,7 +401,10 @@ class VirtualNetwork:
 
     def mend(self, sender: str, receiver: str) -> None:
         """Take one `cut` back."""
-        self._severed -= Counter([(sender, receiver)])
+        self._mend([(sender, receiver)])
+
+    def _mend(self, links: Sequence[tuple[str, str]]) -> None:
+        self._severed -= Counter(links)
         for wire in self.wires:
             wire.plan()
             if wire._bottleneck is not None:
@@ -399,8 +412,12 @@ class VirtualNetwork:
 
     def stall(self, sender: str, receiver: str, seconds: float) -> None:
         """Let nothing pass from one host to another for so long."""
-        self.cut(sender, receiver)
-        self.loop.call_later(seconds, self.mend, sender, receiver, context=contextvars.Context())
+        self.stall_links([(sender, receiver)], seconds)
+
+    def stall_links(self, links: Sequence[tuple[str, str]], seconds: float) -> None:
+        """Do what `stall` does, for several pairs of a sender and a receiver."""
+        self._severed.update(links)
+        self.loop.call_later(seconds, self._mend, links, context=contextvars.Context())
 
     def outdate_name(self, host: str, seconds: float) -> None:
         """Let a look-up of `host` give an address at which nobody listens, for so long, as a cache of DNS does."""
@@ -489,7 +506,7 @@ class VirtualNetwork:
             return
         here = process.machine.host
         await poll_until(lambda: not (self.is_severed(here, host) or self.is_severed(host, here)), every_s=REDIAL_S)
-        round_trip = self.latency_s.get((here, host), 0) + self.latency_s.get((host, here), 0)
+        round_trip = self.latency(here, host) + self.latency(host, here)
         await asyncio.sleep(round_trip + self.delay(here, host))
 
     def connect(self, dialling: Any, address: tuple[str, int]) -> Wire:

@@ -19,7 +19,7 @@ from causalcast.lab.metrics.overlay import (
 )
 from causalcast.lab.model.spec import RunSpec
 from causalcast.lab.sweeps.observe import prepare
-from causalcast.simulation import NS_PER_MS, Broadcasts, Constant, Crash, Network, Turnover
+from causalcast.simulation import NS_PER_MS, Broadcasts, Constant, Crash, Network, Turnover, Uniform
 
 if TYPE_CHECKING:
     from causalcast.lab.metrics import Probe
@@ -161,3 +161,12 @@ def test_an_option_that_cannot_be_is_named(name: str, options: dict[str, Any]) -
 )
 def test_the_figures_come_out(name: str, arguments: dict[str, Any], value: float | str) -> None:
     assert CALCULATIONS[name](**arguments) == value
+
+
+@pytest.mark.parametrize("stack", ["cptcast", "plumtree"])
+def test_a_timeout_below_the_delays_makes_a_tree_ask_for_messages(stack: str) -> None:
+    def grafts(name: str) -> float:
+        found = measured(name, 30, probe("traffic", {"from_ms": 92_500}), delay=Uniform(5 * MS, 100 * MS))
+        return sum(count for metric, count in found.items() if "Graft" in metric)
+
+    assert grafts(stack) == grafts(f"{stack}(timeout_ms=500)") < grafts(f"{stack}(timeout_ms=1)")

@@ -105,7 +105,7 @@ def test_the_runs_behind_a_long_one_go_to_an_idle_core(tmp_path, limits, monkeyp
         def receipts(self, spark):
             return []
 
-        def rows(self, spark, offered, wishes, overdue):
+        def rows(self, spark, offered, wishes, overdue, recordings):
             return task.carry_out(task.JobOrder.of(offered, wishes), 0.1, (), measure, overdue)
 
         def commit(self, rows):
@@ -115,3 +115,14 @@ def test_the_runs_behind_a_long_one_go_to_an_idle_core(tmp_path, limits, monkeyp
     assert sweep.sweep(None, runs, threads, task.Wishes(), maker=threads).ran == len(ended) == len(runs)
     assert ended[-1] == long.key
     assert not list(tmp_path.glob(".job-*"))
+
+
+def test_a_job_is_described_by_its_runs(spark, tmp_path, monkeypatch):
+    descriptions = []
+    tagged = sweep.jobs.tagged
+    monkeypatch.setattr(sweep.jobs, "tagged", lambda *given: descriptions.append(given[2]) or tagged(*given))
+    file = write_tiny(tmp_path)
+    SweepPlan(load(file), file, "out", (7,), quick=True, all_probes=False).carry_out(spark)
+    assert all(each.startswith("causalcast lab run tiny: ") for each in descriptions)
+    for stack in ("tcb", "cbcast"):
+        assert any(f"messages 3, stack {stack}, nodes 3, seed 7" in each for each in descriptions)

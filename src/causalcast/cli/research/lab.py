@@ -147,6 +147,9 @@ def run(  # noqa: PLR0913, PLR0917 - the options of the command
             show_default=False,
         ),
     ] = None,
+    hosts: Annotated[
+        bool, typer.Option("--hosts", help="Run the production hosts in virtual time, in place of the simulator.")
+    ] = False,
     sockets: Annotated[
         bool, typer.Option("--sockets", help="Run real members on Spark's executors, and compare with the simulator.")
     ] = False,
@@ -171,9 +174,11 @@ def run(  # noqa: PLR0913, PLR0917 - the options of the command
 
     - `causalcast lab run tcb-constant-rate --quick --traces`
 
+    - `causalcast lab run mine.toml --hosts`
+
     - `causalcast lab run mine.toml --seeds 1-30 --master spark://host:7077 --out s3a://bucket/lab`
     """
-    require("lab run", "lab", *NEEDED, *(["matplotlib"] if stacks else ()))
+    require("lab run", "lab", *NEEDED)
     from causalcast.audit.reading.storage import connectors_of  # noqa: PLC0415
     from causalcast.cli.auditing.audit import MASTER  # noqa: PLC0415
     from causalcast.lab.experiment import load, name_of, with_stacks  # noqa: PLC0415
@@ -192,15 +197,19 @@ def run(  # noqa: PLR0913, PLR0917 - the options of the command
             2,
         )
     chosen = with_stacks(load(experiment), stacks or (), experiment)
+    # A timeline has no table that could stand in for it.
+    draws = bool(stacks) or any(plot.kind == "timeline" for plot in chosen.plots)
+    require("lab run", "lab", *["matplotlib"] * draws)
     name = name_of(experiment)
     numbers = None if seeds is None else _seeds(seeds)
     plan = SweepPlan(
         chosen, experiment, out, numbers, quick, traces, events, all_probes, cpu_limit, stacks=stacks or ()
     )
-    if sockets:
-        for given in filter(None, (save is not None and "--save", all_probes and "--all-probes")):
-            raise CommandError(f"--sockets runs the named probes, into --out: leave out {given}", 2)
-        plan = dataclasses.replace(plan, out=os.path.join(out, "sockets"), all_probes=False, sockets=True)
+    if is_real := hosts or sockets:
+        plan = plan.on("hosts" if hosts else "sockets")
+        others = {"--save": save is not None, "--all-probes": all_probes, "--sockets": hosts and sockets}
+        for given in filter(others.get, others):
+            raise CommandError(f"--{plan.engine} runs the named probes, into --out: leave out {given}", 2)
     try:
         with showing(name) as show:
             show("checking the runs")
@@ -208,13 +217,13 @@ def run(  # noqa: PLR0913, PLR0917 - the options of the command
             _warn_of_seeds(plan.seed_warning)
             show("starting Spark")
             with spark_session(master, name=f"lab run {name}") as spark, connectors_of(spark):
-                before = _kept(results, name) if (quick or stacks) and not sockets else None
+                before = _kept(results, name) if (quick or stacks) and not is_real else None
                 reusing = dataclasses.replace(plan, kept=before, on_outdated=_warn_of_outdated)
                 plan = reusing if stacks and not all_stacks else plan
                 outcome = plan.carry_out(spark, functools.partial(_tell, show, time.monotonic()))
                 found = outcome.summary
                 files = [outcome.file, *([summary.write(found, save)] if save is not None and not found.failed else ())]
-                drawn = _draw(chosen, outcome) if stacks else {}
+                drawn = _draw(chosen, outcome) if draws else {}
     except AuditError as error:
         raise CommandError(str(error), error.exit_code) from error
     _warn_of(outcome)
@@ -226,7 +235,7 @@ def run(  # noqa: PLR0913, PLR0917 - the options of the command
         print(msgspec.json.encode(_run_report(name, outcome, repetition, files) | more).decode())
     else:
         _show_beside(chosen, outcome.beside)
-        _show_run(name, outcome, repetition, files, quick and not sockets)
+        _show_run(name, outcome, repetition, files, quick and not is_real)
         for line in itertools.chain(*drawn.values()):
             stdout_console().print(Text(line), soft_wrap=True)
         if events:
@@ -620,6 +629,7 @@ def _cell(parameters: dict[str, Any]) -> str:
 def _show_figures(experiment: Experiment, found: Summary) -> None:
     from causalcast.lab.histogram import reading_order  # noqa: PLC0415
     from causalcast.lab.metrics import metrics_of  # noqa: PLC0415
+    from causalcast.lab.metrics.timeline import is_of_timeline  # noqa: PLC0415
     from causalcast.lab.reports.page import number, span  # noqa: PLC0415
     from causalcast.lab.verdicts import delivery  # noqa: PLC0415
     from causalcast.lab.verdicts.estimate import interval_of  # noqa: PLC0415 - see `list_`
@@ -633,7 +643,7 @@ def _show_figures(experiment: Experiment, found: Summary) -> None:
     table = Table(*telling, "metric", "of", "unit", "mean", "95 % interval", title=Text(experiment.title))
     for cell in found.cells:
         rows = [(metric, each) for metric, kept in cell.measured.items() for each in sorted(kept, key=reading_order)]
-        for index, (metric, statistic) in enumerate(rows):
+        for index, (metric, statistic) in enumerate(row for row in rows if not is_of_timeline(row[0])):
             measured = cell.measured[metric][statistic]
             numbers = [float(value) for value in measured if isinstance(value, int | float)]
             texts = sorted({value for value in measured if isinstance(value, str)})

@@ -22,6 +22,7 @@ from causalcast.lab.metrics.packets import Dependencies, Packets, Waits
 from causalcast.lab.metrics.reach import Reach
 from causalcast.lab.metrics.replay import MemberReplay
 from causalcast.lab.metrics.state import State
+from causalcast.lab.metrics.timeline import Timeline
 from causalcast.lab.metrics.topics import TOPIC_CALCULATIONS, Brokers, PublicationProbe, Queues, Reception, Trees, Ways
 from causalcast.lab.metrics.tree_cases import TREE_CALCULATIONS
 from causalcast.lab.metrics.work import Cpu, Operations
@@ -67,6 +68,7 @@ PROBES: Final[dict[str, type[Probe]]] = {
     "replay": MemberReplay,
     "state": State,
     "tables": Tables,
+    "timeline": Timeline,
     "traffic": Traffic,
     "trees": Trees,
     "waits": Waits,

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, Final, cast
 
 from msgspec.structs import replace
 
+from causalcast.lab.model.workloads import Recorded
 from causalcast.simulation import Broadcasts, ChurnTrace, Publications
 from causalcast.simulation.model.portable import choose
 
@@ -19,7 +20,7 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from causalcast.model import Event, ProcessId, Roster
-    from causalcast.simulation import AnyWorkload, Fault, SimulatedHost
+    from causalcast.simulation import Fault, SimulatedHost, Workload
     from causalcast.simulation.simulator.host import Application
 
 _NAMING: Final = frozenset(
@@ -31,11 +32,11 @@ _NAMING: Final = frozenset(
 class DrawnRoles:
     """A workload whose senders and payloads are drawn by the seed."""
 
-    def __init__(self, workload: AnyWorkload, names: Sequence[ProcessId], seed: int) -> None:
+    def __init__(self, workload: Workload, names: Sequence[ProcessId], seed: int) -> None:
         self._workload = workload
         self._players = dict(zip(names, choose(random.Random(f"{seed}=roles"), names, len(names)), strict=True))
         # The other workloads draw their senders themselves.
-        self._senders = self._players if isinstance(workload, Broadcasts | Publications) else {}
+        self._senders = self._players if isinstance(workload, Broadcasts | Publications | Recorded) else {}
         self._roles = {player: role for role, player in self._senders.items()}
 
     def application(self, name: ProcessId, roster: Roster, seed: int) -> Application:

@@ -8,10 +8,24 @@ from typing import Literal
 from msgspec.structs import replace
 
 from causalcast.lab.model.roles import DrawnRoles
+from causalcast.lab.model.workloads import OwnWorkload, Recorded
 from causalcast.model import Roster
 from causalcast.protocols import Stack, parameters, stack
 from causalcast.runtime.limits import DENSE_MEMBERS
-from causalcast.simulation import Churn, ChurnTrace, Crash, Join, Leave, Publications, Stream, Turnover, process_names
+from causalcast.simulation import (
+    AnyWorkload,
+    Broadcasts,
+    Churn,
+    ChurnTrace,
+    Crash,
+    Join,
+    Leave,
+    Publications,
+    Replies,
+    Stream,
+    Turnover,
+    process_names,
+)
 from causalcast.simulation.model.faults import plan_faults
 from causalcast.simulation.model.layout import Layout, lay_out
 from causalcast.simulation.simulator.scenario import Scenario
@@ -20,6 +34,7 @@ from causalcast.simulation.simulator.scenario import Scenario
 class RunSpec(Scenario, frozen=True, forbid_unknown_fields=True):
     """A scenario, with what only an experiment says of it."""
 
+    workload: AnyWorkload | Recorded | OwnWorkload = Broadcasts(100)  # type: ignore[assignment]
     warmup_ns: int = 0
     """The time from which it is measured."""
     roles: Literal["in-order", "random"] = "in-order"
@@ -44,6 +59,17 @@ class RunSpec(Scenario, frozen=True, forbid_unknown_fields=True):
     def lacks_joins(self) -> bool:
         """Whether the faults have joins that this run does without."""
         return self.optional_joins and self.has_joins and not stack(self.stack).dynamic
+
+    @property
+    def is_for_all(self) -> bool:
+        """Whether it is known that every message is for the whole group."""
+        workload = self.workload
+        return not workload.has_topics if isinstance(workload, Recorded) else isinstance(workload, Broadcasts | Replies)
+
+    def for_trial(self) -> RunSpec:
+        """Return the run for `trial.try_out`, which judges the stack, and knows only the library's workloads."""
+        is_supplied = isinstance(self.workload, Recorded | OwnWorkload)
+        return replace(self, workload=Broadcasts(20)) if is_supplied else self
 
     def simulated_stack(self) -> Stack:
         """Return the stack that the simulator runs."""
@@ -70,7 +96,8 @@ class RunSpec(Scenario, frozen=True, forbid_unknown_fields=True):
 
     def with_roles(self, seed: int) -> RunSpec:
         """Return the run with the workload and the faults of one seed. It is for running, and cannot be stored."""
+        workload = self.workload.built() if isinstance(self.workload, OwnWorkload) else self.workload
         if self.roles == "in-order":
-            return self
-        drawn = DrawnRoles(self.workload, process_names(self.nodes), seed)
+            return replace(self, workload=workload)
+        drawn = DrawnRoles(workload, process_names(self.nodes), seed)
         return replace(self, workload=drawn, faults=tuple(map(drawn.fault, self.faults)), roles="in-order")

@@ -8,7 +8,7 @@ import re
 import statistics
 import textwrap
 from functools import partial
-from math import floor, isfinite, log10
+from math import floor, isfinite, isnan, log10
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import msgspec
@@ -18,6 +18,7 @@ from causalcast.lab.experiment import QUANTILES, expected_of, matches, tolerance
 from causalcast.lab.model import looks
 from causalcast.lab.model.references import references
 from causalcast.lab.model.tolerance import band, needs_expected
+from causalcast.lab.reports import timelines
 from causalcast.lab.verdicts import delivery, order
 from causalcast.lab.verdicts.estimate import NotMeasuredError, base_of, estimate, interval, interval_of, values_of
 
@@ -43,6 +44,8 @@ _COLUMN_LETTERS: Final = 62
 _HANDLE_LETTERS: Final = 6
 """The width of a legend's sample of a line, with its gaps."""
 _TICK_LETTERS: Final = 14
+_AXIS_LETTERS: Final = 48
+"""How many letters of names fit side by side along the axis of a figure of one column."""
 _FEW_DECADES: Final = 100
 """A logarithmic axis whose ends differ by less than this factor also has numbers between the powers of ten."""
 _NOTE_POINTS: Final = 7
@@ -104,6 +107,8 @@ class Legend(NamedTuple):
     """Sentences below the axes: the plot's own, the verdicts on its runs, and which lines have no point."""
     names: Mapping[str, str] | None = None
     """See `Summary.names`."""
+    faults: Sequence[timelines.FaultSpan] = ()
+    """What a timeline shades."""
 
 
 class Picture(NamedTuple):
@@ -180,9 +185,12 @@ def legend_of(plot: Plot, summary: Summary, lines: Collection[str]) -> Legend:
     }
     if plot.note:
         notes.insert(0, plot.note)
+    if "--hosts" in summary.command.split():
+        notes.append("Production hosts in virtual time.")
     if missing := [look.text for label, look in found.items() if label not in lines]:
         notes.append(f"No value: {'; '.join(missing)}.")
-    return Legend({label: found[label] for label in lines}, notes, summary.names)
+    faults = timelines.faults_of(cells) if plot.kind == "timeline" else ()
+    return Legend({label: found[label] for label in lines}, notes, summary.names, faults)
 
 
 def _audited(
@@ -211,9 +219,9 @@ def lines_of(plot: Plot, summary: Summary) -> dict[str, list[Point]]:
     cells = [cell for cell in summary.cells if matches(cell.parameters, plot.where)]
     series = _series(plot, cells)
     for cell in cells:
-        for statistic, x in _positions(plot, cell).items():
+        for metric, statistic, x in _sources(plot, cell):
             try:
-                values = values_of(cell, plot.metric, statistic)
+                values = values_of(cell, metric, statistic)
             except NotMeasuredError:
                 continue
             numbers = [value for value in values if isinstance(value, int | float)]
@@ -223,6 +231,13 @@ def lines_of(plot: Plot, summary: Summary) -> dict[str, list[Point]]:
     if any(isinstance(point.x, str | bool) for points in lines.values() for point in points):
         return {label: [point._replace(x=str(point.x)) for point in points] for label, points in lines.items()}
     return {label: sorted(points) for label, points in lines.items()}
+
+
+def _sources(plot: Plot, cell: SummaryCell) -> list[tuple[str, str, Scalar | None]]:
+    """The metric, the statistic and the place along the horizontal axis of each point that a cell gives."""
+    if plot.kind == "timeline":
+        return [(metric, plot.statistics[0], x) for metric, x in timelines.periods_of(cell, plot.metric).items()]
+    return [(plot.metric, statistic, x) for statistic, x in _positions(plot, cell).items()]
 
 
 def _positions(plot: Plot, cell: SummaryCell) -> Mapping[str, Scalar | None]:
@@ -367,6 +382,8 @@ def image(
         axes = figure.add_subplot()
         if plot.kind == "histogram":
             handles, placed = _draw_bars(axes, lines, marks, legend)
+        elif plot.kind == "timeline":
+            handles, placed = _draw_timelines(axes, plot, lines, legend), []
         else:
             handles = _draw_lines(axes, plot, lines, legend)
             named = any(isinstance(points[0].x, str) for points in lines.values())
@@ -374,6 +391,9 @@ def image(
             if named and not marks:
                 _set_apart(axes, handles)
         handles += _draw_marks(axes, placed, {} if plot.bins else legend.looks)
+        for kind, handle in timelines.draw_faults(axes, legend.faults).items() if legend.faults else ():
+            handles.append(handle)
+            labels.append(kind)
         points = [point for line in lines.values() for point in line]
         _draw_axes(
             axes,
@@ -448,6 +468,25 @@ def _draw_lines(axes: Any, plot: Plot, lines: dict[str, list[Point]], legend: Le
     return handles
 
 
+def _draw_timelines(axes: Any, plot: Plot, lines: dict[str, list[Point]], legend: Legend) -> list[Any]:
+    """Draw each line in a band of its interval. Lines often coincide, so each has its markers at other periods."""
+    length_s = timelines.period_s(float(point.x) for points in lines.values() for point in points)
+    handles = []
+    for number, (label, points) in enumerate(lines.items()):
+        _, colour, style = legend.looks[label]
+        bands = [(float(x), y, y - below, y + above) for x, y, below, above, _ in points]
+        xs, ys, lows, highs = zip(*timelines.centred(bands, length_s), strict=True)
+        step = len(lines) if len(points) > 2 * len(lines) else 1
+        alone = [at for at in range(len(xs)) if all(isnan(x) for x in (*xs[max(at - 1, 0) : at], *xs[at + 1 : at + 2]))]
+        marked = sorted({*range(number % step, len(xs), step), *alone})
+        look = {"color": colour, "linewidth": 1, "linestyle": _DASHES[style % len(_DASHES)], "markevery": marked}
+        handles += axes.plot(xs, ys, marker=_POINTS[style % len(_POINTS)], markersize=3.5, fillstyle="none", **look)
+        # On a logarithmic axis, a band down to 0 would fill the figure's height, and look like a fault.
+        is_drawn = [low > 0 or not plot.log_y for low in lows]
+        axes.fill_between(xs, lows, highs, where=is_drawn, color=colour, alpha=0.15, linewidth=0)
+    return handles
+
+
 def _set_apart(axes: Any, handles: Sequence[Any]) -> None:
     from matplotlib.transforms import ScaledTranslation  # noqa: PLC0415 - see `image`
 
@@ -498,9 +537,10 @@ def _draw_axes(axes: Any, plot: Plot, xs: Sequence[float | str], ys: Sequence[fl
 
     metric = plot.label or (looks.axis_name(plot.metric) if plot.scale == 1 else plot.metric)
     cdf = plot.kind == "cdf"
-    axes.set_xlabel(plot.x_label or (looks.axis_name(plot.x) if plot.x else metric))
+    across = "time of sending (s)" if plot.kind == "timeline" else plot.x and looks.axis_name(plot.x)
+    axes.set_xlabel(plot.x_label or across or metric)
     counted = plot.bins[0].partition(" ")[0] if plot.bins else "cumulative share"
-    axes.set_ylabel(plot.y_label or (metric if plot.x else counted))
+    axes.set_ylabel(plot.y_label or (metric if across else counted))
     axes.grid(visible=True, alpha=0.3)
     log_x = plot.log_x and not isinstance(xs[0], str)
     for axis, scale, limit, wanted, values in (
@@ -526,7 +566,10 @@ def _draw_axes(axes: Any, plot: Plot, xs: Sequence[float | str], ys: Sequence[fl
     elif all(isinstance(x, int) for x in xs):
         axes.locator_params(axis="x", integer=True)
     elif plot.x and isinstance(xs[0], str):
-        axes.set_xticks(xs, [textwrap.fill(looks.system_name(str(x), legend.names), _TICK_LETTERS) for x in xs])
+        names = [textwrap.fill(looks.system_name(str(x), legend.names), _TICK_LETTERS) for x in xs]
+        letters = len(names) * max(len(row) for name in names for row in name.splitlines() or [""])
+        is_crowded = letters > _AXIS_LETTERS * axes.figure.get_figwidth() / _COLUMN_INCHES[0]
+        axes.set_xticks(xs, names, **({"rotation": 30, "horizontalalignment": "right"} if is_crowded else {}))
 
 
 def _picture(

@@ -10,6 +10,7 @@ import msgspec
 from causalcast.lab.experiment import QUANTILES, Scalar
 from causalcast.lab.histogram import reading_order
 from causalcast.lab.metrics import LATENESS
+from causalcast.lab.metrics.timeline import is_of_timeline
 from causalcast.lab.sweeps.summary import USUAL, Summary, SummaryCell, place_of
 
 OVERLOADED_SECONDS: Final = 0.005
@@ -52,6 +53,7 @@ def beside(simulated: Summary, real: Summary) -> list[Beside]:
         for one in simulated.cells
         if (other := on_sockets.get(place_of(one.parameters)))
         for metric in sorted(one.measured | other.measured)
+        if not is_of_timeline(metric)
         for statistic in sorted((one.measured | other.measured)[metric], key=reading_order)
         if statistic in USUAL or statistic not in QUANTILES
     )

@@ -57,9 +57,9 @@ class MemberProcess:
             )
         self.send(own, pickle.dumps(make))
 
-    def ask(self, command: str, *given: object) -> Any:
+    def ask(self, command: str, *given: object, patience: float = PATIENCE_S) -> Any:
         """Return what the member's coroutine `command` returns. Raises `MeasurementError`."""
-        return ask_all([self], command, *given)[self.name]
+        return ask_all([self], command, *given, patience=patience)[self.name]
 
     def send(self, *message: object) -> None:
         """Send to the child. If it has ended, `answer` says so."""
@@ -140,9 +140,13 @@ class ChildMember(ABC):
             options["join"] = addresses[contact]
         if stack.dynamic:
             options["advertise"] = addresses[self.name]
+        await self.enter_with(secret, stack=stack, **options)
+
+    async def enter_with(self, secret: str, **options: Any) -> None:
+        """Enter the group that these options of `causalcast.open` name, listening behind the relay."""
         with self._reserved:
             listen = f"{LOOPBACK}:{self._reserved.getsockname()[1]}"
-            group = causalcast.open(self.name, listen=listen, stack=stack, secret=secret, **options)
+            group = causalcast.open(self.name, listen=listen, secret=secret, **options)
         self.group = await group.__aenter__()
 
 

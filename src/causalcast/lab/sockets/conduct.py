@@ -15,14 +15,17 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
+from causalcast.lab.deployed.links import end_of_faults_ns
+from causalcast.lab.deployed.log import HOOKS
 from causalcast.lab.errors import MeasurementError
 from causalcast.lab.metrics import probe
+from causalcast.lab.model import recording
 from causalcast.lab.sockets import clocks
 from causalcast.lab.sockets.children import PATIENCE_S, MemberEndedError, MemberProcess
-from causalcast.lab.sockets.member import HOOKS, SocketMember
+from causalcast.lab.sockets.member import SocketMember
 from causalcast.lab.sweeps.importing import importable
 from causalcast.model.loading import describe
-from causalcast.simulation import process_names
+from causalcast.simulation import Crash, Pause, process_names
 from causalcast.waiting import SLOW_POLL_S, block_until
 
 if TYPE_CHECKING:
@@ -33,6 +36,8 @@ if TYPE_CHECKING:
 
 QUIET_S: Final = 2.0
 """Without `until_ns`, a run ends once no application has had plans or events for so long."""
+RECOVERY_S: Final = 15.0
+"""Replaces `QUIET_S` after an outage or a pause, since members take some seconds to find each other again."""
 LONGEST_S: Final = 600.0
 """The longest time that one run may take."""
 START_DELAY_S: Final = 2.0
@@ -86,6 +91,10 @@ class _Conductor:
         self._all_gather = all_gather
         self._folder = folder
         self._ending = ending
+        with importable(run.own):
+            self._layout = run.spec.layout(run.seed)
+        pauses_ns = sum(fault.for_ns for fault in self._layout.faults if isinstance(fault, Pause))
+        self._patience_s = PATIENCE_S + pauses_ns / 1e9
         self._alive: list[MemberProcess] = []
 
     def lead(self, wishes: Wishes, host: str) -> Iterator[MemberReport]:
@@ -124,7 +133,8 @@ class _Conductor:
         return [hook for hook in HOOKS if hook in needed or any(each.wants(hook) for each in probes)]
 
     def _start(self, name: str, hooks: list[str], host: str) -> Any:
-        make = partial(SocketMember, name, self._spec, self._run.seed, hooks, self._folder / name)
+        recorded = recording.encoded(self._run.recording) if self._run.recording else None
+        make = partial(SocketMember, name, self._spec, self._run.seed, hooks, self._folder / name, recorded)
         self._alive.append(self._ending.enter_context(contextlib.closing(MemberProcess(name, make, self._run.own))))
         return self._alive[-1].ask("listen", host)
 
@@ -133,7 +143,7 @@ class _Conductor:
         answers = []
         for member in list(self._alive):
             try:
-                answers.append(member.ask(command, *given))
+                answers.append(member.ask(command, *given, patience=self._patience_s))
             except MemberEndedError:
                 if not (self._folder / member.name).exists():
                     raise
@@ -160,7 +170,8 @@ class _Conductor:
     def _wait_for_end(self, zero_ns: int) -> str:
         """Return why the run has ended. `zero_ns` is time 0 by this machine's clock."""
         until_ns = self._spec.until_ns
-        active_ns = 0
+        active_ns = end_of_faults_ns(self._layout)
+        quiet_s = QUIET_S if all(isinstance(fault, Crash) for fault in self._layout.faults) else RECOVERY_S
 
         def look() -> tuple[int, int]:
             return time.monotonic_ns() - zero_ns, max(self._ask("active"), default=zero_ns) - zero_ns
@@ -171,7 +182,7 @@ class _Conductor:
             if until_ns is not None:
                 if min(times) >= until_ns:
                     return "until"
-            elif min(times) - active_ns > QUIET_S * 1e9:
+            elif min(times) - active_ns > quiet_s * 1e9:
                 return "quiescent"
             elif min(times) > LONGEST_S * 1e9:
                 raise MeasurementError(f"the run did not end in {LONGEST_S:g} s: send fewer messages, or set until_ns")

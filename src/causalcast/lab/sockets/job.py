@@ -12,15 +12,12 @@ import socket
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-import msgspec
 import pyarrow as pa
 
 from causalcast.lab.errors import ExperimentInvalidError
-from causalcast.lab.metrics import PROBES
 from causalcast.lab.sockets.conduct import LONGEST_S, conduct
 from causalcast.lab.sockets.replay import replay
 from causalcast.lab.sweeps import records, task
-from causalcast.simulation import Crash, Network, Stream
 from causalcast.spark import jobs
 from causalcast.spark.session import is_connect, on_this_machine
 
@@ -34,15 +31,12 @@ if TYPE_CHECKING:
 
 MEMBERS_PER_SLOT: Final = 32
 """The most members for each task that the cluster runs at once. Each is an interpreter of about 50 MB."""
-PROBES_ON_SOCKETS: Final = ("cause_wait", "latency", "metadata", "order", "reach", "redundancy", "traffic")
-"""The library's probes that need nothing but the hooks."""
 
 
 def check(runs: Sequence[LabRun], file: str) -> None:
-    """Raise `ExperimentInvalidError` for what real processes cannot do."""
-    for run in runs:
-        for mistake in _mistakes(run):
-            raise ExperimentInvalidError(file, f"--sockets {mistake}")
+    """Raise `ExperimentInvalidError` for a run that would take too long. `deployed.limits` has the other limits."""
+    if any(run.spec and (run.spec.until_ns or 0) > LONGEST_S * 1e9 for run in runs):
+        raise ExperimentInvalidError(file, f"--sockets runs for at most {LONGEST_S:g} s: lower run.until_ns")
 
 
 class OnSockets:
@@ -61,11 +55,23 @@ class OnSockets:
     def at_once(self, spark: SparkSession) -> int:
         return 1
 
-    def rows(self, spark: SparkSession, runs: Sequence[LabRun], wishes: task.Wishes, overdue: Path | None) -> DataFrame:
+    def rows(
+        self,
+        spark: SparkSession,
+        runs: Sequence[LabRun],
+        wishes: task.Wishes,
+        overdue: Path | None,
+        recordings: DataFrame | None,
+    ) -> DataFrame:
         order = task.JobOrder.of(runs, wishes)
         tasks = min([self._slots, *(run.spec.nodes for run in runs if run.spec)])
-        told = spark.range(tasks, numPartitions=tasks).mapInArrow(partial(_host, order), "told binary", barrier=True)
-        return told.repartition(1).mapInArrow(partial(_judge, order), records.COLUMNS)
+        inputs = spark.range(tasks, numPartitions=tasks)
+        if recordings is not None:
+            inputs = inputs.crossJoin(recordings.hint("broadcast"))
+        told = inputs.mapInArrow(partial(_host, order), "told binary", barrier=True)
+        # The verdict needs the recording too.
+        logs = told if recordings is None else told.unionByName(recordings, allowMissingColumns=True)
+        return logs.repartition(1).mapInArrow(partial(_judge, order), records.COLUMNS)
 
 
 def _slots(spark: SparkSession) -> int:
@@ -76,32 +82,11 @@ def _slots(spark: SparkSession) -> int:
     return jobs.slots(spark)
 
 
-def _mistakes(run: LabRun) -> Iterator[str]:
-    spec = run.spec
-    if spec is None:
-        yield "needs a [run]"
-        return
-    if (spec.until_ns or 0) > LONGEST_S * 1e9:
-        yield f"runs for at most {LONGEST_S:g} s: lower run.until_ns"
-    given = [f"run.{name}" for name in ("thinking", "overlay") if getattr(spec, name)]
-    if not all(isinstance(each, Crash) and each == Crash(each.process, each.at_ns) for each in spec.faults):
-        given.append("run.faults other than a crash for good")
-    plain = msgspec.structs.asdict(Network(delay=spec.network.delay, tick_ns=spec.network.tick_ns))
-    given += [f"run.network.{name}" for name, usual in plain.items() if getattr(spec.network, name) != usual]
-    if isinstance(spec.workload, Stream) or getattr(spec.workload, "preset", False):
-        given.append("subscribers that are preset")
-    for name in given:
-        yield f"cannot have {name}: of the model it applies only network.delay and crashes"
-    for name in run.probes.keys() & PROBES.keys() - set(PROBES_ON_SOCKETS):
-        yield f"cannot have the probe {name}, which looks into the simulator; it has {', '.join(PROBES_ON_SOCKETS)}"
-
-
-def _host(order: task.JobOrder, inputs: Iterable[object]) -> Iterator[pa.RecordBatch]:
+def _host(order: task.JobOrder, inputs: Iterable[pa.RecordBatch]) -> Iterator[pa.RecordBatch]:
     """A task of the barrier stage. It yields a pickled row for each thing that `conduct` tells, and at least one."""
     from pyspark import BarrierTaskContext  # noqa: PLC0415 - the client package of Spark Connect has none
 
-    for _ in inputs:  # Spark ends a worker that leaves input unread
-        pass
+    task.shelve_inputs(inputs)
     context = BarrierTaskContext.get()
     runs, wishes = order.opened()
     number = context.partitionId()
@@ -111,5 +96,6 @@ def _host(order: task.JobOrder, inputs: Iterable[object]) -> Iterator[pa.RecordB
 
 
 def _judge(order: task.JobOrder, batches: Iterable[pa.RecordBatch]) -> Iterator[pa.RecordBatch]:
-    told = [pickle.loads(each) for batch in batches for each in batch[0].to_pylist()]
-    yield from task.carry_out(order, 0, (), partial(replay, told))
+    inputs = list(batches)
+    told = [pickle.loads(each) for batch in inputs for each in batch["told"].to_pylist() if each is not None]
+    yield from task.carry_out(order, 0, inputs, partial(replay, told))

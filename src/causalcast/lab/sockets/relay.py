@@ -64,27 +64,34 @@ class DelayingRelay:
             caller = member_name(found[0].sender)
             inner_reader, inner_writer = await asyncio.open_connection(LOOPBACK, self._port)
             with contextlib.closing(inner_writer):
-                inner_writer.write(head)
                 await asyncio.gather(
-                    self._carry(reader, inner_writer, caller, self._name),
+                    self._carry(reader, inner_writer, caller, self._name, head),
                     self._carry(inner_reader, writer, self._name, caller),
                 )
 
-    async def _carry(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, source: str, to: str) -> None:
+    async def _carry(
+        self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, source: str, to: str, head: bytes = b""
+    ) -> None:
+        """Pass on `head`, all that follows it, and the end of the connection, each after its delay."""
         under_way: asyncio.Queue[tuple[float, bytes]] = asyncio.Queue(DELAYED_CHUNKS)
 
         async def accept() -> None:
             with contextlib.suppress(OSError):
-                while chunk := await reader.read(CHUNK_BYTES):
+                chunk = head or await reader.read(CHUNK_BYTES)
+                while chunk:
                     await under_way.put((time.monotonic() + self._delay(source, to), chunk))
-            await under_way.put((0, b""))
+                    chunk = await reader.read(CHUNK_BYTES)
+            await under_way.put((time.monotonic() + self._delay(source, to), b""))
 
         accepting = asyncio.create_task(accept())
         try:
             with contextlib.suppress(OSError), contextlib.closing(writer):
-                while (due := await under_way.get())[1]:
-                    await asyncio.sleep(due[0] - time.monotonic())
-                    writer.write(due[1])
+                while True:
+                    due, chunk = await under_way.get()
+                    await asyncio.sleep(due - time.monotonic())
+                    if not chunk:
+                        return
+                    writer.write(chunk)
                     await writer.drain()
         finally:
             accepting.cancel()

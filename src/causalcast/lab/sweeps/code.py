@@ -23,8 +23,10 @@ SIMULATING: Final = (
     "simulation",
     "lab/histogram.py",
     "lab/model/broker.py",
+    "lab/model/recording.py",
     "lab/model/roles.py",
     "lab/model/spec.py",
+    "lab/model/workloads.py",
     "lab/sweeps/events.py",
     "lab/sweeps/judge.py",
     "lab/sweeps/observe.py",
@@ -33,6 +35,8 @@ SIMULATING: Final = (
     "lab/metrics/base.py",
 )
 """The parts of causalcast that decide every run, whatever is measured of it."""
+DEPLOYING: Final = ("runtime", "testing", "lab/deployed", "lab/sockets")
+"""The further parts that decide a run of real members."""
 MEASURING: Final = ("lab/metrics",)
 _LIBRARIES: Final = ("causalcast", "msgspec", "numpy", "pandas", "py4j", "pyarrow", "pyspark")
 """Never the user's code, wherever they lie. Every executor has its own, which must not be imported a second time.
@@ -138,8 +142,8 @@ def sources(modules: Iterable[str]) -> tuple[UserModule, ...]:
     todo = list(modules)
     if "__main__" in todo:
         raise LoadError(
-            "a stack, probe or property is defined in __main__, which executors cannot import: move it to a file, in a "
-            "notebook with %%writefile mine.py, and name it as mine:NAME"
+            "a stack, workload, probe or property is defined in __main__, which executors cannot import: move it to a "
+            "file, in a notebook with %%writefile mine.py, and name it as mine:NAME"
         )
     packages = {name.partition(".")[0] for name in todo}
     found: dict[str, UserModule | None] = {}

@@ -4,6 +4,7 @@
     NAME/sweep.json                     the `SweepIndex` of the last sweep, unless that was a quick one within a fuller
     NAME/events.json                    that of the last sweep with events
     NAME/indices/DIGEST.json            that of each summary, by which an export finds its runs after later sweeps
+    NAME/workloads/DIGEST               each recorded workload, which Spark reads for the jobs that replay it
     NAME/traces/KEY.parquet             a copy of each audited trace, for `causalcast audit`
 
 No job writes to the batch of another, and nothing in a batch changes. So sweeps may overlap, and a run may lie in
@@ -32,6 +33,7 @@ from causalcast.audit.errors import EnvironmentUnusable, InputUnusable
 from causalcast.audit.reading import storage
 from causalcast.lab.errors import ResultsUnusableError
 from causalcast.lab.experiment import Plot, Scalar
+from causalcast.lab.model import recording
 from causalcast.lab.sweeps import judge, records
 from causalcast.spark import jobs
 from causalcast.spark.session import columns_for
@@ -133,6 +135,17 @@ class SweepFolder:
     def make(self) -> None:
         """Make the folder of the batches. Asked for one that is missing, Spark would log a stack trace."""
         storage.write_whole(f"{self.path}/rows/_batches", b"")
+
+    def put_recordings(self, digests: Iterable[str]) -> None:
+        """Copy recorded workloads from the shelf to where executors can read them."""
+        for digest in digests:
+            if storage.look_of(file := f"{self.path}/workloads/{digest}") is None:
+                storage.write_whole(file, recording.encoded(digest))
+
+    def recordings(self, spark: SparkSession, digests: Collection[str]) -> DataFrame | None:
+        """Return one partition with a row for each of these workloads, as `task.shelve_inputs` takes it."""
+        files = [storage.for_spark(f"{self.path}/workloads/{digest}") for digest in sorted(digests)]
+        return spark.read.format("binaryFile").load(files).select("content").coalesce(1) if files else None
 
     def scratch_file(self) -> Path | None:
         """Return a new name that executors can write to without Spark's connectors. At a URI there is none."""

@@ -12,21 +12,25 @@ import hashlib
 import inspect
 import itertools
 import re
+from collections import Counter
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple, TypeAlias
 
 import msgspec
 
 from causalcast.lab.errors import ExperimentInvalidError
-from causalcast.lab.experiment import current_names, rooted_stack
+from causalcast.lab.experiment import current_names, rooted, rooted_stack
 from causalcast.lab.metrics import MetricOptionsError, arguments, probe, probe_class
 from causalcast.lab.metrics.base import is_timed
 from causalcast.lab.model.aliases import current_name
 from causalcast.lab.model.spec import RunSpec
-from causalcast.lab.sweeps import code, lint
+from causalcast.lab.model.workloads import OwnWorkload, Recorded
+from causalcast.lab.recordings.files import shelve_file
+from causalcast.lab.sweeps import code, lint, unmodelled
 from causalcast.lab.sweeps.observe import prepare
 from causalcast.lab.sweeps.spare import spare_names
 from causalcast.model import CausalcastError
+from causalcast.model.loading import load
 from causalcast.protocols import stack
 from causalcast.protocols.parameters import split
 from causalcast.simulation import parse_delay, process_names, read_churn
@@ -40,10 +44,14 @@ if TYPE_CHECKING:
 
     from causalcast.lab.experiment import Experiment, Scalar
 
+Engine: TypeAlias = Literal["simulator", "hosts", "sockets"]
+"""What carries out a run: the simulator, the production hosts in virtual time, or real processes."""
+
 DELAY_FIELDS: Final = frozenset({"across", "delay", "interval", "phase", "wait", "thinking"})
 """The fields in which a text is the short form of a random time."""
 MOST_BUILT: Final = 64
 """The members of the largest group that the driver builds to check it. A larger one may take gigabytes."""
+_REFERENCE: Final = re.compile(r".+:[^\W\d]\w*")
 _PROCESS: Final = re.compile(r"@(\d+)")
 
 
@@ -65,6 +73,16 @@ class LabRun(NamedTuple):
     """The same for probes that are not asked for and are measured in case they will be."""
     own: tuple[code.UserModule, ...]
     """The user's modules that a worker needs."""
+
+    @property
+    def recording(self) -> str | None:
+        """The digest of its recorded workload, if it has one."""
+        return self.spec.workload.digest if self.spec and isinstance(self.spec.workload, Recorded) else None
+
+    @property
+    def name(self) -> str:
+        """The parameters and the seed, for people."""
+        return ", ".join([*(f"{name} {value}" for name, value in self.parameters.items()), f"seed {self.seed}"])
 
 
 def cells(experiment: Experiment, *, quick: bool = False) -> list[dict[str, Scalar]]:
@@ -95,15 +113,18 @@ def runs(
     seeds: Sequence[int] | None = None,
     all_probes: bool | None = None,
     are_built: bool = True,
+    engine: Engine = "simulator",
 ) -> list[LabRun]:
     """All tasks of a sweep. Raises `ExperimentInvalidError`, naming `file`, if one of them cannot be run.
 
     `all_probes`: whether spare probes watch the runs; by default they do in the user's own experiments.
     `are_built`: whether each cell is checked by building its group. Beyond `MOST_BUILT` members, only its network
     and faults are checked, and its runs report any other mistake.
+    `engine` is part of each key. The simulator refuses the faults that it does not model.
     """
     input_digests(experiment, file)
-    made = code.library_digest(code.SIMULATING + code.MEASURING * bool(experiment.calculate))
+    parts = code.SIMULATING + code.MEASURING * bool(experiment.calculate) + code.DEPLOYING * (engine != "simulator")
+    made = engine, code.library_digest(parts)
     possible = bool(experiment.run) and not any(is_timed(probe_class(name)) for name in experiment.probes)
     if all_probes and not possible:
         raise ExperimentInvalidError(file, "--all-probes needs a [run] without the probe cpu, which it would disturb")
@@ -111,24 +132,49 @@ def runs(
         all_probes = possible and current_name(file) not in current_names()
     spare_mark = functools.cache(lambda name: _mark(name, {}))
     tasks = []
+    twins = functools.cache(lambda: _twins(experiment))  # It needs the parameters that `_resolve` checks.
+    courses: set[str] = set()
     for cell in cells(experiment, quick=quick):
-        own_seeds = (seeds if seeds is not None else seeds_of(experiment, quick=quick))[
-            : experiment.repetitions_of(cell)
-        ]
+        all_seeds = seeds if seeds is not None else seeds_of(experiment, quick=quick)
+        own_seeds = all_seeds[: experiment.repetitions_of(cell)]
         spec, probes = _resolve(experiment, cell, file, own_seeds if are_built else ())
+        for mistake in unmodelled.mistakes(spec) if spec and are_built and engine == "simulator" else ():
+            raise ExperimentInvalidError(file, mistake)
         marks = {name: _mark(name, options) for name, options in probes.items()}
         protocol = _protocol(spec)
-        own = set(protocol if spec is not None and ":" in spec.stack else ())
+        workload = _workload_code(spec)
+        own = {*(protocol if spec is not None and ":" in spec.stack else ()), *workload}
         own.update(source for name in probes if ":" in name for source in _probe_code(name))
         names = spare_names(sorted(source.module for source in own)) if all_probes else ()
         spare = {name: spare_mark(name) for name in names if spare_mark(name) != marks.get(name)}
-        course = _digest(made, code.digest_of(each.text for each in protocol), cell, spec, experiment.calculate)
+        calculated = {name: arguments(name, cell) for name in experiment.calculate}
+        texts = code.digest_of(each.text for each in (*protocol, *workload))
+        course = _digest(made, texts, spec, calculated, twins()[repr(cell)])
+        while course in courses:  # Two cells that are written differently, such as two copies of one file.
+            course = _digest(course)
+        courses.add(course)
         for seed in own_seeds:
             key = _digest(course, seed)
             tasks.append(LabRun(key, cell, seed, spec, probes, experiment.calculate, marks, spare, tuple(sorted(own))))
     for mistake in lint.of_experiment(experiment):
         raise ExperimentInvalidError(file, mistake)
     return tasks
+
+
+def _twins(experiment: Experiment) -> dict[str, int]:
+    """Return for the `repr` of each cell how many cells before it describe the same run, and differ only in probes.
+
+    A key has no names of parameters, so that renaming one, or turning a fixed value into an axis, keeps the finished
+    runs. This number gives such cells keys of their own, and the same ones in a quick sweep as in a full one.
+    """
+    used = lint.used_by(experiment, experiment.run)
+    counts: Counter[str] = Counter()
+    found = {}
+    for cell in cells(experiment):
+        described = repr([value for name, value in cell.items() if name in used])
+        found[repr(cell)] = counts[described]
+        counts[described] += 1
+    return found
 
 
 def input_digests(experiment: Experiment, file: str) -> dict[str, str]:
@@ -182,6 +228,13 @@ def _probe_code(name: str) -> tuple[code.UserModule, ...]:
     return code.sources({name.rpartition(":")[0], *code.modules_of([probe_class(name)])})
 
 
+def _workload_code(spec: RunSpec | None) -> tuple[code.UserModule, ...]:
+    if spec is None or not isinstance(spec.workload, OwnWorkload):
+        return ()
+    reference = spec.workload.reference
+    return code.sources({reference.rpartition(":")[0], *code.modules_of([load(reference)])})
+
+
 def _protocol(spec: RunSpec | None) -> tuple[code.UserModule, ...]:
     """The user's code in the stack of a run, and in the properties that it promises."""
     if spec is None:
@@ -215,6 +268,8 @@ def _resolve(
         spec = msgspec.convert(table, RunSpec, strict=True)
         for mistake in (*lint.of_run(spec, options), *lint.of_senders(experiment, spec)):
             raise ExperimentInvalidError(file, mistake)
+        if isinstance(spec.workload, Recorded):
+            spec.workload.members_of_senders(spec.nodes)
         if not seeds:
             return spec, options
         if spec.nodes <= MOST_BUILT:
@@ -249,6 +304,7 @@ def input_files(experiment: Experiment, file: str) -> dict[Path, bytes]:
         nodes = _Values(experiment, cell).put(experiment.run.get("nodes", 1))
         run = _Values(experiment, cell, process_names(nodes) if isinstance(nodes, int) else ()).put(experiment.run)
         tables = [(run.get("network") or {}).get(field) for field in ("regions", "matrix", "links")]
+        tables.append(_as_table(run.get("workload")))
         names += [each.get("file") if isinstance(each, dict) else each for each in tables]
         names += [run.get("overlay"), *run.get("faults", ())]
     folder = Path(file).parent
@@ -261,6 +317,8 @@ def _with_files(run: dict[str, Any], folder: Path, names: Sequence[str]) -> dict
     """The table `run` with the content of the files that it names, which lie relative to `folder`."""
     if isinstance(run.get("stack"), str):
         run["stack"] = rooted_stack(run["stack"], folder)
+    if "workload" in run:
+        run["workload"] = _supplied(run["workload"], folder)
     if isinstance(run.get("overlay"), str):
         run["overlay"] = parse_overlay(run["overlay"], folder, nodes=len(names) or None)
     if isinstance(run.get("faults"), list):
@@ -269,6 +327,26 @@ def _with_files(run: dict[str, Any], folder: Path, names: Sequence[str]) -> dict
         run["network"] = with_tables(network, folder, names)
     plain: dict[str, Any] = msgspec.to_builtins(run)
     return plain
+
+
+def _as_table(workload: Any) -> Any:
+    """The table that the short forms `"mine:Chat"` and `"messages.csv"` stand for."""
+    if not isinstance(workload, str):
+        return workload
+    return {"workload": workload} if _REFERENCE.fullmatch(workload) else {"file": workload}
+
+
+def _supplied(workload: Any, folder: Path) -> Any:
+    """The table `run.workload` as `RunSpec` takes it, if it names a class or a file of the user's."""
+    table = _as_table(workload)
+    if not isinstance(table, dict):
+        return table
+    rest = dict(table)
+    if _REFERENCE.fullmatch(str(table.get("workload"))):
+        return OwnWorkload(rooted(rest.pop("workload"), folder), rest)
+    if isinstance(table.get("file"), str):
+        return {"workload": "recorded", "digest": shelve_file(folder / rest.pop("file"))} | rest
+    return table
 
 
 class _Values:

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from causalcast.lab.metrics import ENDED
 from causalcast.lab.sweeps.separation import shares_state
 from causalcast.protocols import stack
-from causalcast.simulation import Broadcasts, Replies, process_names
+from causalcast.simulation import process_names
 from causalcast.trace.schema import GAP
 
 if TYPE_CHECKING:
@@ -62,7 +62,7 @@ def verdict_of(run: LabRun, trace: Path, record: RunRecord) -> str:
     if not facts.has_broadcasts:
         return INCONCLUSIVE
     # A member that never delivers has no row, so the audit must be told of it. With topics it may be owed nothing.
-    is_for_all = isinstance(spec.workload, Broadcasts | Replies)
+    is_for_all = spec.is_for_all
     try:
         result = run_audit(
             [trace],
@@ -83,7 +83,7 @@ def verdict_of(run: LabRun, trace: Path, record: RunRecord) -> str:
     if record.measured.get(ENDED.name) == "until" and (spec.until_ns or 0) - facts.last_ns < AT_REST_NS:
         found -= set(FAILURES["lost"])
     # The audit excuses a loss that the member was told of. In a comparison of costs it is still work left undone.
-    if facts.has_gaps or (facts.has_departures and not spec.has_faults):
+    if facts.has_gaps or facts.has_evicted_survivors or (facts.has_departures and not spec.has_faults):
         found.add("undelivered")
     if record.has_altered:
         found.add("altered")
@@ -147,6 +147,8 @@ class _TraceFacts(NamedTuple):
     """The time of the last broadcast or delivery."""
     has_gaps: bool
     """Whether a member was told that it has missed messages. On an overlay it then leaves, and joins again."""
+    has_evicted_survivors: bool
+    """Whether a member was evicted although it has not crashed, as behind a long partition."""
     has_departures: bool
     unsubscribed: frozenset[str]
     """The processes that have ended a subscription."""
@@ -160,10 +162,12 @@ def _facts_of(trace: Path) -> _TraceFacts:
     last = rows.group_by(keys).aggregate([("seq", "max"), ("time_ns", "max")]).to_pylist()
     left = {row["process"]: row["seq_max"] for row in last if row["event"] == "leave"}
     joined = {row["process"]: row["seq_max"] for row in last if row["event"] == "join"}
+    crashed = {row["process"] for row in last if row["event"] == "crash"}
     return _TraceFacts(
         any(row["event"] == "broadcast" for row in last),
         max((row["time_ns_max"] for row in last if row["event"] in {"broadcast", "deliver"}), default=0),
         any(row["peer"] == GAP for row in last) or any(joined.get(name, 0) > seq for name, seq in left.items()),
+        any(row["event"] == "evict" and row["peer"] not in crashed for row in last),
         any(row["event"] in {"leave", "evict"} for row in last),
         frozenset(row["process"] for row in last if row["event"] == "unsubscribe"),
     )

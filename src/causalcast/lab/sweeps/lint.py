@@ -53,14 +53,20 @@ def _of_network(network: Mapping[str, Any]) -> Iterator[str]:
             yield f"run.network.{field} has no effect, since nothing is lost: set `loss`, or remove it"
 
 
-def _unused(experiment: Experiment) -> list[str]:
-    """Parameters that nothing refers to. Of those that move together one is enough: the others are its labels."""
-    todo = PARAMETER.findall(repr((experiment.run, experiment.probes)))
+def used_by(experiment: Experiment, *tables: object) -> set[str]:
+    """Return the parameters that `tables` refer to, also through `values`, and those that calculations take."""
+    todo = PARAMETER.findall(repr(tables))
     used = {each for name in experiment.calculate for each in arguments(name, dict.fromkeys(experiment.names))}
     meanings = dict(experiment.values)
     for name in todo:
         used.add(name)
         todo.extend(PARAMETER.findall(repr(meanings.pop(name, None))))
+    return used
+
+
+def _unused(experiment: Experiment) -> list[str]:
+    """Parameters that nothing refers to. Of those that move together one is enough: the others are its labels."""
+    used = used_by(experiment, experiment.run, experiment.probes)
     # A parameter with one value may label a figure or a reference value.
     labels = {name for plot in experiment.plots for name in (plot.x, *plot.series, *plot.where)}
     labels.update(name for check in experiment.checks() for name in check.where)

@@ -19,7 +19,7 @@ from causalcast.protocols import Stack
 from causalcast.protocols.link_rows import LinkRows
 from causalcast.protocols.pubsub.vcube_ps import VCubePS
 from causalcast.protocols.wire import FRAME_HEADER_BYTES
-from causalcast.simulation import Simulator, process_names
+from causalcast.simulation import Network, Simulator, process_names
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -37,10 +37,13 @@ ENTERING_NS: Final = 1_000_000_000
 """They do so within this time. Hosts that start together are spread out like that by their pauses between dials."""
 PERIOD_NS: Final = 5_000_000_000
 RETAINED_BYTES: Final = 32 * 2**20
-"""The period and the budget by which a host of VCube-PS expires publications, see `pubsub.expiry`.
+"""The period and the budget by which a host of VCube-PS expires publications, see `pubsub.expiry`. After a
+silence of one period, a host suspects its peer.
 
 They equal `SUSPECT_S` and `RETAINED_BYTES` of `runtime.limits`, and stand here so that they count in a run's key.
 """
+SESSION_TIMEOUT_NS: Final = 10_000_000_000
+"""Replaces the default `Network.session_timeout_ns` for a deployed overlay. It equals `SILENCE_S` there."""
 
 
 def prepare(
@@ -52,11 +55,14 @@ def prepare(
     if any(probe.wants(hook) for probe in probes for hook in _AT_PROCESSES):
         chosen = _observed(chosen, names, probes)
     may_share = not any(probe.reads_state for probe in probes)
-    simulator: ObservedSimulator = spec.of_seed(seed).simulator(
-        seed, ObservedSimulator, chosen, trace=trace, may_share=may_share
-    )
+    scenario = spec.of_seed(seed)
+    if spec.deployed and spec.network.session_timeout_ns == Network().session_timeout_ns:
+        network = msgspec.structs.replace(spec.network, session_timeout_ns=SESSION_TIMEOUT_NS)
+        scenario = msgspec.structs.replace(scenario, network=network)
+    simulator: ObservedSimulator = scenario.simulator(seed, ObservedSimulator, chosen, trace=trace, may_share=may_share)
     simulator.spec = spec
-    simulator.is_deployed = spec.deployed
+    if spec.deployed:
+        simulator.deploy()
     for probe in probes if spec.warmup_ns else ():
         simulator.queue.push(spec.warmup_ns, lambda each, _: each.reset(), probe)
     simulator.observe(probes)
@@ -87,6 +93,18 @@ class ObservedSimulator(Simulator):
         """The origin, the counter and the payload's hash of each broadcast of a traced run."""
         super().__init__(*arguments, **options)
         self._interests = Interests(self.stack)
+
+    def deploy(self) -> None:
+        """Have the members join, suspect each other, repair and expire as their hosts would. Call it before `run`."""
+        self.is_deployed = True
+        if self.stack.suspects and not self.stack.session_links:
+            self.silence_ns = PERIOD_NS
+        for layer in self._pubsub_layers():
+            layer.begin_repairs()
+
+    def _pubsub_layers(self) -> Iterator[VCubePS]:
+        layers = (getattr(getattr(host, "process", None), "dissemination", None) for host in self.hosts.values())
+        return (layer for layer in layers if isinstance(layer, VCubePS))
 
     def _sharing(self, stack: Stack) -> Stack:
         if not self._may_share:
@@ -141,11 +159,9 @@ class ObservedSimulator(Simulator):
         """
         passed = self.queue.now // PERIOD_NS - self._periods
         self._periods += passed
-        for host in self.hosts.values() if passed else ():
-            layer = getattr(getattr(host, "process", None), "dissemination", None)
-            if isinstance(layer, VCubePS):
-                for _ in range(passed):
-                    layer.age(RETAINED_BYTES)
+        for layer in self._pubsub_layers() if passed else ():
+            for _ in range(passed):
+                layer.age(RETAINED_BYTES)
 
     def log_broadcast(self, host: SimulatedHost, tag: Tag, payload: bytes, topic: str) -> None:
         super().log_broadcast(host, tag, payload, topic)

@@ -7,6 +7,7 @@ from functools import partial
 from heapq import heappop, heappush
 from typing import TYPE_CHECKING, Any, Final
 
+from causalcast.lab.model.workloads import Recorded
 from causalcast.model import Roster, Subscribed
 from causalcast.simulation import NS_PER_MS, Broadcasts, Publications, Stream, process_names
 
@@ -26,6 +27,8 @@ def last_broadcast_ns(spec: RunSpec, seeds: Sequence[int], enough_ns: int) -> in
 
     It is `None` for a workload that sends nothing, or whose times depend on what its applications receive.
     """
+    if isinstance(spec.workload, Recorded):
+        return spec.workload.last_ns
     if not isinstance(spec.workload, Broadcasts | Publications | Stream):
         return None
     members = Roster(process_names(spec.nodes))

@@ -47,9 +47,10 @@ def shares_state(run: LabRun) -> bool:
     if run.spec is None or ":" not in run.spec.stack or not run.own:
         return False
     # Decoding may change the size of a message, as that of a 1 in a field of floats. That must change no time.
-    network = msgspec.structs.replace(run.spec.network, bits_per_second=None)
+    network = msgspec.structs.replace(run.spec.network, bits_per_second=None, capacities=())
     spec = msgspec.structs.replace(run.spec, network=network)
-    scenario = spec.of_seed(run.seed)
+    # A user's workload may keep state, so each simulation gets its own.
+    scenario, again = spec.of_seed(run.seed), spec.of_seed(run.seed)
     with module_copies(run.own) as copies:
         try:
             separated = _SeparatedStack(spec, copies)
@@ -61,7 +62,7 @@ def shares_state(run: LabRun) -> bool:
         if together.mistake:
             return False
         copies.enter(_SIMULATOR)
-        return first_acts(scenario, run.seed, STEP_LIMIT_S, cast("Stack", separated)).acts != together.acts
+        return first_acts(again, run.seed, STEP_LIMIT_S, cast("Stack", separated)).acts != together.acts
 
 
 class _Copy:

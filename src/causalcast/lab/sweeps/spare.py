@@ -2,7 +2,7 @@
 
 These probes are not measured as spares:
 
-- `links` and `state`, which always need an option;
+- `links`, `state` and `timeline`, which always need an option;
 - `cpu` and other probes of the machine's time. An experiment that names one has no spare probes;
 - a user's probe that schedules calls or sends. As a spare it may read only the simulator's `queue.now`, `counters`,
   `ended`, `members`, `network`, `roster`, `seed`, `stack` and `hosts[name].process`;

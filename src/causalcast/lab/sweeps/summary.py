@@ -121,7 +121,7 @@ def statistics_of(
 
     With `everything`, or if nothing is asked, the usual statistics are there too. The errors of sockets always are.
     """
-    statistics = set(asked.get(metric, ()))
+    statistics = {*asked.get(metric, ()), *asked.get(f"{metric.partition('.')[0]}.*", ())}
     if measured is not None and (everything or not asked or metric in {CLOCK_ERROR.name, LATENESS.name}):
         statistics.update(USUAL if isinstance(measured, Histogram) else ("value",))
     for statistic in statistics:
@@ -134,7 +134,7 @@ def arranged(
     """Return the cells of a summary. All have the same metrics and statistics, with `None` where a run has no value."""
     cells = list(cells)
     asked = {(metric, statistic) for metric, statistics in experiment.statistics.items() for statistic in statistics}
-    kept = sorted(asked.union(*(found for _, found in cells)))
+    kept = sorted(each for each in asked.union(*(found for _, found in cells)) if not each[0].endswith(".*"))
     made = []
     for parameters, found in cells:
         measured: dict[str, dict[str, tuple[Number, ...]]] = {}

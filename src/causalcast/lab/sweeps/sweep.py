@@ -43,6 +43,8 @@ BATCH_SECONDS: Final = 10.0
 """For how long a job begins further runs. A sweep that is killed loses this much on each core, and the runs begun."""
 BATCH_RUNS: Final = 250
 """The most runs that one job is offered."""
+NAMED_RUNS: Final = 5
+"""The most runs that the description of a job names."""
 MOST_JOBS: Final = 512
 """The most jobs at once. Each has a thread in the driver."""
 RECOUNT_S: Final = 5.0
@@ -67,8 +69,7 @@ class Failure(NamedTuple):
     reason: str
 
     def __str__(self) -> str:
-        cell = (f"{name} {value}" for name, value in self.run.parameters.items())
-        return f"{', '.join([*cell, f'seed {self.run.seed}'])}: {self.reason}"
+        return f"{self.run.name}: {self.reason}"
 
 
 class Swept(NamedTuple):
@@ -95,16 +96,27 @@ class JobMaker(Protocol):
     def at_once(self, spark: SparkSession) -> int:
         """Return how many jobs may run at once."""
 
-    def rows(self, spark: SparkSession, runs: Sequence[LabRun], wishes: task.Wishes, overdue: Path | None) -> DataFrame:
-        """Return the rows of one or more of `runs` as one partition, as `task.carry_out` yields them."""
+    def rows(
+        self,
+        spark: SparkSession,
+        runs: Sequence[LabRun],
+        wishes: task.Wishes,
+        overdue: Path | None,
+        recordings: DataFrame | None,
+    ) -> DataFrame:
+        """Return the rows of one or more of `runs` as one partition, as `task.carry_out` yields them.
+
+        `recordings` has their recorded workloads, if they have any.
+        """
 
 
 class Simulated:
-    """The `JobMaker` of simulated runs. Each job takes one core."""
+    """The `JobMaker` of runs in virtual time, which `measuring` carries out. Each job takes one core."""
 
     most_runs = BATCH_RUNS
 
-    def __init__(self) -> None:
+    def __init__(self, measuring: task.Measuring = task.measure) -> None:
+        self._measuring = measuring
         self._slots = 0
         self._recount_at = -math.inf
 
@@ -115,9 +127,18 @@ class Simulated:
         # A cluster with dynamic allocation adds executors only while tasks wait.
         return self._slots * (2 if has_executors(spark) else 1)
 
-    def rows(self, spark: SparkSession, runs: Sequence[LabRun], wishes: task.Wishes, overdue: Path | None) -> DataFrame:
-        carry_out = partial(task.carry_out, task.JobOrder.of(runs, wishes), BATCH_SECONDS, overdue=overdue)
-        return spark.range(1, numPartitions=1).mapInArrow(carry_out, records.COLUMNS)
+    def rows(
+        self,
+        spark: SparkSession,
+        runs: Sequence[LabRun],
+        wishes: task.Wishes,
+        overdue: Path | None,
+        recordings: DataFrame | None,
+    ) -> DataFrame:
+        order = task.JobOrder.of(runs, wishes)
+        carry_out = partial(task.carry_out, order, BATCH_SECONDS, measuring=self._measuring, overdue=overdue)
+        inputs = spark.range(1, numPartitions=1) if recordings is None else recordings
+        return inputs.mapInArrow(carry_out, records.COLUMNS)
 
 
 def finished(receipts: Iterable[Committed], runs: Sequence[LabRun], wishes: task.Wishes) -> dict[str, Committed]:
@@ -144,7 +165,8 @@ def sweep(
     done = finished(folder.receipts(spark), runs, wishes)
     missing = list({run.key: run for run in runs if run.key not in done}.values())
     for spec, seed in {split(run.spec.stack)[0]: (run.spec, run.seed) for run in missing if run.spec}.values():
-        try_out(spec, seed, wishes.step_limit_s)
+        try_out(spec.for_trial(), seed, wishes.step_limit_s)
+    folder.put_recordings(_recordings_of(missing))
     schedule = _Schedule(spark, folder, wishes, maker or Simulated(), missing)
     if missing:
         schedule.run(progress)
@@ -169,6 +191,10 @@ class _Offer(NamedTuple):
         rest = self.runs[begun:]
         del self.runs[begun:]
         return rest
+
+
+def _recordings_of(runs: Iterable[LabRun]) -> set[str]:
+    return {run.recording for run in runs if run.recording}
 
 
 def _protocol_of(run: LabRun) -> str:
@@ -211,7 +237,7 @@ class _Schedule:
                         offered = self._suspects.pop() if self._suspects else self._share(at_once)
                         offer = _Offer(offered, self._folder.scratch_file())
                         work = partial(self._job, tuple(offered), offer.overdue)
-                        description = f"causalcast lab run {self._name}"
+                        description = self._description(offered)
                         running[pool.submit(jobs.tagged(self._spark, self._tag, description, work))] = offer
                     for job in wait(running, RECOUNT_S, return_when=FIRST_COMPLETED).done:
                         self._settle(job, running.pop(job).runs)
@@ -223,6 +249,12 @@ class _Schedule:
                 while not all(job.done() for job in running):
                     jobs.cancel_tagged(self._spark, self._tag)
                     wait(running, CANCEL_S)
+
+    def _description(self, runs: Sequence[LabRun]) -> str:
+        """What Spark's pages say of a job that is offered these runs."""
+        named = [run.name for run in runs[:NAMED_RUNS]]
+        more = [f"and {len(runs) - NAMED_RUNS} more"] if len(runs) > NAMED_RUNS else []
+        return f"causalcast lab run {self._name}: {'; '.join(named + more)}"
 
     def _share(self, at_once: int) -> list[LabRun]:
         """Take every `at_once`th of the waiting runs, so that the next jobs find their share, and large runs too."""
@@ -245,7 +277,8 @@ class _Schedule:
 
     def _job(self, runs: Sequence[LabRun], overdue: Path | None) -> list[Committed]:
         try:
-            return self._folder.commit(self._maker.rows(self._spark, runs, self._wishes, overdue))
+            recordings = self._folder.recordings(self._spark, _recordings_of(runs))
+            return self._folder.commit(self._maker.rows(self._spark, runs, self._wishes, overdue, recordings))
         finally:
             if overdue is not None:
                 with contextlib.suppress(OSError):

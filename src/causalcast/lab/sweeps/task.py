@@ -18,6 +18,7 @@ import msgspec
 from causalcast.lab.errors import MeasurementError
 from causalcast.lab.metrics import AUDIT, CALCULATIONS, ENDED, arguments, probe
 from causalcast.lab.metrics.base import checked
+from causalcast.lab.model import recording
 from causalcast.lab.sweeps import code, judge, records
 from causalcast.lab.sweeps.events import EventProbe
 from causalcast.lab.sweeps.importing import importable
@@ -175,7 +176,7 @@ def judged(
 def carry_out(
     order: JobOrder,
     seconds: float,
-    inputs: Iterable[object],
+    inputs: Iterable[pa.RecordBatch],
     measuring: Measuring = measure,
     overdue: Path | None = None,
 ) -> Iterator[pa.RecordBatch]:
@@ -184,8 +185,7 @@ def carry_out(
     An order without runs yields a receipt for no run, by which the driver knows that jobs work at all.
     If a run outlasts `seconds`, the file `overdue` gets its key: the driver can then give the later runs to other jobs.
     """
-    for _ in inputs:  # Spark ends a worker that leaves input unread
-        pass
+    shelve_inputs(inputs)
     runs, wishes = order.opened()
     deadline = time.monotonic() + seconds
     if not runs:
@@ -200,6 +200,13 @@ def carry_out(
             timer.join()
         if time.monotonic() >= deadline:
             return
+
+
+def shelve_inputs(inputs: Iterable[pa.RecordBatch]) -> None:
+    """Shelve the recorded workloads among a task's input. All of it is read, or Spark would end the worker."""
+    for batch in inputs:
+        for content in filter(None, batch["content"].to_pylist()) if "content" in batch.schema.names else ():
+            recording.shelve(content)
 
 
 def _note_overdue(file: Path | None, key: str) -> None:

@@ -25,8 +25,8 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
 _CHURN_COLUMNS: Final = ("time_s", "process", "event")
-_SEPARATORS: Final = ",;\t|"
-_MOST_TITLE_LINES: Final = 50
+SEPARATORS: Final = ",;\t|"
+MOST_TITLE_LINES: Final = 50
 """Lines within which the header is looked for."""
 _COMMENT: Final = re.compile(r"#(?!N/A|NV\b|[A-Z/0]+[!?])")
 """A spreadsheet's error cell, such as `#REF!`, begins no comment: its row would be lost silently."""
@@ -137,7 +137,7 @@ def _square_without_names(path: str | os.PathLike[str]) -> dict[str, list[Decima
 
 def _with_header(path: str | os.PathLike[str], lines: list[tuple[str, str]]) -> list[tuple[str, str]]:
     """`lines` with a whole header, where the file has it as a comment (`# from,eu,us`) or without its first cell."""
-    separator = max(_SEPARATORS, key=lines[-1][1].count)
+    separator = max(SEPARATORS, key=lines[-1][1].count)
     separator = separator if separator in lines[-1][1] else " "
     labels = [_cells(*line, separator)[0] for line in lines]
     where, first = lines[0]
@@ -152,7 +152,7 @@ def _with_header(path: str | os.PathLike[str], lines: list[tuple[str, str]]) -> 
 def read_rows(path: str | os.PathLike[str]) -> tuple[str, list[tuple[str, list[str]]]]:
     """The separator of a table of numbers without a header, and its rows, each after its position."""
     lines = read_lines(path)
-    separator = _separator_of_numbers(*lines[0]) or max(_SEPARATORS, key=lines[0][1].count)
+    separator = _separator_of_numbers(*lines[0]) or max(SEPARATORS, key=lines[0][1].count)
     return separator, [(where, _cells(where, line, separator)) for where, line in lines]
 
 
@@ -162,7 +162,7 @@ def is_number(word: str) -> bool:
 
 
 def _separator_of_numbers(where: str, line: str) -> str | None:
-    for separator in _SEPARATORS + " ":
+    for separator in SEPARATORS + " ":
         row = _cells(where, line, separator)
         if len(row) > 1 and all(map(is_number, row)):
             return separator
@@ -172,8 +172,8 @@ def _separator_of_numbers(where: str, line: str) -> str | None:
 def read_churn(path: str | os.PathLike[str]) -> ChurnTrace:
     """A churn trace from the columns `time_s`, `process` and `event`. Raises `InvalidModelError`."""
     lines = read_lines(path, advice=CHURN_ADVICE)
-    separator, header, rows = _table(lines, lambda row, _: set(_CHURN_COLUMNS) <= set(map(_column_name, row)))
-    header = list(map(_column_name, header))
+    separator, header, rows = _table(lines, lambda row, _: set(_CHURN_COLUMNS) <= set(map(column_name, row)))
+    header = list(map(column_name, header))
     if not set(_CHURN_COLUMNS) <= set(header):
         raise InvalidModelError(f"{path}: the first row must name the columns {', '.join(_CHURN_COLUMNS)}")
     events = []
@@ -207,7 +207,8 @@ def read_lines(
     return found
 
 
-def _column_name(title: str) -> str:
+def column_name(title: str) -> str:
+    """Return a title such as `Time (s)` in the form `time_s`."""
     return "_".join(re.findall(r"[^\W_]+", title.lower()))
 
 
@@ -222,10 +223,10 @@ def _table(
 
     `is_header` gets a row and the next one. If it accepts none, the first row is the header.
     """
-    separators = _SEPARATORS if any(each in line for _, line in lines[-2:] for each in _SEPARATORS) else " "
+    separators = SEPARATORS if any(each in line for _, line in lines[-2:] for each in SEPARATORS) else " "
     headers = (
         (at, each)
-        for at in range(min(len(lines), _MOST_TITLE_LINES))
+        for at in range(min(len(lines), MOST_TITLE_LINES))
         for each in separators
         if is_header(_cells(*lines[at], each), _cells(*lines[at + 1], each) if at + 1 < len(lines) else [])
     )
@@ -254,14 +255,14 @@ def _cells(where: str, line: str, separator: str) -> list[str]:
     return row
 
 
-def parse_time(word: str, where: str, separator: str) -> Decimal:
+def parse_time(word: str, where: str, separator: str, *, most: int = _LONGEST) -> Decimal:
     """The exact number in a cell. Raises `InvalidModelError` if it is none, negative or ambiguous."""
     # Spreadsheets separate by semicolons where the comma is the decimal mark, and the point groups thousands.
     grouping = "." if separator == ";" else ","
     if grouping in word and re.fullmatch(rf"[1-9]\d{{0,2}}[{grouping}]\d{{3}}", word):
         raise InvalidModelError(f"{where}: {word!r} is ambiguous; write {word.replace(grouping, '')} or {word}0")
     try:
-        if 0 <= (number := Decimal(word.replace(",", "."))) <= _LONGEST:
+        if 0 <= (number := Decimal(word.replace(",", "."))) <= most:
             return number
     except ArithmeticError:
         pass

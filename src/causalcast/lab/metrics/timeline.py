@@ -1,0 +1,89 @@
+"""Latency and reach by the time of sending, and the times of the run's faults."""
+
+from __future__ import annotations
+
+import json
+from collections import Counter, defaultdict
+from typing import TYPE_CHECKING, ClassVar, Final
+
+from causalcast.lab.errors import MeasurementError
+from causalcast.lab.histogram import Histogram
+from causalcast.lab.metrics.base import Measured, Metric
+from causalcast.lab.metrics.reach import Reach
+from causalcast.model import Delivered
+from causalcast.simulation import NS_PER_MS
+from causalcast.simulation.model.layout import spans_of
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+    from causalcast.model import Event, ProcessId, Tag
+
+OVER_TIME: Final = {"latency_ns": "latency_ns_at", "reach_percent": "reach_percent_at"}
+"""The metrics that a timeline shows, and the family of each: `latency_ns_at.3000` is of the period from 3,000 ms."""
+FAULT_SPANS: Final = "fault_spans"
+MOST_PERIODS: Final = 1_000
+"""The most periods with broadcasts. Each is a distribution in the results."""
+MOST_SPANS: Final = 1_000
+"""Later faults are left out of `FAULT_SPANS`."""
+
+
+def is_of_timeline(metric: str) -> bool:
+    """Return whether `metric` is one of the many from which a timeline is drawn. Tables for people leave these out."""
+    return metric == FAULT_SPANS or metric.partition(".")[0] in OVER_TIME.values()
+
+
+class Timeline(Reach):
+    """Latency and reach of the broadcasts of each period of `every_ms`, for a plot of the kind `timeline`.
+
+    Latency is that of the messages which arrive, so read it together with reach.
+    """
+
+    metrics: ClassVar = (
+        Metric("latency_ns_at.*", "ns", "latency of what is sent in the period from so many ms", distribution=True),
+        Metric("reach_percent_at.*", "%", "reach of what is sent in the period from so many ms", distribution=True),
+        Metric(FAULT_SPANS, "", "as JSON, the kind of each fault, and the seconds at which it begins and ends"),
+    )
+    tallies = ("_spreads", "_latencies")  # type: ignore[assignment]
+
+    def __init__(self, every_ms: int) -> None:
+        if type(every_ms) is not int or every_ms < 1:
+            raise ValueError(f"every_ms: {every_ms!r} is no whole number from 1")
+        super().__init__()
+        self._every_ms = every_ms
+        self._latencies: dict[int, Counter[float]] = {}
+
+    def published(self, process: ProcessId, tag: Tag, topic: str) -> None:
+        super().published(process, tag, topic)
+        self._latencies.setdefault(self._period_ms(self._simulator.queue.now), Counter())
+        if len(self._latencies) > MOST_PERIODS:
+            raise MeasurementError(f"the probe timeline keeps at most {MOST_PERIODS:,} periods: raise every_ms")
+
+    def taken(self, process: ProcessId, event: Event) -> None:
+        super().taken(process, event)
+        if isinstance(event, Delivered) and (message := event.message).tag.origin != process:
+            spread = self._spreads.get((message.topic, message.tag.origin, message.tag.counter))
+            # What a joiner or a late subscriber is given of the past has not been under way for so long.
+            if spread is not None and self._since.get(message.topic, {}).get(process, 0) <= spread.sent_ns:
+                self._latencies[self._period_ms(spread.sent_ns)][self._simulator.queue.now - spread.sent_ns] += 1
+
+    def result(self) -> Mapping[str, Measured]:
+        shares: dict[int, Counter[float]] = defaultdict(Counter)
+        for spread, audience in self._audiences():
+            if audience:
+                shares[self._period_ms(spread.sent_ns)][100 * sum(audience) / len(audience)] += 1
+        found: dict[str, Measured] = {FAULT_SPANS: json.dumps(self._fault_spans())}
+        for family, periods in zip(OVER_TIME.values(), (self._latencies, shares), strict=True):
+            found |= {f"{family}.{begin_ms}": Histogram(counts) for begin_ms, counts in periods.items() if counts}
+        return found
+
+    def _period_ms(self, time_ns: int) -> int:
+        return time_ns // (self._every_ms * NS_PER_MS) * self._every_ms
+
+    def _fault_spans(self) -> list[tuple[str, float, float]]:
+        spans = {
+            (begin_ns, end_ns or begin_ns, str(fault.__struct_config__.tag))
+            for fault in self._simulator.layout.faults
+            for begin_ns, end_ns in spans_of(fault)
+        }
+        return [(kind, begin_ns / 1e9, end_ns / 1e9) for begin_ns, end_ns, kind in sorted(spans)[:MOST_SPANS]]

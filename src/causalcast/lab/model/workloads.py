@@ -1,0 +1,188 @@
+"""The workloads that a user supplies: a class, or a recording."""
+
+from __future__ import annotations
+
+import re
+from array import array
+from collections import deque
+from functools import lru_cache
+from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple
+
+import msgspec
+
+from causalcast.lab.model.recording import Recording, shelved
+from causalcast.model import Delivered
+from causalcast.model.loading import load
+from causalcast.simulation import Delay, InvalidModelError
+
+if TYPE_CHECKING:
+    from causalcast.model import Event, ProcessId, Roster
+    from causalcast.simulation import Application, SimulatedHost, Workload
+
+NUMBER_BYTES: Final = 4
+"""A recorded message begins with its number, by which those who answer it know it."""
+
+
+class _Supplied(msgspec.Struct, frozen=True, tag_field="workload", forbid_unknown_fields=True):
+    """A workload that only experiments have."""
+
+
+class OwnWorkload(_Supplied, frozen=True, tag="own"):
+    """A class of the user's, as `module:Class`, and its keyword arguments."""
+
+    reference: str
+    options: dict[str, Any] = {}
+
+    def built(self) -> Workload:
+        """Return a new instance, for one run. Raises `LoadError` and `InvalidModelError`."""
+        kind: Any = load(self.reference)
+        if not isinstance(kind, type) or not hasattr(kind, "application"):
+            raise InvalidModelError(
+                f"{self.reference} is no workload: write a class with a method application(name, roster, seed)"
+            )
+        options = {
+            name: msgspec.convert(value, Delay) if isinstance(value, dict) and "model" in value else value
+            for name, value in self.options.items()
+        }
+        try:
+            workload: Workload = kind(**options)
+        except (TypeError, ValueError) as error:
+            raise InvalidModelError(f"the workload {self.reference}: {error}") from None
+        return workload
+
+
+class Recorded(_Supplied, frozen=True, tag="recorded"):
+    """The messages of a recording: each at its time, but not before its sender has those that it answers."""
+
+    digest: str
+    begin_ns: int = 5_000_000_000
+    """When the first message is sent. The default leaves time to join and to subscribe."""
+    subscribers: Literal["all", "senders"] | None = None
+    """Who subscribes to a topic, beside those who answer its messages. `None`: as in the trace, or else all."""
+    share_members: bool = False
+    """Whether several senders may share a member."""
+
+    def __post_init__(self) -> None:
+        if self.begin_ns < 0:
+            raise InvalidModelError(f"a workload with begin_ns of {self.begin_ns} cannot be")
+
+    @property
+    def last_ns(self) -> int:
+        """When the last message is due."""
+        return self.begin_ns + shelved(self.digest).time_ns[-1]
+
+    @property
+    def has_topics(self) -> bool:
+        """Whether any message is for a topic, and not for the whole group."""
+        return any(shelved(self.digest).topics)
+
+    def members_of_senders(self, nodes: int) -> list[int]:
+        """Return the number of the member that plays each sender. Raises `InvalidModelError`.
+
+        Senders that are named as members, such as `p3`, are these members. Others take the members in order of name.
+        """
+        senders = shelved(self.digest).senders
+        numbers = [int(name[1:]) for name in senders if re.fullmatch(r"p[0-9]{1,9}", name)]
+        if len(set(numbers)) < len(senders):
+            numbers = list(range(len(senders)))
+        if max(numbers) >= nodes and not self.share_members:
+            raise InvalidModelError(
+                f"the workload's senders need {max(numbers) + 1:,} members, and there are {nodes}: raise nodes, "
+                "or set share_members = true in the workload"
+            )
+        return [number % nodes for number in numbers]
+
+    def application(self, name: ProcessId, roster: Roster, seed: int) -> Application:
+        """Return the application at `name`. One that joins later sends nothing."""
+        parts = _parts(self, len(roster))
+        return _Replayer(shelved(self.digest), parts[roster.slots.get(name, -1)], self.begin_ns)
+
+
+class _Part(NamedTuple):
+    """What one member does of a recording."""
+
+    messages: array[int]
+    topics: set[int]
+
+
+@lru_cache(maxsize=2)
+def _parts(workload: Recorded, nodes: int) -> list[_Part]:
+    """Return the part of each member, and last that of a joiner."""
+    recording = shelved(workload.digest)
+    members = workload.members_of_senders(nodes)
+    parts = [_Part(array("q"), set()) for _ in range(nodes + 1)]
+    for number, sender in enumerate(recording.sender):
+        parts[members[sender]].messages.append(number)
+    if workload.subscribers == "all" or (workload.subscribers is None and recording.readers is None):
+        everything = set(range(len(recording.topics)))
+        return [part._replace(topics=everything) for part in parts]
+    if workload.subscribers is None:
+        for member, topics in zip(members, recording.readers or (), strict=True):
+            parts[member].topics.update(topics)
+        return parts
+    for part in parts:
+        answered = (cause for number in part.messages for cause in recording.causes_of(number))
+        part.topics.update(recording.topic[number] for number in (*part.messages, *answered))
+    return parts
+
+
+class _Replayer:
+    """Sends the messages of one member. One that waits for a cause holds back no other, unless that answers it."""
+
+    def __init__(self, recording: Recording, part: _Part, begin_ns: int) -> None:
+        self._recording = recording
+        self._part = part
+        self._begin_ns = begin_ns
+        self._next = 0
+        """The position in the part of the first message that was not due yet."""
+        self._absent = {cause for number in part.messages for cause in recording.causes_of(number)}
+        """The causes of this member's messages that it has neither received nor sent."""
+        self._answers: dict[int, list[int]] = {}
+        """By absent cause, the messages that are due and wait for it."""
+        self._lacking: dict[int, int] = {}
+        """By waiting message, the number of its absent causes."""
+
+    def start(self, host: SimulatedHost) -> None:
+        for topic in filter(None, (self._recording.topics[number] for number in sorted(self._part.topics))):
+            host.subscribe(topic)
+        self._send_due(host)
+
+    def receive(self, host: SimulatedHost, event: Event) -> None:
+        if isinstance(event, Delivered) and self._absent and len(payload := event.message.payload) >= NUMBER_BYTES:
+            self._send(host, self._released_by(int.from_bytes(payload[:NUMBER_BYTES])))
+
+    def _send_due(self, host: SimulatedHost) -> None:
+        messages = self._part.messages
+        while self._next < len(messages) and not host.leaving:
+            number = messages[self._next]
+            if (wait_ns := self._begin_ns + self._recording.time_ns[number] - host.now_ns()) > 0:
+                host.call_after(wait_ns, lambda: self._send_due(host))
+                return
+            self._next += 1
+            if absent := self._absent.intersection(self._recording.causes_of(number)):
+                self._lacking[number] = len(absent)
+                for cause in absent:
+                    self._answers.setdefault(cause, []).append(number)
+            else:
+                self._send(host, [number])
+
+    def _released_by(self, cause: int) -> list[int]:
+        """Note that a message is here, and return the waiting ones that have lacked only it."""
+        self._absent.discard(cause)
+        released = []
+        for number in self._answers.pop(cause, ()):
+            self._lacking[number] -= 1
+            if not self._lacking[number]:
+                del self._lacking[number]
+                released.append(number)
+        return released
+
+    def _send(self, host: SimulatedHost, numbers: list[int]) -> None:
+        recording = self._recording
+        ready = deque(numbers)
+        while ready and not host.leaving:
+            number = ready.popleft()
+            size = recording.payload_bytes[number]
+            head = number.to_bytes(NUMBER_BYTES) if size >= NUMBER_BYTES else b""
+            host.broadcast(head + host.filler(size - len(head)), recording.topics[recording.topic[number]])
+            ready += self._released_by(number)
