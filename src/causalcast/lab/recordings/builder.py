@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from collections.abc import Collection, Hashable, Mapping, Sequence
 
 MOST_MESSAGES: Final = 10_000_000
-"""The most messages of one recording. The driver needs about 400 bytes for each while it reads them."""
+"""The most messages of one recording. The driver needs about 550 bytes for each while it reads them."""
 
 
 class RecordingBuilder:
