@@ -7,14 +7,16 @@ from typing import NamedTuple
 from unittest.mock import patch
 
 from causalcast import Bus, LastHolderError
+from causalcast.runtime.bus.fence import Fence
 from causalcast.runtime.bus.history import History
 from causalcast.runtime.bus.subscription import Subscription
 from causalcast.runtime.bus.topics import TopicTable
 from causalcast.runtime.hosts.locamu.bootstrap import NO_ROOT
 from causalcast.runtime.hosts.locamu.succession import Succession
+from chaos.buses.plan import KEPT_PLANS, draw
 from chaos.buses.run import simulate
 from chaos.forking import run_forked
-from chaos.groups.plan import Fault, Plan
+from chaos.groups.plan import Fault, Plan, named
 
 NAMES = ("m0", "m1", "m2")
 HEALTHY = Plan(2, "tcb-dynamic", NAMES, (Fault("burst", 9, 0, ("m0",), count=9),), seeds=NAMES)
@@ -34,6 +36,8 @@ CLOSE_IN_A_CUT = with_faults(
     *bursts(5), Fault("partition", 9, 40, ("m2",)), *bursts(20), Fault("stop", 30, 30, ("m2",))
 )
 RESTART = with_faults(*bursts(5), Fault("stop", 9, 1, ("m2",)), *bursts(20))
+CHANGING_SIDES = draw(100_005)
+(SUBSCRIBER_RESTARTS,) = named(str(KEPT_PLANS / "a_member_of_a_cube_restarts_during_a_cut.json"))
 
 hand_out = TopicTable.hand_out
 publish = Bus.publish
@@ -52,29 +56,33 @@ def in_place_of(owner, name, function):
 
 
 def changing_spans(change):
-    return in_place_of(TopicTable, "hand_out", lambda table, key, span: hand_out(table, key, change(span)))
+    return in_place_of(TopicTable, "hand_out", lambda table, topic, span: hand_out(table, topic, change(span)))
 
 
-def hand_out_with_a_gap(table, key, span):
-    hand_out(table, key, span)
+def hand_out_with_a_gap(table, topic, span):
+    hand_out(table, topic, span)
     if len(span) > 1:
-        table._announce(key, (), "for no reason")
+        table.announce_gap("", "for no reason")
 
 
-def hand_out_all_again(table, key, span):
+def hand_out_all_again(table, topic, span):
     """A new table is first given all that any other has had."""
-    tables, messages = handed_out.setdefault(key, (set(), {}))
+    tables, messages = handed_out.setdefault(topic.name, (set(), {}))
     if span and table not in tables:
         tables.add(table)
-        hand_out(table, key, [each for payload, each in messages.items() if payload != span[0].payload])
+        hand_out(table, topic, [each for payload, each in messages.items() if payload != span[0].payload])
     messages.update({each.payload: each for each in span})
-    hand_out(table, key, span)
+    hand_out(table, topic, span)
 
 
 async def publish_and_evict(bus, topic, payload):
     await publish(bus, topic, payload)
     if payload == b"m0#1 8\n":
         bus._group.evict("m2.example.com")
+
+
+def forgo_floor(fence, _readings):
+    fence.forgo_floor()
 
 
 async def never_join_again(*_):
@@ -107,6 +115,10 @@ BUS_FAULTS = {
         "answer first", LONG_CUT, in_place_of(History, "lost_topics", lambda *_: set())
     ),
     "no gap at all": Planted("lost", LONG_CUT, in_place_of(Subscription, "_put_gap", lambda *_: None)),
+    "no fence at an eviction": Planted(
+        "order", CHANGING_SIDES, in_place_of(Fence, "member_was_evicted", lambda _: None)
+    ),
+    "no floor at a start": Planted("old message", SUBSCRIBER_RESTARTS, in_place_of(Fence, "learn", forgo_floor)),
     "a span in reverse": Planted("order", HEALTHY, changing_spans(lambda span: span[::-1])),
     "a message twice": Planted("twice", HEALTHY, changing_spans(lambda span: span + span[1:2])),
     "a gap without a loss": Planted("needless gap", HEALTHY, in_place_of(TopicTable, "hand_out", hand_out_with_a_gap)),

@@ -9,7 +9,7 @@ import sys
 import pytest
 
 from chaos import bus_deploys
-from chaos.buses.plan import FAULTS, KEPT_PLANS, draw
+from chaos.buses.plan import FAULTS, KEPT_PLANS, SURROUNDINGS, draw
 from chaos.groups.plan import SYSTEMS, Fault, Plan, named
 from harness.processes import ROOT
 from tests.groups.internals import BUS_FAULTS
@@ -52,7 +52,9 @@ def test_a_tree_is_deployed_under_new_names_without_a_gap(outcome_of, stack, dep
 
 
 def test_the_gates_seeds_have_every_fault():
-    assert {fault.kind for seed in BUS_SEEDS for fault in draw(seed).faults} == set(FAULTS)
+    assert {fault.kind for seed in BUS_SEEDS for fault in draw(seed).faults} == {*FAULTS, *SURROUNDINGS}
+    assert any(draw(seed).behind_nat for seed in BUS_SEEDS)
+    assert any(draw(seed).journals for seed in BUS_SEEDS)
 
 
 def test_every_seed_gives_a_plan_whose_faults_strike_its_members():

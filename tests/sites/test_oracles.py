@@ -21,7 +21,7 @@ from chaos.sites.ledger import LAST_ROUND, Ledger
 from chaos.sites.merges import Change, merged
 from chaos.sites.oracle import FollowedStreams
 from chaos.sites.plan import draw
-from tests.store.world import World, upgraded
+from tests.store.world import World
 
 
 def drawn(family, count):
@@ -34,7 +34,7 @@ def drawn(family, count):
 
 
 def test_every_command_on_keys_is_drawn_and_succeeds_or_has_a_reason():
-    (node,) = upgraded(World(1)).nodes
+    (node,) = World(1).nodes
     sent, succeeded = set(), set()
     for family in FORMS.keys() - {GENERIC}:
         for request in drawn(family, 1500):

@@ -19,8 +19,8 @@ from asgiref.sync import async_to_sync
 from django.utils.html import format_html
 
 import causalcast
+from causalcast.runtime.bus.outbox import OUTBOX_MESSAGES
 from causalcast.web.channels import BusChannelLayer
-from causalcast.web.outbox import OUTBOX_MESSAGES
 from causalcast.web.post_office import REACHABLE_FOR_S
 from causalcast.web.socketio import BusManager
 from harness.ports import HOST, free_range

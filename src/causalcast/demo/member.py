@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import time
 from typing import TYPE_CHECKING, Final
 
 import msgspec
 
-from causalcast import Delivered, Stable
+from causalcast import Delivered, LastHolderError, Stable
 from causalcast.demo import network
 from causalcast.demo.workload import MEMBERS, SCRIPT, Participant, Score, TalkPlan
 from causalcast.lab.sockets.children import ChildMember
@@ -69,7 +70,8 @@ class DemoMember(ChildMember):
 
     async def close(self) -> None:
         """Close the group."""
-        await self.group.close(1)
+        with contextlib.suppress(LastHolderError):  # the result is taken, and the others end too
+            await self.group.close(1)
 
     async def _take(self) -> None:
         plan = self._plan

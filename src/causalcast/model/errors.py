@@ -120,7 +120,7 @@ class GapError(CausalcastError):
 
 
 class LastHolderError(CausalcastError, RuntimeError):
-    """This member cannot drop a topic or leave, because it may have the last copy of some data, or nobody hears it."""
+    """This member may have the last copy of some data: no other member has acknowledged its messages or its leave."""
 
 
 class SnapshotError(CausalcastError, ValueError):

@@ -59,6 +59,14 @@ def namesake_reason(other: ProcessId, name: str) -> str:
     )
 
 
+def twin_conflict(other: ProcessId, name: str) -> str:
+    """Return the conflict of a member whose own `name` is running in the group of `other` too."""
+    return (
+        f"another process runs as {name} in the group of {other}, which gets none of this member's messages. If that "
+        "process has replaced this one, stop this one. If that is another deployment, correct the lists"
+    )
+
+
 class Deployment:
     """The entries of the lists by which one member knows its deployment. Each operation costs O(`MAX_ENTRIES`)."""
 

@@ -45,6 +45,13 @@ def gives_up(silent_s: float, *, is_expected_back: bool, is_full: bool, grace_s:
     return is_full or (is_overdue and not is_expected_back)
 
 
+def evicted_s(silent_s: float, *, is_expected_back: bool, is_full: bool, grace_s: float | None) -> float | None:
+    """Return for how long at least a bus has treated such a member as evicted, or `None` if it does not."""
+    if not gives_up(silent_s, is_expected_back=is_expected_back, is_full=is_full, grace_s=grace_s):
+        return None
+    return 0.0 if is_expected_back or grace_s is None else max(silent_s - grace_s - MAJORITY_LEAD_S, 0.0)
+
+
 def given_up_together(
     silence: Mapping[ProcessId, float], expected_back: Collection[ProcessId], *, is_full: bool, grace_s: float | None
 ) -> list[ProcessId]:

@@ -21,6 +21,7 @@ from causalcast.datatypes.core.options import check_seconds
 from causalcast.model import GroupClosedError, NoRoomError, NotAMemberError
 from causalcast.protocols.registry import means_the_system_tcb
 from causalcast.runtime import Bus
+from causalcast.runtime.api.internals import GroupInternals
 from causalcast.runtime.hosts.dynamic.host import DynamicHost
 from causalcast.testing.bottleneck import BUFFER_BYTES, Bottleneck
 from causalcast.testing.disk import Disk
@@ -433,6 +434,8 @@ class Cluster:
         self._start_fixed()
         self._record(f"restart {name}")
         if member.current is not None:
+            if isinstance(member.current, runtime.Group):
+                GroupInternals(member.current).only_log_at_close()  # a test may restart it in a partition
             self.run(member.current.close())
             member.current = None
         return self._start(name, member)

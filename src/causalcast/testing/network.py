@@ -124,8 +124,6 @@ class Wire(asyncio.Transport):
         self._reading = True
         self._writing = True
         self._closing = False
-        self._never_acknowledged = 0
-        """The written bytes that were on their way when the other end ended, or that a reset answers."""
         self._vanished = False
         """The machine lost power, so the other end was not told."""
         self._is_forgotten = False
@@ -172,7 +170,7 @@ class Wire(asyncio.Transport):
 
     def get_extra_info(self, name: str, default: Any = None) -> Any:
         if name == "kernel_queue_bytes":
-            return self.other._coming_bytes - self.get_write_buffer_size() + self._never_acknowledged
+            return self.other._coming_bytes - self.get_write_buffer_size()
         return super().get_extra_info(name, default)
 
     def pause_reading(self) -> None:
@@ -209,13 +207,6 @@ class Wire(asyncio.Transport):
             if not end._closing:
                 end._end(ConnectionResetError(errno.ECONNRESET, os.strerror(errno.ECONNRESET)))
 
-    def _count_unarrived(self) -> int:
-        """Return how many bytes have not reached this end's machine. A stopped process has a kernel that takes them."""
-        now = self._network.loop.time()
-        return self._coming_bytes - (
-            0 if self.is_severed else sum(len(data) for due, data in self._coming if due <= now)
-        )
-
     def vanish(self) -> None:
         """End without a word. The other end learns of it by a reset, when it next writes."""
         self._vanished = True
@@ -240,7 +231,6 @@ class Wire(asyncio.Transport):
 
     def _end(self, error: Exception | None) -> None:
         self._closing = True
-        self.other._never_acknowledged += self._count_unarrived()
         self._coming.clear()
         self._coming_bytes = 0
         del self._network.wires[self]
@@ -250,7 +240,6 @@ class Wire(asyncio.Transport):
     def _put(self, data: bytes) -> None:
         network = self._network
         if self._vanished and not self.is_severed:
-            self.other._never_acknowledged += len(data)
             network.loop.call_later(REDIAL_S, self.other.reset, context=self.other._context)
         if self._closing:
             return

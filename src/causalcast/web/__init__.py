@@ -6,7 +6,6 @@ extra of its name. Both stand on `process_bus`.
 | Module | Its job |
 |---|---|
 | `process_bus` | gives a process one member for each folder |
-| `outbox` | queues publications for the member's thread |
 | `post_office` | files a member's messages for all channel layers, in causal order |
 | `inboxes` | has one layer's channels and groups |
 | `green_threads` | adapts to gevent and eventlet, and refuses the use of them that cannot work |

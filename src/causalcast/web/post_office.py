@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING, Final, TypeVar
 
 import msgspec
 
-from causalcast.model import GapError, GroupClosedError
+from causalcast.model import CausalcastError, GapError, GroupClosedError, NoRoomError
 from causalcast.runtime.hosts.peers import REACHABLE
 from causalcast.runtime.limits import QUICK_EVENTS_AT_ONCE
 from causalcast.runtime.transport.identity import member_name
@@ -171,8 +171,9 @@ class PostOffice:
             while (inboxes := served()) is not None:
                 if inboxes.named.channels:
                     await self._look_at_links()
-                    self.act(partial(inboxes.withdraw, only_idle=True))
-                    self.act(partial(inboxes.named.beat, time.monotonic()))
+                    with suppress(NoRoomError):
+                        self.act(partial(inboxes.withdraw, only_idle=True))
+                        self.act(partial(inboxes.named.beat, time.monotonic()))
                 del inboxes  # this task must not keep them alive
                 await asyncio.sleep(BEAT_S)
 
@@ -191,7 +192,7 @@ class PostOffice:
                 return
             else:
                 if foreign := [message.payload for message in batch if member_name(message.tag.origin) != name]:
-                    with suppress(GroupClosedError):  # the outbox has logged why it sends no answer
+                    with suppress(CausalcastError):  # the outbox cannot send the answers
                         self.act(partial(self._file, foreign))
 
 

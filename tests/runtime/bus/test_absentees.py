@@ -7,7 +7,13 @@ import pytest
 from causalcast import MembershipChanged
 from causalcast.runtime.bus.absentees import Absentees
 
-LONE_HOST = SimpleNamespace(peers=SimpleNamespace(reachable=tuple), missing=(), gives_joiners_its_backlog=True)
+LONE_HOST = SimpleNamespace(
+    peers=SimpleNamespace(reachable=tuple),
+    missing=(),
+    gives_joiners_its_backlog=True,
+    address_of=lambda _: None,
+    settings=SimpleNamespace(own_address=None),
+)
 
 
 @pytest.mark.parametrize(

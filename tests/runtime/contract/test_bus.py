@@ -7,7 +7,6 @@ import pytest
 
 import causalcast
 from causalcast.protocols import stack as stack_named
-from causalcast.runtime.bus.topics import LOSS_NOTICE
 from harness.processes import ROOT
 from tests.runtime.contract.readers import GAP, ROOM, publish, rest
 from tests.runtime.contract.scene import promise, until
@@ -196,7 +195,7 @@ async def test_wrong_calls_are_refused_and_leave_nothing(scene):
             await a.publish(topic, b"")
         with pytest.raises(error):
             await a.subscribe(ROOM, topic).__aenter__()
-    for payload, error in (("text", TypeError), (LOSS_NOTICE, ValueError)):
+    for payload, error in (("text", TypeError), (bytes(a.payload_limit + 1), causalcast.PayloadTooLargeError)):
         with pytest.raises(error):
             await a.publish(ROOM, payload)
     with pytest.raises(RuntimeError, match="enter the subscription first"):

@@ -297,6 +297,10 @@ def test_no_bus_gives_way_to_its_namesakes_if_both_lists_have_the_reused_address
             for side, name in buses:
                 has_namesake = ("prod", name) in buses and ("test", name) in buses
                 assert not has_namesake or f"{name} is out of its group" not in caplog.text, (side, name)
+            if strangers != "bcdefg" and (dead, heir) == ("c", 0):  # production's root calls the other root
+                status = buses["prod", "a"].status()
+                assert "another process runs as a" in status.conflict
+                assert "another process has this member's name" in status.obstacle
         finally:
             await asyncio.gather(*(bus.close(0) for bus in buses.values()), return_exceptions=True)
 

@@ -47,13 +47,14 @@ async def test_closing_without_a_journal_waits_until_the_others_have_all_message
 
 
 @promise()
-async def test_closing_ends_in_time_and_warns_if_it_gives_messages_up(scene):
+async def test_closing_ends_in_time_and_raises_if_it_gives_messages_up(scene):
     *_, sender = await scene.start_all()
     scene.silence("r.b")
     await scene.send(sender, [1])
     async with asyncio.timeout(23):
-        await sender.close(20)
-    assert "r.b: closes although" in scene.log.text
+        with pytest.raises(causalcast.LastHolderError, match=r"r\.b has closed, and no other member has acknowledged"):
+            await sender.close(20)
+    assert sender.status().phase == "closed"
 
 
 @promise("journal")

@@ -1,6 +1,7 @@
 """What `Group` and the systems' guides promise of sending, receiving and state."""
 
 import asyncio
+import contextlib
 import random
 
 import pytest
@@ -87,7 +88,8 @@ async def test_a_broadcast_that_waits_is_told_when_its_group_closes(scene):
     sender, _ = await without_room(scene)
     call = scene.spawn(scene.send(sender, [1]))
     await asyncio.sleep(0.1)
-    await sender.close(1)
+    with contextlib.suppress(causalcast.LastHolderError):
+        await sender.close(1)
     with pytest.raises(causalcast.GroupClosedError, match="nothing was sent"):
         await call
 

@@ -79,3 +79,24 @@ async def test_a_running_member_logs_the_refusal_of_an_old_release_and_goes_on(s
         _, events = scene.read(first, second)
         await scene.send(first, [1], "")
         await until(lambda: got(events) == [1])
+
+
+@promise()
+async def test_a_bus_refuses_members_that_know_no_envelopes(scene):
+    for way in ways_in(scene):
+        with pytest.MonkeyPatch.context() as patch:
+            run_release(patch, 10, {"a", "b"})
+            await asyncio.gather(*(bus_of(scene, name, "abc", way).__aenter__() for name in "ab"))
+            with pytest.raises(causalcast.JoinError, match=r"runs causalcast 0\.10\.0, .* stop all buses"):
+                await bus_of(scene, "c", "abc", way).__aenter__()
+            await end_all(scene)
+
+
+@promise()
+async def test_a_group_accepts_members_that_know_no_envelopes(scene):
+    with pytest.MonkeyPatch.context() as patch:
+        run_release(patch, 10, NAMES[:2])
+        first, _, last = await scene.start_all()
+        _, events = scene.read(first, last)
+        await scene.send(first, [1])
+        await until(lambda: got(events) == [1])

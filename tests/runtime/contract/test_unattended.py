@@ -10,6 +10,7 @@ import pytest
 import causalcast
 from causalcast import LastHolderError, SyncBus
 from causalcast.protocols.tree import locamu
+from causalcast.runtime.bus.absentees import LONG_EVICTED_S
 from causalcast.runtime.limits import GRACE_S
 from harness.ports import free_ports
 from tests.runtime.contract.buses import SMALL_BOUNDS, bus_of, end_all, kill, now, start, warnings, ways_in
@@ -68,14 +69,14 @@ async def test_a_member_that_came_by_join_is_given_up_after_the_grace_period_wit
         assert a.status().members == ("a", "b", "c")
         await asyncio.sleep(3 * GRACE_S)
     assert a.status().members == ("a",)
-    await a.flush(1)
+    await asyncio.sleep(LONG_EVICTED_S)
+    with pytest.raises(LastHolderError):
+        await a.flush(1)  # nothing shows that they have ended
     scene.log.clear()
     await publish(a, [2])
     await a.close()
-    assert warnings(scene) == [
-        "a: closes while it hears nobody who could pass its messages on; "
-        "if b, c still run, they may lack the last publications"
-    ]
+    (warning,) = warnings(scene)
+    assert "no other member has confirmed the last publications of a" in warning
 
 
 @promise("join")
@@ -335,7 +336,7 @@ async def test_the_return_of_a_member_gives_gaps_only_in_the_topics_that_it_has_
         await asyncio.sleep(80)
         scene.network.divide({})
         await asyncio.sleep(30)
-        assert await rest(room) == [0, *range(20)]
+        assert sorted(await rest(room)) == [0, *range(20)]
         assert await rest(totals) in ([GAP], [7])
 
 

@@ -90,6 +90,7 @@ def test_a_member_that_listens_under_a_false_name_is_not_spoken_to(tmp_path: Pat
             await until(lambda: a.links()[0].reason is not None)
             assert a.links()[0].reason == "who calls itself 'b' shows a certificate of c"
             assert b.untaken == 0
+            await a.close(0)
 
     run(main())
 

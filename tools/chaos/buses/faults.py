@@ -7,6 +7,7 @@ import contextlib
 from typing import TYPE_CHECKING
 
 from chaos.buses.members import READY_S
+from chaos.buses.proxies import STALL_S
 from chaos.groups.cuts import Cuts
 from chaos.groups.plan import CUTS
 
@@ -29,6 +30,8 @@ class Faults:
             **dict.fromkeys(CUTS, self._cut),
             **dict.fromkeys(("kill", "crash", "late"), self._take_down),
             **dict.fromkeys(("stop", "stop-together"), self._stop),
+            **dict.fromkeys(("proxy-restart", "proxy-death"), self._fail_proxy),
+            "wrong-clock": self._set_clock,
             "loss": self._lose,
             "deploy": self._deploy,
             "rolling": self._roll,
@@ -72,6 +75,23 @@ class Faults:
         if fault.healing_s:
             note = self._world.record.note
             await self._cuts.heal_slowly(fault, self._world.plan.seed, lambda *pair: note(f"the link {pair} heals"))
+
+    async def _fail_proxy(self, fault: Fault) -> None:
+        """While the proxy stalls, the member publishes and flushes."""
+        (member,) = self._struck(fault)
+        process = member.process
+        if process is not None and process.is_ready and process.life.closing_at > self._world.loop.time():
+            process.do(process.publish_and_flush(after_s=STALL_S / 2))
+        refuses = fault.kind == "proxy-restart"
+        await self._world.proxies.fail(member.hosts, fault.seconds - STALL_S, self._world.reach.look, refuses=refuses)
+
+    async def _set_clock(self, fault: Fault) -> None:
+        for offset_s in (fault.count, -fault.count):
+            for member in self._struck(fault):
+                member.clock_offset_s += offset_s
+            for process, member in self._world.processes.items():
+                process.process.machine.clock_offset_s = member.clock_offset_s
+            await asyncio.sleep(fault.seconds / 2)
 
     async def _take_down(self, fault: Fault) -> None:
         with self._counting(fault, "held_down"):

@@ -10,9 +10,12 @@ import random
 from collections import Counter
 from typing import TYPE_CHECKING, Any, Final
 
+from causalcast.testing.disk import Disk
 from causalcast.testing.network import Wire
+from chaos.buses.archive import Archive
 from chaos.buses.plan import NEW_NAMES
 from chaos.buses.programs import Process
+from chaos.buses.proxies import Proxies
 from chaos.buses.reach import Reach
 from chaos.buses.readers import Readers
 from chaos.buses.record import Life
@@ -20,6 +23,7 @@ from chaos.buses.verdicts import Verdicts
 
 if TYPE_CHECKING:
     from collections.abc import Callable
+    from pathlib import Path
 
     from causalcast.testing.loop import VirtualLoop
     from chaos.buses.readers import Reader
@@ -42,6 +46,9 @@ class Member:
         new_names = sum(each.count for each in world.plan.faults if each.kind in NEW_NAMES and name in each.names)
         self.hosts = [f"{name}-at-{number}" for number in range(1 + new_names)]
         self.host = self.hosts[0]
+        self.disk = Disk(world.folder / name, random.Random(name)) if name in world.plan.journals else None
+        self.clock_offset_s = 0.0
+        """How far the time of day is ahead on its machines."""
         self.process: Process | None = None
         self.held_down = 0
         """How many faults keep the supervisor from starting a process."""
@@ -102,11 +109,13 @@ class Member:
 class World:
     """The members of a plan, their network, and their judges."""
 
-    def __init__(self, record: Record, loop: VirtualLoop) -> None:
+    def __init__(self, record: Record, loop: VirtualLoop, folder: Path) -> None:
         self.record = record
+        self.folder = folder
         self.plan = record.plan
         self.loop = loop
-        self.reach = Reach(record, loop.network)
+        self.proxies = Proxies(loop.network)
+        self.reach = Reach(record, loop.network, self.proxies)
         self.readers = Readers(record, self.reach)
         self.verdicts = Verdicts(record, self.reach)
         self.members = {name: Member(self, name) for name in self.plan.names}
@@ -120,6 +129,7 @@ class World:
         self._starts = Counter[str]()
         self._context = contextvars.copy_context()
         """The context of code that belongs to no process."""
+        loop.network.dial_only.update(host for name in self.plan.behind_nat for host in self.members[name].hosts)
         for one, other in itertools.combinations(self.members.values(), 2):
             share = random.Random(f"distance {self.plan.seed} {one.name} {other.name}").choice((0, 0.1, 1))
             for link in itertools.product(one.hosts, other.hosts):
@@ -142,13 +152,13 @@ class World:
         life = Life(
             name, f"{name.removesuffix('.example.com')}#{self._starts[name]}", host, frozenset(listed), self.loop.time()
         )
-        life.is_restart = self._starts[name] > 1
+        life.has_journal = member.disk is not None and not is_job
         for former in self.record.lives:
             life.handled_before |= former.got if former.name == name else 0
         self.record.lives.append(life)
         self.record.note(f"{life.label} starts")
         self.reach.started(life)
-        process = Process(self, member, life, options)
+        process = (Archive if life.has_journal else Process)(self, member, life, options)
         process.is_job = is_job
         self.processes[process] = member
         return process
@@ -156,6 +166,7 @@ class World:
     def _publish_service(self) -> list[str]:
         hosts = {member.host for member in self.members.values()}
         hosts.update(each.life.host for each in self.processes if not each.is_job)
+        hosts -= self.loop.network.dial_only
         self.loop.network.names[SERVICE] = sorted(hosts)
         return sorted(hosts)
 
@@ -163,9 +174,13 @@ class World:
         """End a process at once, if it runs. `how` becomes its `Life.end`."""
         if process is None or (member := self.processes.pop(process, None)) is None:
             return
-        process.life.has_said_goodbye = how not in ("kill", "crash") and self.reach.is_heard_by_all(process.life)
+        process.life.has_said_goodbye = how not in ("kill", "crash", "journal") and self.reach.is_heard_by_all(
+            process.life
+        )
         process.end(how, {"kill": Wire.reset, "crash": Wire.vanish}.get(how, Wire.close))
         self._publish_service()
+        if isinstance(process, Archive) and member.disk is not None:
+            member.disk.remount()
         if member.process is process:
             member.process = None
         member.changed.set()

@@ -7,8 +7,9 @@ from typing import TYPE_CHECKING, Final
 
 from msgspec.structs import replace
 
+from chaos.buses.proxies import STALL_S
 from chaos.groups import plan as groups
-from chaos.groups.plan import BRIEF_S, CUTS, SYSTEMS, Fault, Plan
+from chaos.groups.plan import BRIEF_S, CUTS, OVERLAYS, SYSTEMS, Fault, Plan
 from harness.processes import ROOT
 
 if TYPE_CHECKING:
@@ -32,6 +33,12 @@ FAULTS: Final = {
     "stuck": "a member's readers take nothing",
     "quiet": "some members publish nothing",
 }
+SURROUNDINGS: Final = {
+    "proxy-restart": "a member's TCP proxy stalls and exits with bytes in it, and its port refuses until it restarts",
+    "proxy-death": "as proxy-restart, but for longer, and the proxy's machine is unreachable",
+    "wrong-clock": "the time of day of a member's machines jumps by `count` seconds, and back at half time",
+}
+"""The kinds that `_in_surroundings` adds to a plan of any family."""
 NEW_NAMES: Final = ("rolling", "blue-green", "jobs")
 """The kinds that start processes under new names. They need a `join` list."""
 OF_THE_START: Final = ("late", "brief")
@@ -44,6 +51,8 @@ BEYOND_ALL_BOUNDS_S: Final = 330
 """After so long, cubes and overlays keep nothing for an absent member."""
 STEP_S: Final = (5, 8, 15, 30, 45)
 """The time between two changes of the sides."""
+
+CLOCK_ERRORS_S: Final = (-86_400, -300, -5, 5, 300, 86_400)
 
 SMALL_BYTES: Final = 2**19
 SMALL_BOUNDS: Final[dict[str, float]] = {
@@ -68,7 +77,34 @@ def draw(seed: int, kinds: tuple[str, ...] = ()) -> Plan:
     family = _mixed if kinds else FAMILIES[turn % len(FAMILIES)]
     plan = _healthy(seed, SYSTEMS[index], chance, is_service=family is _deploys)
     faults = _mixed(plan, chance, kinds) if kinds else family(plan, chance)
-    return replace(plan, faults=tuple(sorted(faults, key=lambda fault: fault.at)))
+    plan = replace(plan, faults=tuple(faults))
+    plan = plan if kinds else _in_surroundings(plan, random.Random(f"surroundings {seed}"))
+    return replace(plan, faults=tuple(sorted(plan.faults, key=lambda fault: fault.at)))
+
+
+def _in_surroundings(plan: Plan, chance: random.Random) -> Plan:
+    """Perhaps give a plan a member behind NAT, a member with a journal, a failing proxy, and wrong clocks."""
+    last = plan.names[-1]
+    # Each member of a cube must be dialled. In a tree of `peers`, the last name is a leaf.
+    if chance.random() < 0.2 and plan.system != "vcube-ps":
+        plan = replace(plan, behind_nat=(last,), seeds=tuple(name for name in plan.seeds if name != last))
+    archive = chance.choice(plan.names)
+    is_renamed = any(fault.kind in (*NEW_NAMES, "loss", "brief") and archive in fault.names for fault in plan.faults)
+    # With small bounds, the buses would stop for the archive, until its operator evicts it.
+    if chance.random() < 0.25 and plan.system not in OVERLAYS and not (is_renamed or plan.limits):
+        plan = replace(plan, journals=(archive,))
+    added = []
+    if chance.random() < 0.25:
+        kind = chance.choice(("proxy-restart", "proxy-death"))
+        seconds = STALL_S + chance.choice((0.3, 1.5, 3) if kind == "proxy-restart" else OUTAGE_S)
+        added.append(Fault(kind, round(chance.uniform(8, 40), 2), seconds, (chance.choice(plan.names),)))
+    if chance.random() < 0.1:
+        for name in _some(chance, plan.names, len(plan.names)):
+            at = chance.choice((0, round(chance.uniform(8, 60), 2)))
+            added.append(
+                Fault("wrong-clock", at, chance.choice((20, 120)), (name,), count=chance.choice(CLOCK_ERRORS_S))
+            )
+    return replace(plan, faults=(*plan.faults, *added))
 
 
 def _healthy(seed: int, system: str, chance: random.Random, *, is_service: bool) -> Plan:

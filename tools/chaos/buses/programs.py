@@ -1,4 +1,4 @@
-"""The program of one process. It uses only the public interface of the bus, and only what 0.8.0 has apart from `flush`.
+"""The program of one process. It uses only the public interface that the bus has in the last release.
 
 What it does depends on its name and on the time alone, so that a message has the same key on two releases.
 """
@@ -45,7 +45,8 @@ class Process:
 
     def __init__(self, world: World, member: Member, life: Life, options: dict[str, Any]) -> None:
         self.life = life
-        self.process = VirtualProcess(VirtualMachine(life.host, None))  # type: ignore[arg-type] # a bus needs no disk
+        self.process = VirtualProcess(VirtualMachine(life.host, member.disk))  # type: ignore[arg-type] # a bus has none
+        self.process.machine.clock_offset_s = member.clock_offset_s
         self.is_ready = False
         """Whether its lasting subscription has been entered."""
         self.is_job = False
@@ -53,9 +54,12 @@ class Process:
         self._world = world
         self._record = world.record
         self._member = member
-        self.bus = self.process.call(lambda: causalcast.Bus(life.name, **options))
+        self.bus = self.process.call(lambda: self._open(options))
         self._tasks: list[asyncio.Task[None]] = []
         self._serial_numbers = itertools.count()
+
+    def _open(self, options: dict[str, Any]) -> Any:
+        return causalcast.Bus(self.life.name, **options)
 
     def do(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         """Run `work` as a part of this program, which ends before the bus is closed."""
@@ -99,6 +103,12 @@ class Process:
         for number in range(count):
             await self.publish(READ_TOPICS[2 * number // count])
 
+    async def publish_and_flush(self, *, after_s: float) -> None:
+        """Pause, publish once, and call `flush`."""
+        await asyncio.sleep(after_s)
+        await self.publish(READ_TOPICS[0])
+        await self.flush()
+
     async def publish(self, topic: str, key: str = "") -> None:
         """Publish. The record learns of the message when it is sent, which a wait may delay."""
         record = self._record
@@ -124,11 +134,7 @@ class Process:
                 record.fail("start", f"{life.label} is on its own list, and has got {error!r}")
             self._world.exit_soon(self)
             await asyncio.Future()
-        life.entered_at = record.now()
-        record.counts["starts"] += 1
-        record.note(f"{life.label} is in")
-        record.history.waited(life.name, "to get in", max(life.started_at, life.woke_at))
-        self._world.reach.entered(life)
+        self._note_entered()
         while (messages := await self._subscribe(READ_TOPICS)) is None:
             pass
         self.look_for_rejoins()  # one before the first subscription gives no gap
@@ -136,12 +142,22 @@ class Process:
         self.is_ready = True
         self._member.changed.set()
 
+    def _note_entered(self) -> None:
+        life = self.life
+        record = self._record
+        life.entered_at = record.now()
+        record.counts["starts"] += 1
+        record.note(f"{life.label} is in")
+        record.history.waited(life.name, "to get in", max(life.started_at, life.woke_at))
+        self._world.reach.entered(life)
+
     async def _subscribe(self, topics: tuple[str, ...]) -> causalcast.Subscription | None:
         try:
-            return await self.bus.subscribe(*topics).__aenter__()
+            messages: causalcast.Subscription = await self.bus.subscribe(*topics).__aenter__()
         except causalcast.SubscriptionTimeoutError as error:
             self._record.note(f"{self.life.label} cannot subscribe: {error}")
             return None
+        return messages
 
     async def _have_visitors(self, chance: random.Random) -> None:
         while not self._world.is_at_rest:
@@ -196,8 +212,7 @@ class Process:
 
     async def flush(self) -> None:
         """Call `flush`, and have its verdict judged."""
-        if hasattr(self.bus, "flush"):  # 0.8.0 has none
-            await self._call("flush", self.bus.flush)
+        await self._call("flush", self.bus.flush)
 
     async def close(self) -> str:
         """End the program, close the bus, and return the verdict."""

@@ -10,8 +10,10 @@ These are the only reasons for an eviction, from "Absent members" in docs/system
    only `ORDERLY_FAULTS`. Or in a routed tree by a node whose subscription waits for a root that has ended, or has been
    cut off for `GRACE_S`.
 5. It was outside every majority while the root of its tree restarted. The new root may be unable to serve it in order.
+6. The root of its tree has restarted while the member with a journal was away. That member may return as a second tree,
+   and the side without a journal gives way.
 
-Such a process is *in doubt* until the network has been whole for `MEETING_S`. Except by the fourth reason, a member of
+Such a process is *in doubt* until the network has been whole for `MEETING_S`. Except by reasons 4 and 6, a member of
 a connected majority is never in doubt, whatever happens to the others.
 """
 
@@ -29,6 +31,7 @@ if TYPE_CHECKING:
     from collections.abc import Collection
 
     from causalcast.testing.network import VirtualNetwork
+    from chaos.buses.proxies import Proxies
     from chaos.buses.record import Life, Record
 
 MEETING_S: Final = 60.0
@@ -66,9 +69,10 @@ class _Separation:
 class Reach:
     """The connections that the network has allowed. Call `look` after each change of it, or of the processes."""
 
-    def __init__(self, record: Record, network: VirtualNetwork) -> None:
+    def __init__(self, record: Record, network: VirtualNetwork, proxies: Proxies) -> None:
         self._record = record
         self._network = network
+        self._proxies = proxies
         plan = record.plan
         self.kept_s = KEPT_S.get(plan.system, math.inf if plan.has_peers else GRACE_S)
         self._spans: defaultdict[frozenset[Life], list[list[float]]] = defaultdict(list)
@@ -86,9 +90,7 @@ class Reach:
         self._whole_since = 0.0
         self.ever_in_doubt: set[Life] = set()
         self.ever_outside: set[Life] = set()
-        self.has_needed_a_root = False
-        """Whether the fourth reason has ever held."""
-        self.was_root_outside = False
+        self._has_archive_missed_root = False
 
     @property
     def running(self) -> list[Life]:
@@ -110,9 +112,10 @@ class Reach:
         others = (each for each in self.running if each is not life)
         return all(self.stayed_together(life, each, max(since, each.started_at), now) for each in others)
 
-    def reaches_all(self, life: Life) -> bool:
-        """Return whether `life` is connected with every running process now."""
-        return all(frozenset((life, each)) in self._pairs for each in self.running if each is not life)
+    def finds_port_closed(self, life: Life, other: Life) -> bool:
+        """Return whether the address of `other` refuses the connections of `life` now."""
+        is_free = all(each.host != other.host for each in self.running)
+        return is_free and self._has_route(life.host, other.host) and other.host not in self._network.dial_only
 
     def in_doubt(self) -> set[Life]:
         """Return the processes that may have been given up, and may not have joined again. Some may have ended."""
@@ -141,7 +144,7 @@ class Reach:
         """Record that `life` has entered its bus, and decide whether it must have found the others."""
         now = self._record.now()
         others = [each for each in self.running if each is not life and each.entered_at <= now]
-        listed = [each for each in others if each.host in life.contacts]
+        listed = [each for each in others if each.host in life.contacts - self._network.dial_only]
         found = [
             each
             for each in listed
@@ -163,6 +166,11 @@ class Reach:
             self._need_a_root()
         for each in self._outside if life.name in self._roots else ():
             self._doubt(each)
+        archives = [each for each in self._record.lives if each.has_journal]
+        if archives and life.name in self._roots and not life.has_journal:
+            self._has_archive_missed_root |= frozenset((life, archives[-1])) not in self._pairs
+        if self._has_archive_missed_root and (life.has_journal or life.name in self._roots):
+            self._doubt_all()
 
     def joined_again(self) -> None:
         """Record that a bus has joined again. In a routed tree that has lost its root, any node may be the new one."""
@@ -181,7 +189,6 @@ class Reach:
 
     def _need_a_root(self) -> None:
         """Record that a starter finds no root. It takes the position of one that is known to have ended."""
-        self.has_needed_a_root = True
         if any(fault.kind not in ORDERLY_FAULTS for fault in self._record.plan.faults):
             self._doubt_all()
 
@@ -206,13 +213,15 @@ class Reach:
         return now > root.ended_at + ROOTLESS_S or is_cut_off or root in self._outside & self._in_doubt
 
     def _doubt_all(self) -> None:
-        self.has_needed_a_root = True
         for life in self.running:
             self._doubt(life)
         self._whole_since = max(self._whole_since, self._record.now())
 
     def _connects(self, one: Life, other: Life) -> bool:
-        return not (one.is_frozen or other.is_frozen) and self._network.reaches(one.host, other.host)
+        return not (one.is_frozen or other.is_frozen) and self._has_route(one.host, other.host)
+
+    def _has_route(self, one: str, other: str) -> bool:
+        return self._network.reaches(one, other) and not self._proxies.separates(one, other)
 
     def _find_majorities(self, members: list[Life], pairs: set[frozenset[Life]]) -> None:
         now = self._record.now()
@@ -225,7 +234,6 @@ class Reach:
                 inside.update(group)
         self._outside = set(members) - inside
         self.ever_outside |= self._outside
-        self.was_root_outside |= any(life.name in self._roots for life in self._outside)
         separated: set[tuple[Life, Life | None]] = {(life, None) for life in self._outside}
         separated.update(two for two in itertools.permutations(members, 2) if frozenset(two) not in pairs)
         for key in separated:

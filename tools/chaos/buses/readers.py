@@ -1,6 +1,7 @@
 """This module judges what the subscriptions get, by promises 1 to 4 of docs/systems/bus.md.
 
-A gap announces the loss of what was published before it, and of nothing later.
+A gap announces the loss of what was published before it, and of nothing later. It excuses no duplicate, and no message
+that comes after its effects. A wrong clock may cost a gap, or a message that a former process has handled.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ from chaos.groups.plan import OVERLAYS
 
 if TYPE_CHECKING:
     from chaos.buses.reach import Reach
-    from chaos.buses.record import Life, Publication, Record
+    from chaos.buses.record import Life, Record
 
 
 @dataclass(eq=False)
@@ -31,10 +32,6 @@ class Reader:
     """The past of all that it has got."""
     announced: int = 0
     """What was published before its last gap."""
-    repeatable: int = 0
-    """What it has got before its last gap, and not since."""
-
-    began_in_a_cut: bool = False
 
     def __str__(self) -> str:
         return f"a reader of {' and '.join(self.topics)} at {self.life.label}"
@@ -47,15 +44,36 @@ class Readers:
         self._record = record
         self._reach = reach
         self.lasting: list[Reader] = []
-        """For each process, the subscription that it keeps until its end."""
+        """For each bus, the subscription that it keeps until its end."""
+        self._archives: list[Reader] = []
+        self._archived_ids: set[str] = set()
 
     def begin(self, life: Life, topics: tuple[str, ...], *, is_lasting: bool) -> Reader:
         """Record that a subscription was entered."""
         reader = Reader(life, topics, self._record.now(), self._record.everything)
-        reader.began_in_a_cut = not self._reach.reaches_all(life)
         if is_lasting:
             self.lasting.append(reader)
         return reader
+
+    def begin_archive(self, life: Life) -> Reader:
+        """Record that a member with a journal has begun to read."""
+        self._archives.append(self.begin(life, READ_TOPICS, is_lasting=False))
+        return self._archives[-1]
+
+    def archived(self, reader: Reader, number: int, topic: str, message_id: str) -> None:
+        """Judge a message that the member with a journal has got. It has no fence, so only its group orders for it."""
+        record = self._record
+        bit = 1 << number
+        record.counts["archived"] += 1
+        if topic != record.publications[number].topic:
+            record.fail("topic", f"{reader} got {record.describe(bit)} as a message of {topic}")
+        if bit & reader.got:
+            record.fail("twice", f"{reader} got {record.describe(bit)} again")
+        elif message_id in self._archived_ids and not bit & reader.life.handled_before:
+            record.fail("id", f"{reader} got {record.describe(bit)} with the id {message_id} of another message")
+        self._archived_ids.add(message_id)
+        reader.got |= bit
+        reader.life.got |= bit
 
     def took(self, reader: Reader, number: int, topic: str) -> None:
         """Judge a message that `reader` has got."""
@@ -66,17 +84,16 @@ class Readers:
         record.counts["deliveries"] += 1
         if topic != publication.topic or topic not in reader.topics:
             record.fail("topic", f"{reader} got {record.describe(bit)} as a message of {topic}")
-        if bit & reader.got & ~reader.repeatable:
+        if bit & reader.got:
             record.fail("twice", f"{reader} got {record.describe(bit)} again")
-        elif bit & reader.known & ~reader.announced:
+        elif bit & reader.known:
             record.fail("order", f"{reader} got {record.describe(bit)} after a message that depends on it")
-        if bit & life.handled_before & ~reader.announced and not self._may_get_again(reader, publication):
+        if bit & life.handled_before and not record.has_wrong_clocks:
             record.fail("old message", f"{reader} got {record.describe(bit)}, which a former process has handled")
         if causes := publication.past & self._lacking(reader) & ~reader.announced:
             what = f"{record.describe(bit)}, and before it neither a gap nor {record.describe(causes)}"
             record.fail("answer first", f"{reader} got {what}")
         reader.got |= bit
-        reader.repeatable &= ~bit
         reader.known |= publication.past
         life.got |= bit
         order = record.order_of(topic)
@@ -87,10 +104,9 @@ class Readers:
         record = self._record
         record.counts["gaps"] += 1
         record.note(f"{reader} got a gap: {reason}")
-        if not (has_overflowed or self._may_lack_something(reader)):
+        if not (has_overflowed or record.has_wrong_clocks or self._may_lack_something(reader)):
             record.fail("needless gap", f"{reader} got a gap: {reason}")
         reader.announced = record.everything
-        reader.repeatable = reader.got
 
     def joined_again(self, life: Life) -> None:
         """Judge that the bus of `life` has been out of its group."""
@@ -108,7 +124,8 @@ class Readers:
             if reader.life.end:
                 continue
             lacking = self._lacking(reader)
-            if reader.life not in doubted and reader not in overflowed and lacking & steady:
+            is_spared = reader.life not in doubted and reader not in overflowed and not record.has_wrong_clocks
+            if is_spared and lacking & steady:
                 what = record.describe(lacking & steady)
                 record.fail("majority", f"{reader} lacks {what}, although neither could have been given up")
             for bit, publication in record.each(lacking & ~reader.announced):
@@ -123,7 +140,7 @@ class Readers:
 
     def judge_probes(self, probes: int) -> None:
         """Judge that every running process has got `probes`. A gap is no excuse."""
-        for reader in self.lasting:
+        for reader in (*self.lasting, *self._archives):
             if not reader.life.end and (lacking := probes & self._record.in_topics(READ_TOPICS) & ~reader.got):
                 self._record.fail("apart", f"after all faults, {reader} does not get {self._record.describe(lacking)}")
 
@@ -131,23 +148,6 @@ class Readers:
         """Return whether a reader that ran on long after a time has got neither one of `publications` nor a gap."""
         staying = (each for each in self.lasting if min(each.life.closing_at, each.life.ended_at) > at + MEETING_S)
         return any(self._lacking(reader) & ~reader.announced & publications for reader in staying)
-
-    def _may_get_again(self, reader: Reader, publication: Publication) -> bool:
-        """Return whether one of the cases under "Limits" in docs/systems/bus.md fits."""
-        system = self._record.plan.system
-        if system not in OVERLAYS:
-            return system == "vcube-ps" and reader.began_in_a_cut
-        restarted = [each.life for each in self.lasting if each.began_in_a_cut and each.life.is_restart]
-        fellows = (life for life in restarted if life is not reader.life)
-        now = self._record.now()
-        has_fellow = any(self._reach.have_met(reader.life, each, 0, now) for each in fellows)
-        return reader.life in restarted and (has_fellow or self._was_missed(publication, reader.entered_at))
-
-    def _was_missed(self, publication: Publication, until: float) -> bool:
-        """Return whether a running process was cut off from the publisher, from the publication `until` then."""
-        publisher = publication.life
-        others = (each for each in self._reach.running if each is not publisher and each.entered_at < publication.at)
-        return any(not self._reach.have_met(publisher, each, publication.at, until) for each in others)
 
     def _lacking(self, reader: Reader) -> int:
         return self._record.in_topics(reader.topics) & ~reader.earlier & ~reader.got

@@ -36,14 +36,14 @@ class Life:
     closing_at: float = math.inf
     ended_at: float = math.inf
     end: str = ""
-    """How it has ended: "kill", "crash", or the verdict of its `close`."""
+    """How it has ended: "kill", "crash", "journal" for the close of an archive, or the verdict of its `close`."""
     last_words: str = ""
     """The text of the error or warning of its last `flush` or `close`."""
     has_said_goodbye: bool = False
     """Whether it has closed while it reached all others."""
+    has_journal: bool = False
     is_frozen: bool = False
     woke_at: float = -math.inf
-    is_restart: bool = False
     handled_before: int = 0
     """What the former processes of its name have got."""
     own: int = 0
@@ -73,6 +73,7 @@ class Record:
         self.plan = plan
         self.now = now
         self.has_one_order = protocols.stack(plan.stack).orders_plain_topics
+        self.has_wrong_clocks = any(fault.kind == "wrong-clock" for fault in plan.faults)
         self.lives: list[Life] = []
         self.publications: list[Publication] = []
         self.in_topic = dict.fromkeys(TOPICS, 0)

@@ -5,8 +5,10 @@ from __future__ import annotations
 import asyncio
 import logging
 import random
+import tempfile
 import time
 import traceback
+from pathlib import Path
 from typing import TYPE_CHECKING, Final, cast
 
 from causalcast.testing import Cluster
@@ -67,10 +69,10 @@ def run_world(plan: Plan, timing: int = 0, at_rest: Callable[[World], None] = la
     `at_rest` is called when the recovery has been judged, before the buses close.
     """
     began = time.process_time()
-    with Cluster(plan.seed + timing, time_of_day=TIME_OF_DAY) as cluster:
+    with tempfile.TemporaryDirectory() as folder, Cluster(plan.seed + timing, time_of_day=TIME_OF_DAY) as cluster:
         loop = cast("VirtualLoop", cluster.network.loop)
         record = Record(plan, loop.time)
-        world = World(record, loop)
+        world = World(record, loop, Path(folder))
         loop.network.observer = lambda *_: record.counts.update(writes=1)
         log = _Log(world)
         logger = logging.getLogger("causalcast")

@@ -1,7 +1,7 @@
-"""This module judges the verdicts of `flush` and `close`, by the table under "Closing" in docs/systems/bus.md.
+"""This module judges the verdicts of `flush` and `close`, by the rules under "Closing" in docs/systems/bus.md.
 
-A bus decides by receipts and by its failure detector, which a program does not see. So a verdict is judged only where
-the faults leave no doubt which row fits. `Readers.judge_losses` also demands that no quiet close has hidden a loss.
+A bus decides by acknowledgements and evictions, which a program does not see. So a verdict is judged only where the
+faults leave no doubt. `Readers.judge_losses` also demands that no quiet close has hidden a loss.
 """
 
 from __future__ import annotations
@@ -43,8 +43,6 @@ class Verdicts:
     def __init__(self, record: Record, reach: Reach) -> None:
         self._record = record
         self._reach = reach
-        self.texts: list[str] = []
-        """The errors and warnings of all calls."""
 
     def judge(self, call: Call) -> None:
         """Judge a call that has just ended."""
@@ -54,14 +52,12 @@ class Verdicts:
         what = f"{call.name} of {call.life.label} has ended after {seconds:.1f} s as {call.verdict}"
         if call.verdict != "quiet" or call.name == "close":
             record.note(f"{what} {call.text}")
-        if call.text:
-            self.texts.append(call.text)
         if call.verdict == "quiet":
             if why := self._why_not_quiet(call):
                 record.fail("false success", f"{what}, although {why}")
         elif why := self._why_quiet(call) or (self._why_no_error(call) if call.verdict == "error" else ""):
             record.fail(f"false {call.verdict}", f"{what}, although {why}: {call.text}")
-        if call.verdict == "warning" and (why := self._why_an_error(call)):
+        if call.verdict == "warning" and (why := self._why_an_error(call, may_log=True)):
             record.fail("false success", f"{what}, although {why}")
         if call.verdict == "quiet" and seconds > PROMPT_S and not self._troubled(call) and self._was_awake(call):
             record.fail("needless wait", f"{what}, although nobody was silent")
@@ -72,10 +68,10 @@ class Verdicts:
     def _was_awake(self, call: Call) -> bool:
         return call.life.woke_at < call.began
 
-    # ------------------------------------------------------------------ the last row
+    # ------------------------------------------------------------------ false errors
 
     def _why_quiet(self, call: Call) -> str:
-        """Return why only the last row can fit, if that is so."""
+        """Return why the call must be quiet, if that is so."""
         life = call.life
         if life in self._reach.in_doubt() or not self._was_awake(call):
             return ""
@@ -87,18 +83,16 @@ class Verdicts:
         return "" if self._troubled(call) else "all others were connected with it, or have left in order"
 
     def _why_no_error(self, call: Call) -> str:
-        """Return why neither of the first two rows can fit, if that is so."""
+        """Return why the call must not raise, if that is so."""
         if not call.life.own:
             return "it has published nothing"
-        if call.life in self._reach.in_doubt() or not self._was_awake(call):
+        if call.name == "flush" or call.life in self._reach.in_doubt() or not self._was_awake(call):
             return ""
-        sent_at = self._record.last(call.life.own).at
-        troubled = self._troubled(call)
-        for other in troubled:
-            was_sent_them = self._reach.stayed_together(call.life, other, sent_at - SETTLING_S, other.ended_at)
-            if not (other.end == "kill" and was_sent_them and other.ended_at > sent_at + TRAVEL_S):
-                return ""
-        return f"{troubled[0].label} was sent its last publications before it hung up"
+        is_gone = (
+            other.ended_at < call.ended - SETTLING_S / 5 and self._reach.finds_port_closed(call.life, other)
+            for other in self._troubled(call)
+        )
+        return "the port of each missing member refuses connections" if all(is_gone) else ""
 
     def _troubled(self, call: Call) -> list[Life]:
         """Return the processes that the caller may miss or wait for. It is among them if it may have reached nobody."""
@@ -112,7 +106,7 @@ class Verdicts:
             since = max(life.started_at, other.started_at)
             until = min(other.ended_at, call.ended)
             is_steady = reach.stayed_together(life, other, max(since, until - 3 * SETTLING_S), until)
-            if not is_steady or other.end in ("kill", "crash") or other in reach.in_doubt():
+            if not is_steady or other.end in ("kill", "crash", "journal") or other in reach.in_doubt():
                 troubled.append(other)
             elif max(life.entered_at, other.entered_at) + TRAVEL_S < min(call.began, other.closing_at):
                 has_reached_somebody = True
@@ -121,20 +115,20 @@ class Verdicts:
         lacks_a_peer = self._record.plan.has_peers and bool(life.contacts - met - {life.host})
         return troubled + ([] if has_reached_somebody and not lacks_a_peer else [life])
 
-    # ------------------------------------------------------------------ the first three rows
+    # ------------------------------------------------------------------ false successes
 
     def _why_not_quiet(self, call: Call) -> str:
-        """Return why one of the first three rows must fit, if that is so."""
-        if why := self._why_an_error(call):
+        """Return why the call must raise or warn, if that is so."""
+        if why := self._why_an_error(call, may_log=False):
             return why
-        if call.name == "close" and call.own and self._is_alone_since(call, self._record.last(call.own).at):
+        if call.own and self._is_alone_since(call, self._record.last(call.own).at):
             for other in self._others(call):
                 if not other.end and self._has_known(call.life, other, call.began):
                     return f"it has published while it reached nobody, and {other.label} is running"
         return ""
 
-    def _why_an_error(self, call: Call) -> str:
-        """Return why one of the first two rows must fit, if that is so."""
+    def _why_an_error(self, call: Call, *, may_log: bool) -> str:
+        """Return why the call must raise, if that is so. If it `may_log`, members whose ports refuse do not count."""
         life = call.life
         if not call.own or any(other.got >> call.own.bit_length() - 1 & 1 for other in self._others(call)):
             return ""
@@ -152,6 +146,7 @@ class Verdicts:
             recently = call.ended + RECONNECTING_S - min(reach.kept_s, GRACE_S)
             for other in others:
                 is_absent = other.end in ("", "kill", "crash") and other.closing_at == math.inf
+                is_absent = is_absent and not (may_log and (other.end or self._has_a_proxy_refused()))
                 if (
                     is_absent
                     and self._has_known(life, other, sent_at)
@@ -159,6 +154,11 @@ class Verdicts:
                 ):
                     return f"nobody has its last publication, and {other.label} still counts"
         return ""
+
+    def _has_a_proxy_refused(self) -> bool:
+        now = self._record.now()
+        restarts = (fault for fault in self._record.plan.faults if fault.kind == "proxy-restart")
+        return any(fault.at <= now <= fault.at + fault.seconds + TRAVEL_S for fault in restarts)
 
     def _is_alone_since(self, call: Call, since: float) -> bool:
         return not any(self._reach.have_met(call.life, each, since, call.ended) for each in self._others(call))

@@ -7,10 +7,9 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
-import causalcast
 from chaos.buses.run import run_world
-from chaos.compare.outcome import CUBE_CUT, NEW_ROOT, REACHED_NOBODY, ROOT_CUT_OFF, SLACK_S, Outcome, count_objects
-from chaos.groups.plan import CUTS
+from chaos.compare.outcome import NO_GOODBYE, SEED_WITHOUT_LIST, SLACK_S, Outcome, count_objects
+from chaos.groups.plan import OVERLAYS
 
 if TYPE_CHECKING:
     from chaos.buses.members import World
@@ -29,12 +28,9 @@ def play(plan: Plan, timing: int) -> Outcome:
     result, world = run_world(replace(plan, limits={}), timing, at_rest)
     history = world.record.history
     outcome = Outcome(result.failures, errors=history.errors, waits=history.waits, costs=costs, cpu_s=result.cpu_s)
-    outcome = replace(outcome, missing_calls=[] if hasattr(causalcast.Bus, "flush") else ["flush"])
     facts = {
-        NEW_ROOT: world.reach.has_needed_a_root,
-        ROOT_CUT_OFF: world.reach.was_root_outside,
-        REACHED_NOBODY: any("never reached anybody" in text for text in world.verdicts.texts),
-        CUBE_CUT: plan.system == "vcube-ps" and any(fault.kind in CUTS for fault in plan.faults),
+        NO_GOODBYE: not all(life.has_said_goodbye for life in world.record.lives) or bool(world.reach.ever_outside),
+        SEED_WITHOUT_LIST: plan.system in OVERLAYS and () in plan.lists.values(),
     }
     outcome = replace(outcome, circumstances=[fact for fact, holds in facts.items() if holds])
     return _with_warnings(_with_messages(outcome, world), world)

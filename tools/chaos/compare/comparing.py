@@ -82,8 +82,6 @@ def worse(old: Outcome, new: Outcome, least_slack_s: float = SLACK_S) -> dict[st
             lacking.intersection_update(new.sent)
         found |= {f"{name} lacks the message of {key}": old.messages[key] for key in keys if key in lacking}
     for error, times in new.errors.items():
-        if error.endswith(tuple(old.missing_calls)):
-            continue
         before = old.errors.get(error, [])
         if len(times) > len(before) or any(now < then - SLACK_S for now, then in zip(times, before, strict=False)):
             found[error] = f"at {_listed(times)}, and before {f'at {_listed(before)}' if before else 'never'}"

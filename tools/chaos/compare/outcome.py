@@ -17,11 +17,8 @@ SLACK_S: Final = 2.0
 """A release may be so much slower or quicker than the other, since the pauses between dials are random."""
 NO_RESULT: Final = "no result"
 """The failure of a trial that has crashed or hung."""
-NEW_ROOT: Final = "a bus has needed the root of its tree while that was away"
-ROOT_CUT_OFF: Final = "the root of a tree was cut off"
-REACHED_NOBODY: Final = "a call has said that its bus had reached nobody"
-CUBE_CUT: Final = "a cube of buses was cut"
-SOME_JOURNALS: Final = "only some members of a cube have journals"
+NO_GOODBYE: Final = "a member was cut off, or has ended without a goodbye"
+SEED_WITHOUT_LIST: Final = "the seed of an overlay of buses has no list"
 
 Kind: TypeAlias = Literal["groups", "buses", "web", "programs"]
 
@@ -64,9 +61,7 @@ class Outcome(Struct, frozen=True):
     sent: list[str] | None = None
     """In a plan of buses, the keys of all messages. Its steps follow each other, so a quicker run sends other ones."""
     circumstances: list[str] = []
-    """Which of the causes of intended changes, such as `NEW_ROOT`, the run has had."""
-    missing_calls: list[str] = []
-    """The methods that the release does not have. Their errors on a newer one break nothing."""
+    """Which of the causes of intended changes, such as `NO_GOODBYE`, the run has had."""
     cpu_s: float = 0
 
 

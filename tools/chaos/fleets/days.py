@@ -382,8 +382,7 @@ async def sleeping_site(fleet: Fleet) -> None:
     await _replace(fleet, HUB)
     fleet.world.may_be_evicted.update(site)
     fleet.world.may_miss.update(site)
-    await fleet.start(site)
-    fleet.muted.update(site)
+    await fleet.start(site, stays_muted=True)  # its eviction would lose what it sends
     await fleet.wait(30)
 
 

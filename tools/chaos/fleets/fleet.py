@@ -83,11 +83,13 @@ class Fleet:
 
     # ------------------------------------------------------------------ the operator
 
-    async def start(self, names: Sequence[str], *, over_s: float = 0, within_s: float = START_S) -> None:
+    async def start(
+        self, names: Sequence[str], *, over_s: float = 0, within_s: float = START_S, stays_muted: bool = False
+    ) -> None:
         """Start members, evenly spread over `over_s`, and wait until each is in. Each has `within_s` for that."""
         members = [self.member(name) for name in names]
         self.world.publish_names()
-        self.muted.difference_update(names)
+        self.muted.difference_update(() if stays_muted else names)
         self._spare.difference_update(names)
         await asyncio.gather(
             *(self._start(each, at * over_s / len(names), within_s) for at, each in enumerate(members))

@@ -258,6 +258,7 @@ class GroupHost(DocumentOwner):
                 if leave:
                     await self.internals.leave(timeout, must_be_heard=not force)
             finally:
+                self.internals.only_log_at_close()
                 await self.group.close(timeout)
 
     def store(self) -> None:

@@ -19,6 +19,7 @@ processes may each have sent the other the same wave. A wave ends here when noth
 
 from __future__ import annotations
 
+from itertools import zip_longest
 from typing import TYPE_CHECKING, Any, Protocol, TypeAlias
 
 if TYPE_CHECKING:
@@ -317,7 +318,8 @@ class Waves:
             if not missing and len(clusters) == wave.height:
                 self._fans.by_height[wave.height] = firsts, awaited, tuple(destinations)
         elif firsts is not wave.children:
-            pairs = enumerate(zip(firsts, wave.children, strict=True), start=1)
+            # A wave that was unpickled lacks the children behind the last awaited one.
+            pairs = enumerate(zip_longest(firsts, wave.children, fillvalue=-1), start=1)
             wave.children = tuple([new if s in clusters else old for s, (new, old) in pairs])
         wave.awaited = awaited
         wave.missing |= missing

@@ -98,6 +98,10 @@ class TopicQueues:
                 self._file(number, self._event(number))
         return queue
 
+    def is_iterated(self, topic: str) -> bool:
+        """Return whether the events of `topic` go to an iteration of their own."""
+        return topic in self._topics or topic in self._released
+
     def rest(self) -> TopicQueue:
         """Return the queue of the group's own iteration."""
         self._keeps_news = True

@@ -3,10 +3,15 @@
 | Module | Its job |
 |---|---|
 | `bus` | runs the member, publishes, and joins again after an eviction |
-| `topics` | knows which subscriptions read which topic, and hands the member's events to them |
+| `traffic` | puts one member's publications into envelopes, and passes its events to the subscriptions |
+| `batches` | gathers the publications of a burst into one message |
+| `fence` | drops what could come twice or after its effects, across evictions and restarts |
+| `absentees` | knows the missing members, and what shows that they have ended |
+| `topics` | knows which subscriptions read which topic |
 | `history` | remembers in which topics a member has messages that its eviction may lose |
 | `subscription` | is one reader's bounded queue |
 | `workers` | finds a name, a port and the other members for a worker of a web server |
 | `shared_slots` | keeps the workers' folder usable for all who have rights to it |
 | `sync` | runs a bus in a thread, for programs without an event loop |
+| `outbox` | queues publications for that thread |
 """

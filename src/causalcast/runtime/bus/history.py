@@ -13,15 +13,13 @@ from __future__ import annotations
 from itertools import islice
 from typing import TYPE_CHECKING, Final
 
-from causalcast.model import Delivered, MembershipChanged
-
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
-    from causalcast.model import Event, ProcessId
+    from causalcast.model import ProcessId, Tag
 
 ENTRIES: Final = 4096
-"""So many pairs of origin and topic are remembered, and so many origins of the pairs that had to be dropped."""
+"""So many entries are remembered, and so many origins of the entries that had to be dropped."""
 
 ALL_TOPICS: Final = ""
 """Stands for the topics that are not remembered. A notice with this key gives all readers a gap."""
@@ -31,37 +29,35 @@ class History:
     """The messages that one member has sent or got. Each costs O(1)."""
 
     def __init__(self) -> None:
-        self.last: dict[tuple[ProcessId, str], int] = {}
-        """By origin and key of topic, the number of the last message. Call `trim` after adding to it."""
+        self.last: dict[tuple[ProcessId, str, str], int] = {}
+        """The number of the last message, by origin, the topic to which it was sent, and a topic that it contains.
+
+        The two topics differ in a mixed batch. Call `trim` after adding to this.
+        """
         self._dropped: dict[ProcessId, int] = {}
         """By origin, the highest number among the entries that have left `last`."""
 
-    def add(self, events: Iterable[Event]) -> list[MembershipChanged]:
-        """Note the messages among `events`, and return the changes of members among them."""
-        last = self.last
-        changes = []
-        for event in events:
-            if type(event) is Delivered:
-                message = event.message
-                tag = message.tag
-                last[tag.origin, message.topic] = tag.counter
-            elif type(event) is MembershipChanged:
-                changes.append(event)
+    def add_mixed(self, tag: Tag, keys: Iterable[str]) -> None:
+        """Note a mixed batch that has publications of the topics `keys`."""
+        self.last |= dict.fromkeys([(tag.origin, "", key) for key in set(keys)], tag.counter)
         self.trim()
-        return changes
 
     def trim(self) -> None:
         """Drop the older half of `last` if it has more than `ENTRIES`."""
         if len(self.last) <= ENTRIES:
             return
         dropped = self._dropped
-        for origin, key in [*islice(self.last, len(self.last) // 2)]:
-            dropped[origin] = max(self.last.pop((origin, key)), dropped.pop(origin, 0))
+        for entry in [*islice(self.last, len(self.last) // 2)]:
+            dropped[entry[0]] = max(self.last.pop(entry), dropped.pop(entry[0], 0))
         for origin in [*islice(dropped, max(len(dropped) - ENTRIES, 0))]:
             del dropped[origin]
 
+    def has_lost(self, origin: ProcessId, may_be_lost: Callable[[ProcessId, str, int], bool]) -> bool:
+        """Return whether a message of `origin` `may_be_lost`."""
+        return any(each == origin and may_be_lost(each, topic, last) for (each, topic, _), last in self.last.items())
+
     def lost_topics(self, may_be_lost: Callable[[ProcessId, str, int], bool]) -> set[str]:
-        """Return the keys of the topics that have a message which `may_be_lost`, given origin, key and number."""
+        """Return the keys of the topics that have a message which `may_be_lost`, given origin, topic and number."""
         if any(may_be_lost(origin, ALL_TOPICS, counter) for origin, counter in self._dropped.items()):
             return {ALL_TOPICS}
-        return {key for (origin, key), counter in self.last.items() if may_be_lost(origin, key, counter)}
+        return {key for (origin, topic, key), counter in self.last.items() if may_be_lost(origin, topic, counter)}

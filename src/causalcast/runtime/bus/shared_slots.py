@@ -159,6 +159,14 @@ class SharedSlots(Slots):
         self._share()
         return slot
 
+    def is_vacant(self, number: int) -> bool:
+        """Return whether the lock of a slot is known to be free. A lock that was deleted may still have its holder."""
+        lock = f"{number}.lock"
+        if self.is_busy() or not (self.folder / lock).exists():
+            return False
+        with self._alone():
+            return not super()._is_locked(lock)
+
     def is_busy(self) -> bool:
         """Return whether another process has the folder's lock now, so that the other methods would wait."""
         return self._is_locked("lock")

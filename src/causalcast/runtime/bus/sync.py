@@ -2,26 +2,61 @@
 
 from __future__ import annotations
 
+import asyncio
 import atexit
 import inspect
 import logging
+import sys
+import threading
 import time
 from collections import deque
 from contextlib import suppress
-from typing import TYPE_CHECKING, Self
+from typing import TYPE_CHECKING, Final, Self, TypeVar
 
-from causalcast.model import GapError, GroupClosedError, LastHolderError
+from causalcast.model import CausalcastError, GapError, GroupClosedError, LastHolderError, NoRoomError
 from causalcast.runtime.api.member_thread import MemberThread
 from causalcast.runtime.bus.bus import Bus
+from causalcast.runtime.bus.outbox import Outbox
 from causalcast.runtime.bus.subscription import checked_on_gap
-from causalcast.runtime.limits import QUICK_EVENTS_AT_ONCE
+from causalcast.runtime.limits import COALESCE_S, LINGER_S, QUICK_EVENTS_AT_ONCE
 
 if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable
+    from multiprocessing.util import Finalize
+
     from causalcast.model import Message
     from causalcast.runtime.bus.bus import BusStatus
     from causalcast.runtime.bus.subscription import OnGap, Subscription
 
+T = TypeVar("T")
+
 logger = logging.getLogger("causalcast")
+
+WRITTEN_CALLS: Final = 16
+"""So many calls of `publish` after a pause wait until their message is written to the connections."""
+
+
+class _Burst(threading.local):
+    """The calls of `publish` that one thread has made without a pause."""
+
+    calls = 0
+    ends_at = 0.0
+
+
+class _BusThread(MemberThread):
+    """The thread of a bus, and its outbox once the bus is entered."""
+
+    outbox: Outbox | None = None
+
+    def wait_in_order(self, work: Callable[[], Awaitable[T]], timeout: float | None = None) -> T:
+        """Do what `wait` does, behind all publications so far for which the bus has room."""
+
+        async def in_order() -> T:
+            if self.outbox is not None:
+                await self.outbox.settled()
+            return await work()
+
+        return self.wait(in_order, timeout)
 
 
 class SyncBus:
@@ -35,26 +70,53 @@ class SyncBus:
         if not isinstance(bus, Bus):
             raise TypeError(f"SyncBus takes a causalcast.Bus or WorkerBus, not {bus!r}")
         self._bus = bus
-        self._thread = MemberThread(bus.name, "SyncBus", bus.status)
+        self._thread = _BusThread(bus.name, "SyncBus", bus.status)
+        self._burst = _Burst()
+        self._finalizer: Finalize[None] | None = None
 
     def start(self, timeout: float | None = None) -> Self:
         """Start the thread and enter the group. The bus closes at the program's exit, if not before."""
+
+        async def enter() -> None:
+            await self._bus.__aenter__()
+            self._thread.outbox = Outbox(self._bus)
+
         self._thread.start()
         atexit.register(self._close_quietly)
         try:
-            self._thread.wait(self._bus.__aenter__, timeout)
+            self._thread.wait(enter, timeout)
         except BaseException:
             self.close()
             raise
+        # A child of `multiprocessing` ends by `os._exit`, and runs no handler of `atexit`. It has this module loaded.
+        if (util := sys.modules.get("multiprocessing.util")) is not None and util.process.parent_process():
+            self._finalizer = util.Finalize(None, self._finish_job, exitpriority=0)
         return self
 
     def publish(self, topic: str, payload: bytes, *, timeout: float | None = None) -> None:
-        """Send `payload` to all subscriptions of `topic`, see `Bus.publish`."""
-        self._thread.wait(lambda: self._bus.publish(topic, payload), timeout)
+        """Send `payload` to all subscriptions of `topic`, see `Bus.publish`.
+
+        The first 16 calls of a thread after a pause return when their message is on its way. Further calls leave it in
+        an outbox, which `flush`, `close` and a normal exit empty. If such a message fails, the next call raises its
+        error, and sends nothing.
+        """
+        burst = self._burst
+        outbox = self._thread.outbox
+        burst.calls = calls = burst.calls + 1 if time.monotonic() < burst.ends_at else 1
+        is_queued = calls > WRITTEN_CALLS and outbox is not None and not outbox.is_full
+        if is_queued and outbox is not None and self._bus._accepts(topic, payload) and self._thread.is_in_this_process:
+            outbox.put(topic, payload)
+        else:
+            self._thread.wait(lambda: self._publish(topic, payload, is_written=calls <= WRITTEN_CALLS), timeout)
+        burst.ends_at = time.monotonic() + COALESCE_S
 
     def flush(self, timeout: float | None = None) -> None:
         """Wait until another member has all publications so far, see `Bus.flush`."""
-        self._thread.wait(lambda: self._bus.flush(timeout))
+
+        async def flush() -> None:
+            await self._bus.flush(await self._empty_outbox(timeout))
+
+        self._thread.wait(flush)
 
     def subscribe(self, topic: str, *topics: str, on_gap: OnGap | None = None) -> SyncSubscription:
         """Return a new reader of these topics, for `with`.
@@ -69,7 +131,7 @@ class SyncBus:
         async def read() -> BusStatus:
             return self._bus.status()
 
-        return self._thread.wait(read)
+        return self._thread.wait_in_order(read)
 
     def close(self, timeout: float | None = None) -> None:
         """Close the bus and end its thread. Does nothing before `start`, a second time, or in a forked child.
@@ -80,15 +142,71 @@ class SyncBus:
             return
         try:
             with suppress(GroupClosedError):
-                self._thread.wait(lambda: self._bus.close(timeout))
+                self._thread.wait(lambda: self._close(timeout))
         finally:
             atexit.unregister(self._close_quietly)
+            if self._finalizer is not None:
+                self._finalizer.cancel()
             self._thread.stop()
+
+    @property
+    def _running_outbox(self) -> Outbox:
+        assert self._thread.outbox is not None
+        return self._thread.outbox
+
+    async def _publish(self, topic: str, payload: bytes, *, is_written: bool) -> None:
+        if self._thread.outbox is not None:
+            await self._thread.outbox.emptied()
+        await self._bus.publish(topic, payload)
+        if is_written:
+            self._bus._write_now()
+
+    async def _empty_outbox(self, timeout: float | None) -> float | None:
+        """Wait until the bus has taken all publications, and return the rest of `timeout`. Raises `LastHolderError`."""
+        if (outbox := self._thread.outbox) is None:
+            return timeout
+        began = time.monotonic()
+        await outbox.settled()
+        try:
+            async with asyncio.timeout(LINGER_S if timeout is None else timeout):
+                await outbox.emptied()
+        except (TimeoutError, NoRoomError) as error:
+            obstacle = self._bus.status().obstacle or "its return to the group"
+            raise LastHolderError(
+                f"{self._bus.name} has not sent its last {len(outbox):,} publications, since they wait for {obstacle}"
+            ) from error
+        # A timeout of 0 would mean that errors are only logged.
+        return timeout and max(timeout - (time.monotonic() - began), COALESCE_S)
+
+    async def _close(self, timeout: float | None) -> None:
+        try:
+            timeout = await self._empty_outbox(timeout)
+        except GroupClosedError:
+            pass
+        except CausalcastError:
+            self._running_outbox.stop("its bus is closed")
+            await self._bus.close(0)
+            if timeout != 0 and self._bus._raises_at_close:
+                raise
+            return
+        await self._bus.close(timeout)
+
+    def _finish_job(self) -> None:
+        """Write all that was published. The bus stays open, since other threads may still publish."""
+
+        async def write() -> None:
+            await self._empty_outbox(None)
+            self._bus._write_now()
+
+        try:
+            self._thread.wait(write)
+        except CausalcastError as error:
+            logger.warning("%s", error)
 
     def _close_quietly(self) -> None:
         try:
             self.close()
-        except LastHolderError as error:
+        except CausalcastError as error:
             logger.warning("%s", error)
 
     def __enter__(self) -> Self:
@@ -104,9 +222,9 @@ class SyncBus:
 class SyncSubscription:
     """A `Subscription` for one thread: `with` begins and ends it, and `for` or `receive` reads it."""
 
-    def __init__(self, thread: MemberThread, subscription: Subscription, on_gap: OnGap | None = None) -> None:
+    def __init__(self, thread: _BusThread, subscription: Subscription, on_gap: OnGap | None = None) -> None:
         self._on_gap = checked_on_gap(on_gap)
-        self._thread = thread
+        self._wait = thread.wait_in_order
         self._subscription = subscription
         self._taken: deque[Message] = deque()
         """Messages on their way to `receive`. They come in batches, since each costs two thread switches otherwise."""
@@ -121,11 +239,12 @@ class SyncSubscription:
                 raise GroupClosedError("the subscription has ended, or its bus is closed") from None
 
         while True:
-            with suppress(IndexError):
-                return self._taken.popleft()
-            began = time.monotonic()
             try:
-                self._thread.wait(take, timeout)
+                return self._taken.popleft()
+            except IndexError:
+                began = time.monotonic()
+            try:
+                self._wait(take, timeout)
             except GapError as gap:
                 self._report(gap)
                 timeout = timeout and max(timeout - (time.monotonic() - began), 0.0)
@@ -135,11 +254,11 @@ class SyncSubscription:
             raise gap
         result = self._on_gap(gap)
         if inspect.isawaitable(result):
-            self._thread.wait(lambda: result)
+            self._wait(lambda: result)
 
     def add(self, topic: str, *topics: str) -> None:
         """Read these topics too, see `Subscription.add`. Any thread may call this, also while another one reads."""
-        self._thread.wait(lambda: self._subscription.add(topic, *topics))
+        self._wait(lambda: self._subscription.add(topic, *topics))
 
     def remove(self, topic: str, *topics: str) -> None:
         """Stop reading these topics, see `Subscription.remove`. Any thread may call this."""
@@ -148,7 +267,7 @@ class SyncSubscription:
             self._subscription.remove(topic, *topics)
 
         with suppress(GroupClosedError):
-            self._thread.wait(remove)
+            self._wait(remove)
 
     def __iter__(self) -> Self:
         return self
@@ -161,7 +280,7 @@ class SyncSubscription:
 
     def __enter__(self) -> Self:
         try:
-            self._thread.wait(self._subscription.__aenter__)
+            self._wait(self._subscription.__aenter__)
         except KeyboardInterrupt:  # entering may have succeeded in the bus's thread
             self.__exit__()
             raise
@@ -170,4 +289,4 @@ class SyncSubscription:
     def __exit__(self, *_: object) -> None:
         self._taken.clear()
         with suppress(GroupClosedError):
-            self._thread.wait(self._subscription.__aexit__)
+            self._wait(self._subscription.__aexit__)

@@ -30,6 +30,12 @@ FIRST_SENDS: Final = 16
 """The size of a first grant of sends. The next grant is twice as large as one that was used up."""
 
 
+class Grant(Protocol):
+    """What `Grants` needs of the grant that is open."""
+
+    def end(self) -> None: ...
+
+
 class _HasGrants(Protocol):
     grants: Grants
 
@@ -59,9 +65,9 @@ class Grants:
     __slots__ = ("_is_due", "open", "sends", "takes")
 
     def __init__(self) -> None:
-        self.open: SpanTakes | SpanSends | None = None
-        self.takes = SpanTakes(self._begin)
-        self.sends = SpanSends(self._begin)
+        self.open: Grant | None = None
+        self.takes = SpanTakes(self.begin)
+        self.sends = SpanSends(self.begin)
         self._is_due = False
         """Whether `_end_in_next_turn` is scheduled."""
 
@@ -72,7 +78,8 @@ class Grants:
             self.open = None
             grant.end()
 
-    def _begin(self, grant: SpanTakes | SpanSends) -> None:
+    def begin(self, grant: Grant) -> None:
+        """Open `grant`, until the next iteration of the event loop at the latest. No other may be open."""
         assert self.open is None
         self.open = grant
         if not self._is_due:

@@ -17,7 +17,7 @@ byte of a peer that still owes its proof. The module has no input or output.
 from __future__ import annotations
 
 import hmac
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, Protocol
 
 from msgspec.structs import replace
 
@@ -45,11 +45,19 @@ from causalcast.runtime.transport.secret import NONE
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
-    from causalcast.runtime.transport.frames import Hello
+    from causalcast.runtime.transport.frames import BusClocks, Hello
 
 NONCE_BYTES: Final = 32
 _PROOF_BYTES: Final = 32
 _SAME: Final = "give all members the same secret"
+
+
+class ClockExchange(Protocol):
+    """The clocks of a bus, which every hello between members tells."""
+
+    def readings(self) -> BusClocks: ...
+
+    def learn(self, readings: BusClocks | None) -> None: ...
 
 
 class Channel:
@@ -73,6 +81,8 @@ class Channel:
         """Whether a connection that this side opens for an RPC states no `directory`."""
         self.refusal: LinkError | None = None
         """If the peer is known beforehand not to be trusted, this is raised at its first bytes."""
+        self.bus_clocks: ClockExchange | None = None
+        """Set at a bus, before the first `send`."""
         self._secrets = secrets - {NONE}
         self._secrecy = EAGER if NONE not in secrets else ABLE if self._secrets else UNABLE
         self._compression = compression
@@ -107,6 +117,8 @@ class Channel:
             hello = replace(found[0], secret=self._secrecy, compression=self._compression, keep_alive=self.keep_alive_s)
             if hello.once and self.exempts_rpcs:
                 self.directory = b""
+            if self.bus_clocks is not None and not hello.client:
+                hello = replace(hello, bus_clocks=self.bus_clocks.readings())
             self._hello = hello_frame(replace(hello, directory=self.directory))
             return self._hello + self.send(data[found[1] :])
         return data if self._deflater is None else self._deflater.pack(data)
@@ -197,6 +209,8 @@ class Channel:
         if self.directory and hello.directory not in (b"", self.directory):
             advice = "give each application its own ports, with listen="
             raise LinkError(f"{hello.sender!r} and its peer are workers of different folders: {advice}", REFUSED)
+        if self.bus_clocks is not None and not hello.client:
+            self.bus_clocks.learn(hello.bus_clocks)
         self.peer_keep_alive_s = hello.keep_alive
         wishes = hello.compression, self._compression
         if UNABLE not in wishes and EAGER in wishes:

@@ -1,28 +1,16 @@
-"""Written bytes may wait for seconds in the kernel, whose send buffer grows to 4 MiB on a congested line."""
+"""Written bytes may wait for seconds in the kernel, whose send buffer grows to 4 MiB on a congested line.
+
+Congestion control needs their number. It says nothing of delivery, since the next kernel may be that of a proxy.
+"""
 
 from __future__ import annotations
 
-import sys
 from typing import TYPE_CHECKING
 
 from causalcast.runtime.platforms import unacknowledged_bytes
 
 if TYPE_CHECKING:
     import asyncio
-
-
-def is_all_acknowledged(transport: asyncio.BaseTransport) -> bool:
-    """Return whether the other machine is known to have acknowledged all that the kernel has taken from `transport`.
-
-    Only Linux tells, and only until the socket is closed. It does so after a reset too.
-    """
-    if (simulated := transport.get_extra_info("kernel_queue_bytes")) is not None:
-        return not simulated
-    connected = transport.get_extra_info("socket")
-    try:
-        return sys.platform == "linux" and connected is not None and not unacknowledged_bytes(connected.fileno())
-    except (OSError, ValueError):
-        return False
 
 
 def kernel_queue_bytes(transport: asyncio.BaseTransport) -> int:

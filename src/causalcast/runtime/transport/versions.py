@@ -20,6 +20,17 @@ OLDEST_WIRE_VERSION: Final = 10
 """A hello with a lower `Hello.version` is refused."""
 OLDEST_RELEASE: Final = (0, 10)
 """The first release with that version."""
+OLDEST_VERSION_BESIDE_BUS: Final = 11
+"""The same at a bus, for members. An older one would hand the envelopes of the bus to its application."""
+
+_BEFORE_OLDEST: Final = (
+    "0.9.0 or earlier: upgrade all members to 0.10.0 first, or stop all members before you start any with a later "
+    "release"
+)
+_BEFORE_ENVELOPES: Final = (
+    "0.10.0, which cannot read the messages of a later bus: upgrade all members that are no buses, and then stop all "
+    "buses before you start any with a later release"
+)
 
 
 class VersionCheck:
@@ -30,19 +41,17 @@ class VersionCheck:
         """Called with the refusal of a member of this process's own group. A start that meets one must fail."""
         self.has_accepted_member = False
         """Whether the hello of any member has passed."""
+        self.is_bus = False
         self._group = me.group
         self._deployment = me.deployment
 
     def __call__(self, hello: Hello) -> None:
         """Raise `LinkError` if the sender of `hello` is too old."""
-        if hello.version >= OLDEST_WIRE_VERSION:
+        if hello.version >= (OLDEST_VERSION_BESIDE_BUS if self.is_bus and not hello.client else OLDEST_WIRE_VERSION):
             self.has_accepted_member |= not hello.client
             return
-        refusal = LinkError(
-            f"{hello.sender!r} runs causalcast 0.9.0 or earlier: upgrade all members to 0.10.0 first, or stop all "
-            "members before you start any with a later release",
-            REFUSED,
-        )
+        advice = _BEFORE_OLDEST if hello.version < OLDEST_WIRE_VERSION else _BEFORE_ENVELOPES
+        refusal = LinkError(f"{hello.sender!r} runs causalcast {advice}", REFUSED)
         is_of_this_group = hello.group == self._group and not self._deployment.is_foreign_to(hello.deployment)
         if is_of_this_group and not hello.client and self.on_old_member is not None:
             self.on_old_member(refusal)

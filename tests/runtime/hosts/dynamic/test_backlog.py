@@ -146,7 +146,7 @@ def test_a_busy_member_does_not_wait_for_one_that_hangs() -> None:
                 fill_and_empty_the_queue()
                 host.flow_control.tick()
                 assert not host.flow_control.allowances()
-            await asyncio.gather(a.close(timeout=0.1), b.close(timeout=0.1))
+            await asyncio.gather(a.close(0), b.close(0))
 
     run(main())
 
@@ -166,7 +166,7 @@ def test_a_member_whose_queue_keeps_filling_notices_one_that_hangs(stack: str, l
                     await asyncio.sleep(0.05)
                     for _ in range(8):
                         await anext(a)
-            await asyncio.gather(*(group.close(timeout=0.1) for group in (a, b, c)))
+            await asyncio.gather(*(group.close(0) for group in (a, b, c)))
 
     run(main())
 
@@ -187,7 +187,7 @@ def test_an_overdue_member_that_speaks_again_is_not_read_into_a_full_queue(stack
                 await send(c, 1)
                 await asyncio.sleep(0.01)
             assert len(host_of(a).queue) < 30
-            await asyncio.gather(*(group.close(timeout=0.1) for group in (a, b, c)))
+            await asyncio.gather(*(group.close(0) for group in (a, b, c)))
 
     run(main())
 
@@ -224,7 +224,7 @@ def test_fixed_members_relay_what_reached_only_one(stack: str, limits) -> None:
             reader = Application(b)
             await reader.until_delivered(2)
             assert sorted(reader.payloads()) == [b"answer", b"question"]
-            await asyncio.gather(*(group.close(timeout=0.1) for group in (a, b, c)))
+            await asyncio.gather(*(group.close(0) for group in (a, b, c)))
             await reader.finished()
 
     run(main())

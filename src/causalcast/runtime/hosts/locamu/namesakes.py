@@ -15,7 +15,7 @@ import math
 import time
 from typing import TYPE_CHECKING, Final
 
-from causalcast.protocols.deployments import namesake_reason
+from causalcast.protocols.deployments import namesake_reason, twin_conflict
 from causalcast.runtime.limits import DISPUTE_S
 from causalcast.runtime.transport.identity import member_name
 
@@ -37,6 +37,24 @@ class Namesakes:
         self._host = host
         self._mesh = mesh
         self._met_at = -math.inf
+        self._twin = ""
+        self._twin_met_at = -math.inf
+
+    @property
+    def conflict(self) -> str:
+        """What to tell the operator while another tree answers that it has this node's own name."""
+        is_recent = time.monotonic() - self._twin_met_at <= DISPUTE_S
+        return twin_conflict(self._twin, member_name(self._host.name)) if is_recent else ""
+
+    def answered(self, peer: ProcessId, name: str) -> None:
+        """Do what `met` does, for the answer to a question of this node.
+
+        Only the node that asks has a conflict. Otherwise a stray process could make its own successor unready.
+        """
+        self.met(peer, name)
+        if name == member_name(self._host.name) and self._host.is_member:
+            self._twin = peer
+            self._twin_met_at = time.monotonic()
 
     def listed(self) -> tuple[tuple[str, int], ...]:
         """Return the value of `Locate.running`."""

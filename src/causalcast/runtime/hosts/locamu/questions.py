@@ -66,6 +66,8 @@ class Whereabouts(msgspec.Struct, frozen=True):
     """A name that runs in both trees. The answer then tells nothing else."""
     lists_nobody: bool = False
     """Whether the sender has no address but its own, and so could not find another tree."""
+    is_member: bool = False
+    """Whether the sender is in a tree, although it may tell no `path`."""
 
 
 LOCATE: Final = msgspec.msgpack.Decoder(Locate)

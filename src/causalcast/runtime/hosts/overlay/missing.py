@@ -18,7 +18,7 @@ from causalcast.runtime.limits import MISSED_S
 from causalcast.runtime.transport.identity import member_name
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Iterator
+    from collections.abc import Iterator
 
     from causalcast.model import ProcessId
 
@@ -56,10 +56,9 @@ class MissingMembers:
     def __len__(self) -> int:
         return len(self._entries)
 
-    def shortest_s(self, excused: Collection[ProcessId]) -> float | None:
-        """Return for how long the last member to go has been missing, or `None` if all that are, are `excused`."""
-        now = time.monotonic()
-        return min((now - each.since for name, each in self._entries.items() if name not in excused), default=None)
+    def seconds(self, name: ProcessId) -> float:
+        """Return for how long `name` has been missing; 0 if it is not."""
+        return time.monotonic() - self._entries[name].since if name in self._entries else 0.0
 
     def is_going(self, name: ProcessId) -> bool:
         """Return whether `name` has lately sent the report with which a member begins to leave or close."""

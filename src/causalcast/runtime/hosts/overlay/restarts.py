@@ -49,7 +49,7 @@ HOLDERS: Final = 256
 
 
 class Outdated(WireMessage, frozen=True, array_like=True, gc=False, tag=218):
-    """The messages up to these counts are older than `member`. It goes only to members of release 0.10.0 or later."""
+    """The messages up to these counts are older than `member`."""
 
     member: str
     counts: tuple[tuple[str, int], ...]

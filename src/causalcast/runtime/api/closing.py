@@ -1,0 +1,62 @@
+"""`LastMessages` decides whether the `close` of a member without a journal reports a possible loss as an error."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import TYPE_CHECKING
+
+from causalcast.model import LastHolderError
+from causalcast.runtime.transport.port_probes import PROBE_PAUSE_S, PortProbes
+from causalcast.waiting import poll_until
+
+if TYPE_CHECKING:
+    from causalcast.runtime.hosts.base import BaseHost
+    from causalcast.runtime.transport.address import Address
+
+
+class LastMessages:
+    """The evidence that is gathered during one close. Make it before the member begins to leave, and `stop` it."""
+
+    def __init__(self, host: BaseHost) -> None:
+        self._host = host
+        self._addresses = {peer: host.address_of(peer) for peer in host.counted}
+        self._probes = PortProbes(host.mesh, host.mesh.names)
+        self._timer: asyncio.Handle = asyncio.get_running_loop().call_soon(self._probe)
+
+    async def wait_for_list(self) -> None:
+        """If the member has reached nobody, and so counts nobody, wait until all addresses of its list refuse."""
+        await poll_until(lambda: not (self._host.has_reached_nobody and self.error()))
+
+    def error(self) -> LastHolderError | None:
+        """Return the error for messages that no member has acknowledged, unless all members seem to have ended."""
+        host = self._host
+        if not host.has_unacknowledged:
+            return None
+        if not (running := sorted(name for name, at in self._missing().items() if not self._probes.refuses(at))):
+            return None
+        return LastHolderError(
+            f"{host.name} has closed, and no other member has acknowledged its last messages, so "
+            f"{', '.join(running):.200} may lack them; see to the network, or give it a journal, which keeps them "
+            "until its next start"
+        )
+
+    def stop(self) -> None:
+        """Stop probing."""
+        self._timer.cancel()
+        self._probes.stop()
+
+    async def wait_stopped(self) -> None:
+        """Wait until no task of a probe is left."""
+        await self._probes.wait_stopped()
+
+    def _missing(self) -> dict[str, Address | None]:
+        host = self._host
+        if host.counted or not host.has_reached_nobody:
+            return {peer: self._addresses.get(peer) for peer in host.counted}
+        return {str(each): each for each in host.settings.contacts if each != host.settings.own_address}
+
+    def _probe(self) -> None:
+        self._timer = asyncio.get_running_loop().call_later(PROBE_PAUSE_S, self._probe)
+        for peer, address in self._addresses.items():
+            if not self._host.is_connected(peer):
+                self._probes.refuses(address)

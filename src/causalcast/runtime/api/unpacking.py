@@ -1,0 +1,89 @@
+"""`Unpacker` hands the publications in a bus's envelopes to an application that iterates, one at a time.
+
+A batch is taken from the host as a whole when its first publication is handed over, so that an answer to that
+publication follows the batch. The batch is *open* until its last publication is handed over. With `redeliver`, an open
+batch is not done. Otherwise a journal stores it apart, so that a crash or a close loses none of its publications.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from typing import TYPE_CHECKING, NamedTuple
+
+from causalcast.model import Delivered
+from causalcast.runtime.envelope import unpacked
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from causalcast.model import Event
+    from causalcast.runtime.api.redelivery import Redelivery
+    from causalcast.runtime.hosts.base import BaseHost
+
+
+class _OpenBatch(NamedTuple):
+    whole: Event
+    size: int
+    rest: deque[Event]
+    """The events that are still to be handed over."""
+    is_stored: bool
+
+
+class Unpacker:
+    """The open batches of one member. Each iteration has at most one, and so has each topic."""
+
+    def __init__(self) -> None:
+        self.open: dict[str, _OpenBatch] = {}
+        """By the topic to which the batch was sent."""
+        self._host: BaseHost | None = None
+        self._redelivery: Redelivery | None = None
+
+    def __len__(self) -> int:
+        """Return how many events of open batches are still to be handed over."""
+        return sum(len(batch.rest) for batch in self.open.values())
+
+    def begin(self, host: BaseHost, redelivery: Redelivery | None) -> None:
+        """Serve `host`, and first go on with the batches that its journal has left open."""
+        self._host = host
+        self._redelivery = redelivery
+        for whole, handed in host.stored_batches():
+            events = self._events_in(whole)
+            self.open[whole.message.topic] = _OpenBatch(whole, len(events), deque(events[handed:]), is_stored=True)
+
+    def first_of(self, whole: Event) -> Event | None:
+        """Return the first event in an envelope that was just taken. Only a lost loss notice has none."""
+        assert self._host is not None
+        events = self._events_in(whole)
+        rest = deque(events) if self._redelivery is None else self._redelivery.opened(events)
+        if len(rest) <= 1:
+            return rest.pop() if rest else None
+        topic = whole.message.topic if type(whole) is Delivered else ""
+        is_stored = self._redelivery is None and type(whole) is Delivered and self._host.store_batch(whole, 0)
+        self.open[topic] = _OpenBatch(whole, len(events), rest, is_stored)
+        return rest.popleft()
+
+    def next(self, is_wanted: Callable[[str], bool]) -> Event | None:
+        """Return the next event of an open batch whose topic `is_wanted`, if there is such a batch."""
+        topic = next(filter(is_wanted, self.open), None)
+        if topic is None:
+            return None
+        batch = self.open[topic]
+        if len(batch.rest) == 1:
+            del self.open[topic]
+            if self._host is not None and batch.is_stored:
+                self._host.forget_batch(topic)
+        return batch.rest.popleft()
+
+    def rewind(self) -> None:
+        """Forget the batch that `Redelivery` is about to hand over again."""
+        self.open = {topic: batch for topic, batch in self.open.items() if batch.is_stored}
+
+    def store(self) -> None:
+        """Record how far each open batch was handed over, because the member closes."""
+        for batch in self.open.values():
+            if self._host is not None and batch.is_stored and type(batch.whole) is Delivered:
+                self._host.store_batch(batch.whole, batch.size - len(batch.rest))
+
+    def _events_in(self, whole: Event) -> list[Event]:
+        assert self._host is not None
+        return [*map(self._host.topic_filter.passed, unpacked(whole))]

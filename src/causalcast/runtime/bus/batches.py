@@ -1,0 +1,58 @@
+"""A *batch* is one message of the group that carries the small publications of a burst.
+
+So a protocol tags, orders, acknowledges and keeps a burst once. The first publication of a burst travels alone, and has
+waited for room in the send window. Those that follow it at once are gathered under a grant (see `hosts.grants`). The
+grant ends before the member gets any other input, and at the latest in the next iteration of the event loop.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from typing import TYPE_CHECKING, Final
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Sequence
+
+BATCH_BYTES: Final = 64 * 1024
+"""The most bytes in the body of a batch."""
+BATCH_PUBLICATIONS: Final = 256
+FRAMING_BYTES: Final = 16
+"""The most that MessagePack adds to a batch as a whole, and to each of its publications."""
+
+
+class Batch:
+    """The publications that a bus has gathered. The bus itself appends to `payloads` and `keys`, and lowers `room`."""
+
+    __slots__ = ("_send", "keys", "mixes_topics", "payloads", "room")
+
+    def __init__(self, send: Callable[[list[bytes], str, Sequence[str]], None], *, mixes_topics: bool) -> None:
+        """`send` gets the payloads of one message, its topic's key, and for a mixed batch the key of each payload.
+
+        Where topics share one order, a batch `mixes_topics`. Elsewhere each topic gets a batch of its own.
+        """
+        self.payloads: list[bytes] = []
+        self.keys: list[str] = []
+        self.room = 0
+        """How many more bytes may be gathered. It is 0 unless the grant is open."""
+        self.mixes_topics = mixes_topics
+        self._send = send
+
+    def end(self) -> None:
+        """Send what was gathered. `Grants.end` calls this."""
+        self.room = 0
+        payloads = self.payloads
+        keys = self.keys
+        if not payloads:
+            return
+        self.payloads = []
+        self.keys = []
+        if keys.count(keys[0]) == len(keys):
+            self._send(payloads, keys[0], ())
+        elif self.mixes_topics:
+            self._send(payloads, "", keys)
+        else:
+            by_key: dict[str, list[bytes]] = defaultdict(list)
+            for key, payload in zip(keys, payloads, strict=True):
+                by_key[key].append(payload)
+            for key, each in by_key.items():
+                self._send(each, key, ())

@@ -1,0 +1,148 @@
+"""`Outbox` takes publications from any thread without waiting for the bus's thread, which then sends them as a batch.
+
+Waking a thread or a process costs far more than a message does. So a sender that waited for each publication would pay
+two thread switches, and one wake-up of every peer, for each message of a burst.
+
+A sender has returned when its publication fails, so the error goes to the next caller. While the bus has no room until
+an operator acts, the outbox keeps its publications and tries again. Dropping one would let later ones overtake it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import threading
+from collections import deque
+from typing import TYPE_CHECKING, Final
+
+from causalcast.model import CausalcastError, GroupClosedError, NoRoomError
+from causalcast.waiting import SLOW_POLL_S
+
+if TYPE_CHECKING:
+    from causalcast.runtime.bus.bus import Bus
+
+logger = logging.getLogger("causalcast")
+
+OUTBOX_MESSAGES: Final = 256
+OUTBOX_BYTES: Final = 2**20
+"""At either bound, a sender waits until the outbox is empty. Each sender may exceed them by one message."""
+
+
+class Outbox:
+    """Publishes in the order of the calls of `put`. It is made in the bus's thread, where its coroutines run too."""
+
+    def __init__(self, bus: Bus) -> None:
+        self._bus = bus
+        self._loop = asyncio.get_running_loop()
+        self._lock = threading.RLock()
+        """Taken by the senders, and to stop. It is reentrant because a signal handler may publish."""
+        self._waiting: deque[tuple[str, bytes]] = deque()
+        """A publication stays in here until the bus has taken it."""
+        self._put_bytes = 0
+        self._taken_bytes = 0
+        self._taken = 0
+        """How many publications have left `_waiting`."""
+        self._error: CausalcastError | None = None
+        """What the next caller gets. A `NoRoomError` stays until the bus has room, a `GroupClosedError` for good."""
+        self._is_asleep = True
+        self._has_work = asyncio.Event()
+        self._has_moved = asyncio.Event()
+        self._publishing = asyncio.create_task(self._publish_all(), name="causalcast empties the outbox")
+
+    def __len__(self) -> int:
+        return len(self._waiting)
+
+    @property
+    def is_full(self) -> bool:
+        """Whether a sender must await `emptied` before its next `put`."""
+        return len(self._waiting) >= OUTBOX_MESSAGES or self._put_bytes - self._taken_bytes >= OUTBOX_BYTES
+
+    def put(self, topic: str, payload: bytes) -> None:
+        """Queue a publication. If an earlier one has failed, this raises its error instead."""
+        with self._lock:
+            if self._error is not None:
+                self._raise_error()
+            self._waiting.append((topic, payload))
+            self._put_bytes += len(payload)
+            if self._is_asleep:
+                self._is_asleep = False
+                self._loop.call_soon_threadsafe(self._has_work.set)
+
+    async def emptied(self) -> None:
+        """Wait until the bus has taken all that was put so far. Raises as `put` does."""
+        due = self._taken + len(self._waiting)
+        while self._error is None and self._taken < due:
+            self._has_moved.clear()
+            await self._has_moved.wait()
+        self._raise_error()
+
+    async def settled(self) -> None:
+        """Wait as `emptied` does, but only while the bus has room. This raises nothing."""
+        due = self._taken + len(self._waiting)
+        while self._taken < due and self._waiting and self._bus._has_room:
+            await asyncio.sleep(0)
+
+    def stop(self, reason: str) -> int:
+        """Refuse all further publications, drop those that wait, and return their number."""
+        self._publishing.cancel()
+        with self._lock:
+            if not isinstance(self._error, GroupClosedError):
+                self._error = GroupClosedError(f"{self._bus.name} cannot send: {reason}")
+            lost = len(self._waiting)
+            self._waiting.clear()
+            self._taken_bytes = self._put_bytes
+        self._has_moved.set()
+        if lost:
+            logger.error("%s could not send its last %d messages: %s", self._bus.name, lost, reason)
+        return lost
+
+    def _raise_error(self) -> None:
+        if (error := self._error) is not None:
+            if not isinstance(error, NoRoomError | GroupClosedError):
+                self._error = None
+            raise error.with_traceback(None)
+
+    async def _publish_all(self) -> None:
+        try:
+            while True:
+                await self._has_work.wait()
+                self._has_work.clear()
+                await self._publish_waiting()
+        except Exception as error:  # the senders have returned, so only the log can tell
+            self.stop(str(error))
+        except asyncio.CancelledError:
+            self.stop("its bus is closed")
+            raise
+
+    async def _publish_waiting(self) -> None:
+        waiting = self._waiting
+        publish = self._bus.publish
+        while not self._is_asleep:
+            while waiting:
+                topic, payload = waiting[0]
+                try:
+                    await publish(topic, payload)
+                except GroupClosedError:
+                    raise
+                except CausalcastError as error:
+                    if await self._keeps_after(error):
+                        continue
+                waiting.popleft()
+                self._taken_bytes += len(payload)
+                self._taken += 1
+                self._has_moved.set()
+            with self._lock:
+                self._is_asleep = not waiting
+
+    async def _keeps_after(self, error: CausalcastError) -> bool:
+        """Take note that the first publication has failed, and return whether it is to be tried again."""
+        self._error = error
+        self._has_moved.set()
+        if not isinstance(error, NoRoomError):
+            logger.error("%s could not send a message: %s", self._bus.name, error)
+            return False
+        while not self._bus._has_room:
+            self._bus._table.check_not_ended()
+            await asyncio.sleep(SLOW_POLL_S)
+        self._error = None
+        return True

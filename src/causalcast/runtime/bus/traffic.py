@@ -1,0 +1,148 @@
+"""`Traffic` is the path of the messages of one member of a bus: envelopes out, and publications in.
+
+A bus makes a new one for each of its members. The `Fence` and the subscriptions outlive it.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from causalcast.model import Delivered, MembershipChanged, Message, Subscribed
+from causalcast.runtime.api.internals import GroupInternals
+from causalcast.runtime.bus.batches import BATCH_BYTES, FRAMING_BYTES, Batch
+from causalcast.runtime.bus.fence import Verdict
+from causalcast.runtime.bus.history import History
+from causalcast.runtime.envelope import (
+    BATCH,
+    HEADER_BYTES,
+    LOSS_NOTICE,
+    MARK,
+    SINGLE,
+    batch_body,
+    publication_count,
+    publications,
+)
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Sequence
+
+    from causalcast.model import Event
+    from causalcast.runtime.api.group import Group
+    from causalcast.runtime.bus.fence import Fence
+    from causalcast.runtime.bus.topics import TopicTable
+
+_TOO_LATE: Final = "messages have come too late to keep their order, or a clock is wrong"
+
+
+class Traffic:
+    """Sends the publications of one member, and passes its events to the subscriptions."""
+
+    def __init__(self, group: Group, table: TopicTable, fence: Fence, *, mixes_topics: bool) -> None:
+        """`mixes_topics` is that of `Batch`."""
+        self.member = GroupInternals(group)
+        self.history = History()
+        self.batch = Batch(self._send_batch, mixes_topics=mixes_topics)
+        self.more_sent = 0
+        self.more_received = 0
+        """By how much the publications outnumber the messages that the member has sent, and received."""
+        self._table = table
+        self._fence = fence
+        self._batch_bytes = max(min(BATCH_BYTES, group.payload_limit - HEADER_BYTES) - FRAMING_BYTES, 0)
+
+    # ------------------------------------------------------------------ sending
+
+    def send(self, payload: bytes, key: str) -> None:
+        """Send one publication now, and give it to the own subscriptions. Raises as `Group.broadcast` does."""
+        self.member.end_grant()  # a batch that is sent later must not have an earlier timestamp
+        tag = self.member.send_envelope(self._fence.header(SINGLE, 1) + payload, key)
+        self.history.last[tag.origin, key, key] = tag.counter
+        if (topic := self._table.topics.get(key)) is not None:
+            self._table.hand_out(topic, [Message(payload, tag, topic.name)])
+
+    def send_loss_notice(self, key: str) -> None:
+        """Tell the subscribers of `key`, or all without a key, that the group may lack publications."""
+        tag = self.member.send_envelope(self._fence.header(LOSS_NOTICE, 0), key)
+        self.history.last[tag.origin, key, key] = tag.counter
+        self.more_sent -= 1
+
+    def open_batch(self) -> None:
+        """Let `batch` gather the publications that follow at once, if the member has room for them."""
+        if self.member.open_grant(self.batch):
+            self.batch.room = self._batch_bytes
+
+    def _send_batch(self, payloads: list[bytes], key: str, keys: Sequence[str]) -> None:
+        if len(payloads) == 1:
+            self.send(payloads[0], key)
+            return
+        envelope = self._fence.header(BATCH, len(payloads)) + batch_body(payloads, keys)
+        message = Message(envelope, self.member.send_envelope(envelope, key), key)
+        self.more_sent += len(payloads) - 1
+        table = self._table
+        if keys:
+            self.history.add_mixed(message.tag, keys)
+            if not table.topics.keys().isdisjoint(keys):
+                table.hand_out_mixed(publications(message, ""))
+            return
+        self.history.last[message.tag.origin, key, key] = message.tag.counter
+        if (topic := table.topics.get(key)) is not None:
+            table.hand_out(topic, publications(message, topic.name))
+
+    # ------------------------------------------------------------------ receiving
+
+    def receive(self, events: Iterable[Event]) -> list[MembershipChanged]:
+        """Pass the member's events on in their order, and return the changes of members among them."""
+        changes = []
+        for event in events:
+            if type(event) is Delivered:
+                self._receive(event.message)
+            elif type(event) is Subscribed:
+                self._table.subscribed(event.topic)
+            elif type(event) is MembershipChanged:
+                changes.append(event)
+                if event.missed:
+                    # The gaps of one event are all in one topic.
+                    reason = "this member was away, and nobody has kept its messages"
+                    self._table.announce_gap(event.missed[0].topic, reason, event.missed)
+        self.history.trim()
+        return changes
+
+    def _receive(self, message: Message) -> None:
+        payload = message.payload
+        key = message.topic
+        tag = message.tag
+        is_single = payload.startswith(SINGLE)
+        if not is_single and payload.startswith(MARK):
+            self.more_received += publication_count(payload) - 1
+            if not key and payload.startswith(BATCH):
+                self._receive_mixed(message)
+                return
+        self.history.last[tag.origin, key, key] = tag.counter
+        topic = self._table.topics.get(key)
+        if is_single:
+            if topic is not None and self._passes(payload, (key,)):
+                self._table.hand_out(topic, [Message(payload[HEADER_BYTES:], tag, topic.name)])
+        elif not payload.startswith(MARK):  # a member that is no bus has sent it
+            if topic is not None:
+                self._table.hand_out(topic, [Message(payload, tag, topic.name)])
+        elif (topic is not None or not key) and self._passes(payload, (key,)):
+            if topic is not None and (found := publications(message, topic.name)):
+                self._table.hand_out(topic, found)
+            else:
+                self._table.announce_gap(
+                    key, f"{tag.origin} was out of the group, and has had publications that are lost"
+                )
+
+    def _receive_mixed(self, batch: Message) -> None:
+        found = publications(batch, "")
+        keys = {message.topic for message in found}
+        self.history.add_mixed(batch.tag, keys)
+        if (read := sorted(filter(self._table.topics.__contains__, keys))) and self._passes(batch.payload, read):
+            self._table.hand_out_mixed(found)
+
+    def _passes(self, envelope: bytes, keys: Iterable[str]) -> bool:
+        """Return whether `envelope` passes the fence. If it is too late, the readers of `keys` get a gap."""
+        verdict = self._fence.judge(envelope)
+        if verdict is Verdict.TOO_LATE:
+            for key in keys:
+                self._table.announce_gap(key, _TOO_LATE)
+        return verdict is Verdict.DELIVER

@@ -1,0 +1,131 @@
+"""The envelope is the form in which a bus sends its publications. This module has no input or output.
+
+An envelope is the payload of one message of the group, so hosts and journals treat it as any other message. It has a
+`HEADER` and a body:
+
+| Field | Bytes | Content |
+|---|---|---|
+| form | 18 | `MARK`, the version of the format, and the kind: `SINGLE`, `BATCH` or `LOSS_NOTICE` |
+| count | 2 | the number of publications |
+| sender, timestamp | 4 + 8 | the random id of the sending bus, and its hybrid logical clock, see `bus.fence` |
+| fence, spike, spike's sender | 8 + 8 + 4 | the sender's fence, see `bus.fence` |
+
+The body of a single publication is its payload, and a loss notice has none. The body of a batch is a MessagePack array
+of the payloads, their topics, and the position of the first payload. A batch with one topic is sent to that topic, and
+lists none. A *mixed* batch is sent without a topic.
+
+Journals contain envelopes, so every version must stay readable.
+"""
+
+from __future__ import annotations
+
+import struct
+from itertools import count, groupby, repeat
+from operator import attrgetter
+from typing import TYPE_CHECKING, Final
+
+import msgspec
+from msgspec.structs import replace
+
+from causalcast.model import Delivered, Lost, Message, Skipped
+from causalcast.model.dot import message_id
+from causalcast.protocols.wire import UNDECODABLE
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator, Sequence
+
+    from causalcast.model import Event
+
+MARK: Final = bytes.fromhex("c11c82777dada47676e84a4b2f2d19a8")
+"""Every envelope begins with these random bytes. No UTF-8 text and no MessagePack value begins with the first."""
+SINGLE: Final = MARK + b"\1\0"
+BATCH: Final = MARK + b"\1\1"
+LOSS_NOTICE: Final = MARK + b"\1\2"
+"""Says that the group may lack publications of the message's topic, or of all topics if the message has none."""
+HEADER: Final = struct.Struct("!18sHIqqqI")
+HEADER_BYTES: Final = HEADER.size
+
+_encode: Final = msgspec.msgpack.Encoder().encode
+_decode: Final = msgspec.msgpack.Decoder(tuple[list[bytes], list[str], int]).decode
+
+
+class BatchedMessage(Message, frozen=True, gc=False):
+    """A publication that has travelled in a batch. All publications of a batch share its tag, but not its id."""
+
+    position: int = 0
+    is_mixed: bool = False
+    """Whether the batch was sent without a topic."""
+
+    @property
+    def id(self) -> str:
+        tag = self.tag
+        batch = message_id(tag.roster.unique_name(tag.origin), tag.counter, "" if self.is_mixed else self.topic)
+        return f"{batch}::{self.position}" if self.is_mixed else f"{batch}:{self.position}"
+
+
+def batch_body(payloads: Sequence[bytes], topics: Sequence[str] = (), first: int = 0) -> bytes:
+    """Return the body of a batch. Only a mixed batch has `topics`."""
+    return _encode((payloads, topics, first))
+
+
+def publication_count(envelope: bytes) -> int:
+    """Return how many publications an envelope has."""
+    return int.from_bytes(envelope[len(SINGLE) : len(SINGLE) + 2])
+
+
+def publications(message: Message, topic: str) -> list[Message]:
+    """Return the publications in an envelope, as messages of `topic` unless the batch is mixed.
+
+    A loss notice has none. Neither has an envelope that cannot be read, which no correct member sends.
+    """
+    payload = message.payload
+    if payload.startswith(SINGLE):
+        return [Message(payload[HEADER_BYTES:], message.tag, topic)]
+    payloads, topics, first = _read_batch(payload)
+    tags = repeat(message.tag)
+    return [*map(BatchedMessage, payloads, tags, topics or repeat(topic), count(first), repeat(bool(topics)))]
+
+
+def _read_batch(envelope: bytes) -> tuple[list[bytes], list[str], int]:
+    try:
+        return _decode(memoryview(envelope)[HEADER_BYTES:]) if envelope.startswith(BATCH) else ([], [], 0)
+    except UNDECODABLE:
+        return [], [], 0
+
+
+def is_envelope(event: Event) -> bool:
+    """Return whether `event` has an envelope in place of a plain payload."""
+    if type(event) is Delivered:
+        # A publication may itself begin with the mark.
+        return event.message.payload.startswith(MARK) and type(event.message) is not BatchedMessage
+    return type(event) is Lost and event.payload.startswith(MARK)
+
+
+def unpacked(event: Event) -> list[Event]:
+    """Return the events that a member which is no bus hands to its application in place of `event`.
+
+    Each publication becomes an event of its own. A loss notice concerns only buses, so its delivery becomes `Skipped`.
+    """
+    if type(event) is Delivered and is_envelope(event):
+        message = event.message
+        found: list[Event] = [Delivered(each, event.again) for each in publications(message, message.topic)]
+        return found or [Skipped(message.tag, message.topic, event.again)]
+    if type(event) is not Lost or not is_envelope(event):
+        return [event]
+    if event.payload.startswith(SINGLE):
+        return [replace(event, payload=event.payload[HEADER_BYTES:])]
+    payloads, topics, first = _read_batch(event.payload)
+    batch_id = f"{event.id}:" if topics else event.id
+    return [
+        replace(event, payload=payload, topic=topic, id=f"{batch_id}:{position}")
+        for position, payload, topic in zip(count(first), payloads, topics or repeat(event.topic))
+    ]
+
+
+def split_by_topic(message: Message, is_wanted: Callable[[str], bool]) -> Iterator[Message]:
+    """Yield a mixed batch as one batch for each run of publications of a wanted topic. Their ids stay the same."""
+    for topic, run in groupby(enumerate(publications(message, "")), lambda each: each[1].topic):
+        if is_wanted(topic):
+            positions, found = zip(*run, strict=True)
+            body = batch_body([*map(attrgetter("payload"), found)], [topic] * len(found), positions[0])
+            yield Message(message.payload[:HEADER_BYTES] + body, message.tag, topic)

@@ -1,0 +1,72 @@
+"""`PortProbes` finds out whether the ports of missing members refuse connections, as those of ended processes do.
+
+A refusal alone proves no end, since a proxy that restarts and a firewall that rejects packets look the same. The caller
+decides what it is worth. A probe sends no byte, so a running member takes it for a health check.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from typing import TYPE_CHECKING, Final
+
+from causalcast.runtime.limits import HANDSHAKE_S
+from causalcast.runtime.transport.dialling import candidate_of, connect
+
+if TYPE_CHECKING:
+    from causalcast.runtime.transport.address import Address
+    from causalcast.runtime.transport.names import MemberNames
+
+PROBE_PAUSE_S: Final = 0.5
+"""The pause between two probes of one address."""
+PROBED_PORTS: Final = 128
+"""So many addresses are probed during one wait. Any further one counts as silent."""
+
+
+class _Probe(asyncio.Protocol):
+    def __init__(self, owner: object) -> None:
+        self._owner = owner  # a simulated network tells the caller's host by it, as it does for a `Connection`
+
+
+class PortProbes:
+    """The probes of one wait. Each address that was asked for is probed again and again, until `stop`."""
+
+    def __init__(self, endpoint: object, names: MemberNames) -> None:
+        self._endpoint = endpoint
+        self._names = names
+        self._probing: dict[Address, asyncio.Task[None]] = {}
+        self._refusing: set[Address] = set()
+
+    def refuses(self, address: Address | None) -> bool:
+        """Return whether the latest probe of `address` was refused. The first call begins to probe it."""
+        if address is not None and address not in self._probing and len(self._probing) < PROBED_PORTS:
+            self._probing[address] = asyncio.create_task(self._probe(address), name=f"causalcast probes {address}")
+        return address in self._refusing
+
+    def stop(self) -> None:
+        """End all probes. Their latest results stay."""
+        for task in self._probing.values():
+            task.cancel()
+
+    async def wait_stopped(self) -> None:
+        """Do what `stop` does, and wait until no task of a probe is left."""
+        self.stop()
+        await asyncio.gather(*self._probing.values(), return_exceptions=True)
+
+    async def _probe(self, address: Address) -> None:
+        while True:
+            if await self._is_refused(address):
+                self._refusing.add(address)
+            else:
+                self._refusing.discard(address)
+            await asyncio.sleep(PROBE_PAUSE_S)
+
+    async def _is_refused(self, address: Address) -> bool:
+        try:
+            hosts = await self._names.resolve(address)
+            connected = await connect([candidate_of(host, address.port) for host in hosts], HANDSHAKE_S)
+            loop = asyncio.get_running_loop()
+            transport, _ = await loop.create_connection(lambda: _Probe(self._endpoint), sock=connected)
+        except OSError as error:
+            return isinstance(error, ConnectionRefusedError)
+        transport.close()
+        return False

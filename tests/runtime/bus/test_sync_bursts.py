@@ -1,0 +1,93 @@
+"""A thread's burst goes through the outbox of `SyncBus`, and no way to end loses more than the manual says."""
+
+import subprocess
+import sys
+from concurrent.futures import ThreadPoolExecutor
+from itertools import count, islice
+
+import pytest
+
+import causalcast
+from causalcast import Bus, SyncBus
+from causalcast.runtime.bus.sync import WRITTEN_CALLS
+from harness.ports import free_address
+
+JOB = """
+import multiprocessing, os, sys
+import causalcast
+
+def job(seed, count, ending):
+    bus = causalcast.SyncBus(causalcast.Bus("job", listen="127.0.0.1:0", join=seed)).start()
+    for number in range(count):
+        bus.publish("t", b"%d" % number)
+    if ending in ("flush", "close"):
+        getattr(bus, ending)()
+    if ending not in ("exit", "multiprocessing"):
+        os._exit(0)
+
+arguments = sys.argv[1], int(sys.argv[2]), sys.argv[3]
+if sys.argv[3] == "multiprocessing":
+    multiprocessing.get_context("fork").Process(target=job, args=arguments).start()
+else:
+    job(*arguments)
+"""
+
+
+def numbers(messages, how_many):
+    return [int(messages.receive(timeout=30).payload) for _ in range(how_many)]
+
+
+@pytest.mark.parametrize(
+    ("ending", "how_many"),
+    [("kill", WRITTEN_CALLS), ("flush", 1000), ("close", 1000), ("exit", 1000), ("multiprocessing", 1000)],
+)
+def test_a_job_loses_nothing_at_its_end(ending, how_many):
+    seed = free_address()
+    with SyncBus(Bus("server", listen=seed)) as server, server.subscribe("t") as messages:
+        subprocess.run([sys.executable, "-c", JOB, seed, str(how_many), ending], check=True, timeout=60)
+        assert numbers(messages, how_many) == [*range(how_many)]
+
+
+def test_the_bursts_of_several_threads_keep_their_order_and_later_calls_see_them():
+    def burst(topic):
+        for number in range(2000):
+            bus.publish(topic, b"%d" % number)
+
+    with SyncBus(Bus("alone", listen="127.0.0.1:0")) as bus, bus.subscribe(*"abc") as messages:
+        with ThreadPoolExecutor(3) as pool:
+            [*pool.map(burst, "abc")]
+        assert bus.status().broadcasts == 6000
+        got = [*islice(messages, 6000)]
+        for topic in "abc":
+            assert [int(each.payload) for each in got if each.topic == topic] == [*range(2000)]
+
+
+def test_a_wrong_call_in_a_burst_raises_at_once():
+    with SyncBus(Bus("alone", listen="127.0.0.1:0")) as bus, bus.subscribe("t") as messages:
+        wrong = [
+            ("", b"", causalcast.TopicError),
+            ("t", "", TypeError),
+            ("t", bytes(2**26), causalcast.PayloadTooLargeError),
+        ]
+        for topic, payload, error in wrong:
+            for number in range(50):
+                bus.publish("t", b"%d" % number)
+            with pytest.raises(error):
+                bus.publish(topic, payload)
+            assert numbers(messages, 50) == [*range(50)]
+
+
+def test_under_backpressure_a_timeout_sends_nothing_and_all_earlier_calls_arrive(limits):
+    limits(UNSTABLE_MESSAGES=8, QUEUED_EVENTS=8)
+    peers = {name: free_address() for name in "ab"}
+    slow = causalcast.SyncGroup(causalcast.open("a", listen=peers["a"], peers=peers, stack="tcb-dynamic"))
+    with slow, SyncBus(Bus("b", listen=peers["b"], peers=peers)) as bus:
+        for sent in count():
+            try:
+                bus.publish("t", b"%d" % sent, timeout=1)
+            except TimeoutError:
+                break
+        delivered = (each.message for each in slow if isinstance(each, causalcast.Delivered))
+        assert [int(each.payload) for each in islice(delivered, sent)] == [*range(sent)]
+        bus.publish("t", b"-1", timeout=30)
+        assert next(delivered).payload == b"-1"

@@ -1,0 +1,215 @@
+"""Buses send envelopes, some with a batch, and neither their readers nor the members beside them see one."""
+
+import asyncio
+import shutil
+
+import pytest
+
+import causalcast
+from causalcast import Delivered, Lost, Stable
+from causalcast.model import Dot
+from causalcast.protocols import stack as stack_named
+from causalcast.runtime.bus.fence import Fence
+from causalcast.runtime.envelope import BATCH, LOSS_NOTICE, MARK, SINGLE, batch_body, unpacked
+from tests.runtime.contract.buses import start
+from tests.runtime.contract.readers import publish, rest
+from tests.runtime.contract.scene import got, next_message, promise, until
+
+PEERS = {name: f"{name}:7400" for name in "ab"}
+BURST = range(100)
+
+
+def open_archive(scene, **options):
+    """Make `a` a member that is no bus."""
+    scene.disks["r"].mkdir(exist_ok=True)
+    if options.pop("journal", False):
+        options["journal"] = scene.disks["r"] / "journal"
+    scene.groups["a"] = causalcast.open("a", listen=PEERS["a"], peers=PEERS, stack=scene.stack, **options)
+    return scene.groups["a"].__aenter__()
+
+
+async def bus_beside_archive(scene, topics=("t",), **options):
+    archive, (bus,) = await asyncio.gather(open_archive(scene, **options), start(scene, "b", "ab"))
+    await asyncio.sleep(5)
+    for topic in topics:
+        await archive.topic(topic).subscribe()
+    await asyncio.sleep(5)
+    return archive, bus
+
+
+async def kill_archive(scene):
+    scene.network.divide({"a": 1})
+    disk = scene.disks["r"]
+    scene.disks["r"] = shutil.copytree(disk, disk.with_name(f"{disk.name}+"))
+    await scene.groups.pop("a").close(0)
+    scene.network.divide({})
+
+
+async def take(group, count):
+    return [await next_message(group) for _ in range(count)]
+
+
+def numbers(messages):
+    return [int(each.payload) for each in messages]
+
+
+@promise()
+async def test_a_burst_travels_in_few_messages_and_each_publication_has_its_own_id_and_is_counted(scene):
+    a, b = await start(scene, "ab")
+    async with a.subscribe("t") as here, b.subscribe("t") as there:
+        await asyncio.sleep(5)
+        await publish(a, BURST, "t")
+        mine, theirs = [[await anext(each) for _ in BURST] for each in (here, there)]
+    assert numbers(mine) == numbers(theirs) == [*BURST]
+    assert [each.id for each in mine] == [each.id for each in theirs]
+    assert len({each.id for each in theirs}) == len(BURST)
+    assert len({each.tag.counter for each in theirs}) <= 3
+    assert (a.status().broadcasts, b.status().deliveries) == (len(BURST), len(BURST))
+
+
+@promise()
+async def test_a_burst_over_several_topics_reaches_only_their_readers_and_keeps_its_order(scene):
+    a, b = await start(scene, "ab")
+    async with b.subscribe("0") as first, b.subscribe("0", "1") as both:
+        await asyncio.sleep(5)
+        for number in BURST:
+            await a.publish(str(number % 3), b"%d" % number)
+        assert await rest(first) == [*BURST[::3]]
+        found = await rest(both)
+    has_one_order = stack_named(scene.stack).orders_plain_topics
+    assert (found if has_one_order else sorted(found)) == [each for each in BURST if each % 3 < 2]
+
+
+@promise()
+async def test_an_error_in_a_burst_reaches_its_call_and_costs_no_other_publication(scene):
+    a, b = await start(scene, "ab")
+    async with b.subscribe("t") as messages:
+        await publish(a, range(5), "t")
+        for topic, payload, error in (("", b"5", causalcast.TopicError), ("t", "5", TypeError)):
+            with pytest.raises(error):
+                await a.publish(topic, payload)
+        await publish(a, [6], "t")
+        assert await rest(messages) == [0, 1, 2, 3, 4, 6]
+
+
+@promise()
+async def test_a_bus_carries_payloads_that_look_like_envelopes_and_a_group_refuses_to_send_one(scene):
+    archive, bus = await bus_beside_archive(scene)
+    payloads = [MARK, SINGLE + bytes(60), BATCH + bytes(60), LOSS_NOTICE, b"", SINGLE]
+    async with bus.subscribe("t") as messages:
+        for pause_s in (1, None):
+            for payload in payloads:
+                await bus.publish("t", payload)
+                if pause_s:
+                    await asyncio.sleep(pause_s)
+            assert [each.payload for each in await take(archive, len(payloads))] == payloads
+            assert [(await anext(messages)).payload for _ in payloads] == payloads
+        for _ in range(3):  # the later calls have a grant
+            await archive.broadcast(b"from a group", "t")
+            with pytest.raises(ValueError, match="only the messages of a bus"):
+                await archive.broadcast(MARK + b"x", "t")
+        assert (await anext(messages)).payload == b"from a group"
+
+
+@promise()
+async def test_a_group_gets_each_publication_with_the_id_that_the_buses_see(scene):
+    archive, bus = await bus_beside_archive(scene, "01")
+    async with bus.subscribe("0", "1") as messages:
+        for number in BURST:
+            await bus.publish(str(number % 2), b"%d" % number)
+        expected = [await anext(messages) for _ in BURST]
+    found = await take(archive, len(BURST))
+    assert sorted((each.id, each.topic, each.payload) for each in found) == sorted(
+        (each.id, each.topic, each.payload) for each in expected
+    )
+    assert len({each.id for each in found}) == len(BURST)
+
+
+@promise()
+async def test_two_tasks_that_iterate_a_group_are_handed_a_batch_in_order(scene):
+    archive, bus = await bus_beside_archive(scene)
+    events = []
+
+    async def read():
+        async for event in archive:
+            events.append(event)
+            await asyncio.sleep(0)
+
+    for _ in range(2):
+        scene.spawn(read())
+    await publish(bus, range(600), "t")
+    await until(lambda: len(got(events)) == 600)
+    assert got(events) == [*range(600)]
+
+
+@promise("subscribers")
+async def test_the_iteration_of_a_topic_gets_publications(scene):
+    archive, bus = await bus_beside_archive(scene, "01")
+    topics = [aiter(archive.topic(name)) for name in "01"]
+    for number in BURST:
+        await bus.publish(str(number % 2), b"%d" % number)
+    for first, topic in reversed([*enumerate(topics)]):
+        assert [int((await anext(topic)).payload) for _ in BURST[::2]] == [*BURST[first::2]]
+
+
+@promise("journal")
+async def test_a_close_inside_a_batch_neither_loses_nor_repeats_a_publication(scene):
+    archive, bus = await bus_beside_archive(scene, journal=True)
+    await publish(bus, BURST, "t")
+    found = await take(archive, 10)
+    await archive.close()
+    found += await take(await open_archive(scene, journal=True), len(BURST) - 10)
+    assert numbers(found) == [*BURST]
+
+
+@promise("journal")
+async def test_a_batch_comes_again_whole_after_a_crash(scene):
+    for options in ({}, {"redeliver": True}):
+        archive, bus = await bus_beside_archive(scene, journal=True, **options)
+        await publish(bus, BURST, "t")
+        before = await take(archive, 10)
+        if options:
+            archive.done()
+        await archive.commit()
+        await kill_archive(scene)
+        after = await take(await open_archive(scene, journal=True, **options), len(BURST) - 1)
+        assert numbers(after) == [*BURST[1:]]
+        assert [each.id for each in after[:9]] == [each.id for each in before[1:]]
+        await asyncio.gather(*(each.close(0) for each in scene.groups.values()))
+        shutil.rmtree(scene.disks["r"])
+
+
+@promise("journal")
+async def test_a_new_iteration_goes_on_behind_the_last_publication_that_is_done(scene):
+    archive, bus = await bus_beside_archive(scene, journal=True, redeliver=True)
+    await publish(bus, BURST, "t")
+    events = []
+    async for event in archive:
+        events += [event] * isinstance(event, Delivered)
+        if len(events) == 20:
+            break
+    archive.done(events[9])
+    assert numbers(await take(aiter(archive), len(BURST) - 10)) == [*BURST[10:]]
+
+
+@promise("state")
+async def test_apply_gets_each_publication_and_a_batch_is_stable_once(scene):
+    applied, events = [], []
+    peers = {"peers": PEERS, "stack": scene.stack}
+    options = {"apply": lambda message: applied.append(message.payload), "observe": events.append}
+    scene.groups["a"] = causalcast.open("a", listen=PEERS["a"], **peers, **options)
+    archive, (bus,) = await asyncio.gather(scene.groups["a"].__aenter__(), start(scene, "b", "ab"))
+    archive.subscribe("t")
+    await asyncio.sleep(5)
+    await publish(bus, BURST, "t")
+    await asyncio.sleep(10)
+    assert applied == [b"%d" % each for each in BURST]
+    assert 0 < sum(isinstance(each, Stable) for each in events) <= 3
+
+
+@pytest.mark.parametrize("topics", [(), ("t", "u")], ids=["one topic", "mixed"])
+def test_a_lost_batch_is_reported_as_its_publications(topics):
+    envelope = Fence().header(BATCH, 2) + batch_body([b"one", b"two"], topics)
+    lost = unpacked(Lost(Dot("b", 7), envelope, "" if topics else "t", id="b:7"))
+    assert [(each.payload, each.topic) for each in lost] == [(b"one", "t"), (b"two", "u" if topics else "t")]
+    assert len({each.id for each in lost}) == 2
