@@ -3,6 +3,8 @@
 import pytest
 
 from causalcast.audit import assert_causal
+from causalcast.runtime.limits import LINGER_S
+from causalcast.trace.schema import GAP
 from tests.audit.local import run_audit
 
 ALL = range(1, 101)
@@ -50,3 +52,53 @@ def test_messages_that_are_missing_well_inside_a_subscription_get_no_pass(trace)
 )
 def test_the_edges_of_a_subscription_raise_no_doubt(trace):
     assert run_audit(trace).verdict == "pass"
+
+
+def overlay(handled, *, joined=0, left, sent=(), peer=None):
+    """`shop` sends ten messages a second from 0.1 to 30. `pay` gets all, and `mail` those in `handled`.
+
+    `mail` logs its join and its leave at the given seconds, and broadcasts at those in `sent`.
+    """
+
+    def log(process, events):
+        return [
+            {"process": process, "seq": seq, "event": event, "time_ns": round((1000 + second) * 1e9)} | more
+            for seq, (second, event, more) in enumerate(sorted(events, key=lambda each: each[0]), 1)
+        ]
+
+    def of_shop(event, numbers, delay=0.01):
+        return [(n / 10 + delay, event, {"origin": "shop", "counter": n}) for n in numbers]
+
+    def of_mail(event, delay=0.01):
+        return [(second + delay, event, {"origin": "mail", "counter": n}) for n, second in enumerate(sent, 1)]
+
+    membership = [(joined, "join", {}), (left, "leave", {"peer": peer} if peer else {})]
+    return [
+        *log("shop", of_shop("broadcast", range(1, 301), 0) + of_mail("deliver")),
+        *log("pay", of_shop("deliver", range(1, 301)) + of_mail("deliver")),
+        *log("mail", membership + of_shop("deliver", handled) + of_mail("broadcast", 0)),
+    ]
+
+
+@pytest.mark.parametrize("sent", [(), (0.55, 9.95)])
+@pytest.mark.parametrize("seconds", [0.1, 1.5, LINGER_S, 2 * LINGER_S])
+def test_a_member_that_consumes_nothing_during_a_slow_leave_passes(seconds, sent):
+    assert run_audit(overlay(range(1, 101), left=10 + seconds, sent=sent)).verdict == "pass"
+
+
+def test_a_slow_join_passes_since_its_row_is_written_when_it_is_complete():
+    assert run_audit(overlay(range(81, 301), joined=8, left=31)).verdict == "pass"
+
+
+@pytest.mark.parametrize(
+    "trace",
+    [
+        pytest.param(overlay(range(1, 101), left=22), id="for longer than a leave takes"),
+        pytest.param(overlay(range(1, 101), left=15, sent=[14.55]), id="while it still broadcasts"),
+        pytest.param(overlay(range(31, 51), left=6), id="before its first delivery"),
+        pytest.param(overlay(range(1, 101), left=15, peer=GAP), id="in a reported gap"),
+    ],
+)
+def test_a_leave_does_not_explain_what_was_lost_before_it_began(trace):
+    with pytest.raises(AssertionError, match="inconclusive: mail lacks messages"):
+        assert_causal(trace)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 import numpy as np
 
@@ -16,9 +16,13 @@ if TYPE_CHECKING:
     from numpy.typing import NDArray
 
     from causalcast.audit.broadcasts.checks.view import ProcessView
+    from causalcast.audit.broadcasts.logs.membership import Interval
     from causalcast.audit.result import Excuse
 
     Bools = NDArray[np.bool_]
+
+LONGEST_LEAVE_NS: Final = 10 * 10**9
+"""By default, a member that closes waits up to 5 s for acknowledgements, and up to 5 s more for its links to close."""
 
 
 def account(view: ProcessView) -> None:
@@ -115,11 +119,29 @@ def _depth(view: ProcessView, absent: Bools) -> int:
         evicted = span.evicted or any(
             each.time == NO_VALUE or each.time >= span.joined_ns for each in view.member.evictions
         )
-        end = int(view.topic.time.max()) if span.end == FOREVER else span.end_ns
+        end = int(view.topic.time.max()) if span.end == FOREVER else _end_ns(view, span)
         if not evicted and end != NO_VALUE and (span.start == 0 or span.start_ns != NO_VALUE):
             depth = end - time if span.start == 0 else np.minimum(end - time, time - span.start_ns)
             deepest = max(deepest, int(depth.max()))
     return deepest
+
+
+def _end_ns(view: ProcessView, span: Interval) -> int:
+    """Return the earliest time at which the process may have begun to end a closed interval.
+
+    A `leave` row is written when the leave is complete, and a member need not consume anything while it leaves. So the
+    leave may have begun right after the last delivery or broadcast, but at most `LONGEST_LEAVE_NS` before its row.
+    """
+    if not span.left or span.end_ns == NO_VALUE:
+        return span.end_ns
+    began = span.end_ns - LONGEST_LEAVE_NS
+    if view.log is not None and view.log.time is not None:
+        began = int(view.log.time[view.log.seq < span.end].max(initial=began))
+    if view.own >= 0:
+        topic = view.topic
+        block = topic.block(view.own)
+        began = int(topic.time[block][topic.logged[block] & (topic.seq[block] < span.end)].max(initial=began))
+    return min(began, span.end_ns)
 
 
 def _neighbours(view: ProcessView, delivered: Bools) -> tuple[Bools, Bools]:

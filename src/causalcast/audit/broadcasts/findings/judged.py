@@ -18,6 +18,7 @@ from causalcast.audit.broadcasts.measures.sums import Measures, summary
 from causalcast.audit.broadcasts.measures.timeline import summarise, transport
 from causalcast.audit.engine.base import Keep
 from causalcast.audit.engine.depot import store
+from causalcast.audit.events import LEAVE
 from causalcast.audit.result import AuditResult, Finding
 
 if TYPE_CHECKING:
@@ -71,7 +72,9 @@ class Judged:
             tags=any(log.tags for log in logs),
             stables=any(log.stables for log in logs),
             stability_owed=self.known.clock.topics.stability_owed,
-            gone=frozenset(mark.peer for log in logs for mark in log.turns if mark.peer is not None),
+            gone=frozenset(
+                mark.peer for log in logs for mark in log.turns if mark.peer is not None and mark.event != LEAVE
+            ),
             undecided=total(self.entitlements).undecided,
             topics_apart=len(self.known.clock.topics) > 1 and not self.known.clock.rules.across_topics,
         )

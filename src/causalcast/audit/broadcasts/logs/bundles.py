@@ -17,7 +17,7 @@ import pyarrow.compute as pc
 
 from causalcast.audit.arrays import heads_of, order_of, range_members, starts_of
 from causalcast.audit.columns import LogColumns, merge, shrink, taken
-from causalcast.audit.events import CRASH, EVICT, NO_VALUE
+from causalcast.audit.events import CRASH, EVICT, LEAVE, NO_VALUE
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
@@ -204,7 +204,7 @@ def _numbers(table: pa.Table, column: str) -> Ints:
 
 
 def _peers(table: pa.Table, event: NDArray[np.int8], sorted_row: Ints) -> tuple[Ints, list[str]]:
-    rows = np.flatnonzero((event == EVICT) | (event == CRASH))
+    rows = np.flatnonzero((event == EVICT) | (event == CRASH) | (event == LEAVE))
     if rows.size == 0:
         return _NONE, []
     rows = rows[np.argsort(sorted_row[rows])]

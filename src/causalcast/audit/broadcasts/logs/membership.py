@@ -32,6 +32,7 @@ from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from causalcast.audit.events import CRASH, EVICT, JOIN, LEAVE, NO_VALUE, RECOVER, SUBSCRIBE, UNSUBSCRIBE
+from causalcast.trace.schema import GAP
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Sequence
@@ -54,6 +55,8 @@ class Interval:
     """The time of the last `join` up to the start. `start_ns` and `end_ns` are those of the two rows."""
     evicted: bool = False
     """Whether the interval ends with a row in which the process logs its own eviction."""
+    left: bool = False
+    """Whether the interval ends with a graceful leave. The rows that report a gap are no such leave."""
 
 
 class LoggedEviction(NamedTuple):
@@ -228,6 +231,7 @@ class Attendance:
             if is_member and begun is None:
                 begun = Interval(mark.seq, FOREVER, start_ns=mark.time, joined_ns=joined_ns)
             elif not is_member and begun is not None:
-                found.append(replace(begun, end=mark.seq, end_ns=mark.time, evicted=mark.event == EVICT))
+                left = mark.event == LEAVE and mark.peer != GAP
+                found.append(replace(begun, end=mark.seq, end_ns=mark.time, evicted=mark.event == EVICT, left=left))
                 begun = None
         return found if begun is None else [*found, begun]
