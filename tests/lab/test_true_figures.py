@@ -5,7 +5,7 @@ from pyspark.sql import functions as sql
 
 from causalcast import lab
 from causalcast.audit.pipeline import run_audit
-from causalcast.lab import frames
+from causalcast.lab import frames, measuring
 from causalcast.lab.errors import ExperimentInvalidError
 from causalcast.lab.experiment import load
 from causalcast.lab.steps import SweepPlan
@@ -125,6 +125,10 @@ def test_events_have_topics_subscriptions_regions_and_faults_and_agree_with_the_
     assert places == {f"p{number}": ("eu", "us", "asia")[number % 3] for number in range(6)}
     faults = events.where("event = 'fault' and stack = 'pc'").select("process", "event_fault", "time_ns", "until_ns")
     assert sorted(faults.collect()) == [(name, "partition", 30 * S, 630 * S) for name in ("p2", "p5")]
+    links = frames.link_load(events, ["event_region", "run"])
+    metrics = [measuring.DISTRIBUTIONS[0], measuring.LOAD]
+    loads = measuring.distributions(events, ["event_region"], metrics, links=links).tables[measuring.LOAD]
+    assert [(row["count"], row["min"] > 0) for row in loads] == [(2 * len(probed), True)] * 3
     labelled = tmp_path / "mine" / "traces" / f"{plan.runs[0].key}.parquet"
     assert run_audit([labelled], engine="local").verdict == "pass"
     events.unpersist()

@@ -223,6 +223,8 @@ def _collected(
     values = frames.values(events, [*metrics, *orphans], own, shared)
     if links is not None:
         nodes = frames.of_nodes(links).withColumn("peer", sql.lit(None).cast("string"))
+        if not {"region", "event_region"}.isdisjoint(own):  # A frame has its sender's region, and not its receiver's.
+            nodes = nodes.where("frames_out > 0")
         values = values.union(nodes.select(*frames.named([*shared, *own]), sql.lit(LOAD.name), "bytes_out"))
     if has_seeds:  # Each value counts for its group, and for its run.
         values = values.withColumn("_run", sql.expr("explode(array(null, run))"))

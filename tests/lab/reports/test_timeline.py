@@ -28,6 +28,7 @@ faults = [
 ]
 [probes]
 timeline = { every_ms = 2000 }
+traffic = {}
 [[plots]]
 figure = "1"
 title = "Latency"
@@ -41,6 +42,7 @@ def test_a_timeline_has_latency_by_the_time_of_sending_and_the_faults(tmp_path):
     experiment = load(saved(tmp_path, SCENE))
     records = map(task.measure, runs_of(tmp_path, SCENE))
     found = summary.summarize(experiment, records, [1], name="mine", command="", version="")
+    assert found.cells[0].measured["broadcasts"] == {"value": (8,)}
     (plot,) = experiment.plots
     lines = plots.lines_of(plot, found)
     expected = {0: 0.01, 2: (0.01 + 2.51) / 2, 4: (1.51 + 0.51) / 2, 6: 0.01, 8: 0.01}

@@ -16,6 +16,7 @@ from causalcast.lab.errors import ResultsUnusableError
 from causalcast.lab.experiment import Experiment, Scalar
 from causalcast.lab.histogram import Histogram
 from causalcast.lab.metrics import CLOCK_ERROR, LATENESS, metrics_of
+from causalcast.lab.metrics.timeline import is_of_timeline
 from causalcast.lab.model.aliases import current_name, first_name
 from causalcast.lab.model.looks import is_bundled_name, system_name
 from causalcast.model import CausalcastError
@@ -119,10 +120,12 @@ def statistics_of(
 ) -> Iterator[tuple[str, Number]]:
     """Yield the statistics that a summary keeps of one metric of one run. `asked` is `Experiment.statistics`.
 
-    With `everything`, or if nothing is asked, the usual statistics are there too. The errors of sockets always are.
+    With `everything`, or if nothing but timelines is asked, the usual statistics are there too. The errors of sockets
+    always are.
     """
     statistics = {*asked.get(metric, ()), *asked.get(f"{metric.partition('.')[0]}.*", ())}
-    if measured is not None and (everything or not asked or metric in {CLOCK_ERROR.name, LATENESS.name}):
+    is_unasked = all(map(is_of_timeline, asked))
+    if measured is not None and (everything or is_unasked or metric in {CLOCK_ERROR.name, LATENESS.name}):
         statistics.update(USUAL if isinstance(measured, Histogram) else ("value",))
     for statistic in statistics:
         yield statistic, _number(measured, statistic)
