@@ -213,3 +213,15 @@ def test_a_lost_batch_is_reported_as_its_publications(topics):
     lost = unpacked(Lost(Dot("b", 7), envelope, "" if topics else "t", id="b:7"))
     assert [(each.payload, each.topic) for each in lost] == [(b"one", "t"), (b"two", "u" if topics else "t")]
     assert len({each.id for each in lost}) == 2
+
+
+@promise()
+async def test_a_publisher_that_yields_after_each_message_leaves_none_behind_in_a_batch(scene):
+    a, b = await start(scene, "ab")
+    async with a.subscribe("t") as here, b.subscribe("t") as there:
+        await asyncio.sleep(5)
+        for count in (1, 2, 3, 4, 50):
+            for number in range(count):
+                await publish(a, [number], "t")
+                await asyncio.sleep(0)
+            assert await rest(here, 0.001) == await rest(there, 1) == [*range(count)]

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from causalcast.model import Delivered, MembershipChanged, Message, Subscribed
+from causalcast.model import Delivered, MembershipChanged, Message, Stable, Subscribed
 from causalcast.runtime.api.internals import GroupInternals
 from causalcast.runtime.bus.batches import BATCH_BYTES, FRAMING_BYTES, Batch
 from causalcast.runtime.bus.fence import Verdict
@@ -29,9 +29,11 @@ if TYPE_CHECKING:
     from causalcast.model import Event
     from causalcast.runtime.api.group import Group
     from causalcast.runtime.bus.fence import Fence
-    from causalcast.runtime.bus.topics import TopicTable
+    from causalcast.runtime.bus.topics import Topic, TopicTable
 
 _TOO_LATE: Final = "messages have come too late to keep their order, or a clock is wrong"
+_DELIVER: Final = Verdict.DELIVER
+_OUTDATED: Final = Verdict.OUTDATED
 
 
 class Traffic:
@@ -53,7 +55,8 @@ class Traffic:
 
     def send(self, payload: bytes, key: str) -> None:
         """Send one publication now, and give it to the own subscriptions. Raises as `Group.broadcast` does."""
-        self.member.end_grant()  # a batch that is sent later must not have an earlier timestamp
+        if self.batch.payloads:
+            self.member.end_grant()  # a batch that is sent later must not have an earlier timestamp
         tag = self.member.send_envelope(self._fence.header(SINGLE, 1) + payload, key)
         self.history.last[tag.origin, key, key] = tag.counter
         if (topic := self._table.topics.get(key)) is not None:
@@ -65,10 +68,12 @@ class Traffic:
         self.history.last[tag.origin, key, key] = tag.counter
         self.more_sent -= 1
 
-    def open_batch(self) -> None:
+    def open_batch(self, *, follows_a_pause: bool) -> None:
         """Let `batch` gather the publications that follow at once, if the member has room for them."""
-        if self.member.open_grant(self.batch):
-            self.batch.room = self._batch_bytes
+        batch = self.batch
+        # After a pause, the publisher most likely waits for something, and no further publication comes.
+        if self.member.open_grant(batch, None if follows_a_pause else batch.goes_on):
+            batch.open(self._batch_bytes)
 
     def _send_batch(self, payloads: list[bytes], key: str, keys: Sequence[str]) -> None:
         if len(payloads) == 1:
@@ -92,45 +97,76 @@ class Traffic:
     def receive(self, events: Iterable[Event]) -> list[MembershipChanged]:
         """Pass the member's events on in their order, and return the changes of members among them."""
         changes = []
+        table = self._table
+        judge = self._fence.judge
+        last = self.history.last
+        # Single publications of one topic that follow each other are handed out together.
+        topic: Topic | None = None
+        run: list[Message] = []
         for event in events:
-            if type(event) is Delivered:
-                self._receive(event.message)
-            elif type(event) is Subscribed:
-                self._table.subscribed(event.topic)
-            elif type(event) is MembershipChanged:
-                changes.append(event)
-                if event.missed:
-                    # The gaps of one event are all in one topic.
-                    reason = "this member was away, and nobody has kept its messages"
-                    self._table.announce_gap(event.missed[0].topic, reason, event.missed)
+            if type(event) is Delivered and (message := event.message).payload.startswith(SINGLE):
+                key = message.topic
+                tag = message.tag
+                last[tag.origin, key, key] = tag.counter
+                read = table.topics.get(key)
+                if read is None or (verdict := judge(message.payload)) is _OUTDATED:
+                    continue
+                if run and (read is not topic or verdict is not _DELIVER):
+                    run = self._hand_out(topic, run)
+                if verdict is _DELIVER:
+                    topic = read
+                    run.append(Message(message.payload[HEADER_BYTES:], tag, read.name))
+                else:
+                    table.announce_gap(key, _TOO_LATE)
+            elif type(event) is not Stable:
+                run = self._hand_out(topic, run)
+                if (change := self._receive(event)) is not None:
+                    changes.append(change)
+        self._hand_out(topic, run)
         self.history.trim()
         return changes
 
-    def _receive(self, message: Message) -> None:
+    def _hand_out(self, topic: Topic | None, run: list[Message]) -> list[Message]:
+        """Give `run` to the readers of `topic`, and return a new one."""
+        if run and topic is not None:
+            self._table.hand_out(topic, run)
+        return []
+
+    def _receive(self, event: Event) -> MembershipChanged | None:
+        """Handle any event but a single publication, and return it if it is a change of members."""
+        if type(event) is Delivered:
+            self._receive_message(event.message)
+        elif type(event) is Subscribed:
+            self._table.subscribed(event.topic)
+        elif type(event) is MembershipChanged:
+            if event.missed:
+                # The gaps of one event are all in one topic.
+                reason = "this member was away, and nobody has kept its messages"
+                self._table.announce_gap(event.missed[0].topic, reason, event.missed)
+            return event
+        return None
+
+    def _receive_message(self, message: Message) -> None:
         payload = message.payload
         key = message.topic
         tag = message.tag
-        is_single = payload.startswith(SINGLE)
-        if not is_single and payload.startswith(MARK):
+        is_envelope = payload.startswith(MARK)
+        if is_envelope:
             self.more_received += publication_count(payload) - 1
             if not key and payload.startswith(BATCH):
                 self._receive_mixed(message)
                 return
         self.history.last[tag.origin, key, key] = tag.counter
         topic = self._table.topics.get(key)
-        if is_single:
-            if topic is not None and self._passes(payload, (key,)):
-                self._table.hand_out(topic, [Message(payload[HEADER_BYTES:], tag, topic.name)])
-        elif not payload.startswith(MARK):  # a member that is no bus has sent it
+        if not is_envelope:  # a member that is no bus has sent it
             if topic is not None:
                 self._table.hand_out(topic, [Message(payload, tag, topic.name)])
         elif (topic is not None or not key) and self._passes(payload, (key,)):
             if topic is not None and (found := publications(message, topic.name)):
                 self._table.hand_out(topic, found)
             else:
-                self._table.announce_gap(
-                    key, f"{tag.origin} was out of the group, and has had publications that are lost"
-                )
+                reason = f"{tag.origin} was out of the group, and has had publications that are lost"
+                self._table.announce_gap(key, reason)
 
     def _receive_mixed(self, batch: Message) -> None:
         found = publications(batch, "")

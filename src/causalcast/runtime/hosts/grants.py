@@ -62,12 +62,15 @@ def ends_grant(method: Callable[Concatenate[_Owner, _P], _T]) -> Callable[Concat
 class Grants:
     """The two kinds of grants of one host, and the one that is open."""
 
-    __slots__ = ("_is_due", "open", "sends", "takes")
+    __slots__ = ("_goes_on", "_is_due", "lingers", "open", "sends", "takes")
 
     def __init__(self) -> None:
         self.open: Grant | None = None
         self.takes = SpanTakes(self.begin)
         self.sends = SpanSends(self.begin)
+        self.lingers = False
+        """Whether the open grant has outlasted an iteration of the event loop. A write then does not end it."""
+        self._goes_on: Callable[[], bool] | None = None
         self._is_due = False
         """Whether `_end_in_next_turn` is scheduled."""
 
@@ -78,15 +81,21 @@ class Grants:
             self.open = None
             grant.end()
 
-    def begin(self, grant: Grant) -> None:
-        """Open `grant`, until the next iteration of the event loop at the latest. No other may be open."""
+    def begin(self, grant: Grant, goes_on: Callable[[], bool] | None = None) -> None:
+        """Open `grant` until the next iteration of the event loop, or while it `goes_on`. No other may be open."""
         assert self.open is None
         self.open = grant
+        self.lingers = False
+        self._goes_on = goes_on
         if not self._is_due:
             self._is_due = True
             asyncio.get_running_loop().call_soon(self._end_in_next_turn)
 
     def _end_in_next_turn(self) -> None:
+        if self.open is not None and self._goes_on is not None and self._goes_on():
+            self.lingers = True
+            asyncio.get_running_loop().call_soon(self._end_in_next_turn)
+            return
         self._is_due = False
         self.end()
 
