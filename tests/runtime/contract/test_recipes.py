@@ -1,6 +1,6 @@
 """The code of "Groups and messages", taken from the page, on every system that accepts it.
 
-Only the member's name, addresses, stack and folder are replaced. Each recipe meets several topics, and a restart.
+Only the name, addresses, secret, stack and folder are replaced. Each recipe meets several topics and a restart.
 """
 
 import ast
@@ -34,7 +34,7 @@ def topics_of(stack):
 def library(open_member):
     """Return a stand-in for the module `causalcast`, whose `open` leaves name and addresses to `open_member`."""
 
-    def open_(_name, *, listen, peers=None, join=None, **options):
+    def open_(_name, *, listen, peers=None, join=None, secret_file=None, **options):
         return open_member(**options)
 
     return SimpleNamespace(**{name: getattr(causalcast, name) for name in causalcast.__all__} | {"open": open_})

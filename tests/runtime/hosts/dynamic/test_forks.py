@@ -9,6 +9,7 @@ import pytest
 import causalcast
 from causalcast import EvictedError, JoinError, Lost, NotAMemberError
 from causalcast.runtime.hosts.dynamic.rejoin import Rejoin
+from causalcast.runtime.journal.database import forget_address
 from causalcast.runtime.transport.frames import LinkError
 from harness.ports import free_address
 from tests.clock import run, until
@@ -91,6 +92,11 @@ class Service:
         self.folder.mkdir()
         for name, data in files.items():
             (self.folder / name).write_bytes(data)
+
+    def copy_from(self, files):
+        """Become a clone that passes for a member which has moved, as one from a snapshot of a whole disk does."""
+        self.restore(files)
+        forget_address(self.folder / "j")
 
 
 class Fleet:
@@ -241,7 +247,7 @@ def test_a_clone_that_has_written_to_a_third_member_gives_way_to_the_original(tm
             a, b, c = fleet.all
             await fleet.stop(b, c)
             clone = Service("c'", fleet)
-            clone.restore(c.backup())
+            clone.copy_from(c.backup())
             await fleet.start(c)
             c.write("original")
             await until(lambda: "original" in a.keys)
@@ -266,7 +272,7 @@ def test_a_link_comes_back_after_a_clone_has_dialled_in_the_place_of_one_end(tmp
             cloned = fleet.all[original]
             clone = Service(f"{cloned.name}'", fleet)
             await host_of(cloned.group).recorder.durable()
-            clone.restore(cloned.backup())
+            clone.copy_from(cloned.backup())
             cloned.write("before")
             await fleet.equal()
             clone.start()
@@ -387,7 +393,7 @@ def test_of_a_clone_and_its_original_that_join_at_once_one_remains(tmp_path, mon
             a, b = fleet.all
             await evict_while_away(fleet, b)
             clone = Service("b'", fleet)
-            clone.restore(b.backup())
+            clone.copy_from(b.backup())
             claimed = asyncio.Barrier(2)
 
             async def together(*arguments):
