@@ -54,6 +54,15 @@ HEADINGS = {
     "contact_pause_ms": "Pause at the contact (ms)",
     "other_pause_ms": "Pause at the other member (ms)",
     # The bus
+    "nats_us": "NATS (µs)",
+    "redis": "redis-py",
+    "pyzmq": "pyzmq",
+    "bus": "`Bus`",
+    "sync_bus": "`SyncBus`",
+    "group": "`Group`",
+    "sync_group": "`SyncGroup`",
+    "node": "`causalcast node`",
+    "bus:locamu(routed=true)": "`Bus` on a routed tree",
     "times_the_floor": "Times bare asyncio",
     "times_a_group": "Times a `Group`",
     "us_a_subscription": "CPU for one of 10,000 (µs)",
@@ -177,6 +186,8 @@ SIMULATOR_DETAILS = ("events", "peak_bytes", "cpu_seconds")
 
 EXCERPTS = {
     "demo": Excerpt(heading="System"),
+    "breadth": Excerpt(heading="Load"),
+    "breadth_few": Excerpt(heading="Load"),
     "peers_mesh": BESIDE_PEERS,
     "peers_overlays": BESIDE_PEERS,
     "peers_topics": BESIDE_PEERS,
@@ -247,15 +258,15 @@ def rate_of_fifty_members(stack: str) -> str:
 
 def beside_nats() -> str:
     """The README's sentence on TCB against NATS, from its best measured case to its worst."""
-    bursts = Figure("peers_mesh", "times_the_peer", "bursts: tcb-dynamic, bus")
+    bursts = Figure("breadth", "bus", "100 B(?:, all publish|, 1,000 topics)?")
     steady = Figure("peers_mesh", "times_the_peer", "20 a second: tcb-dynamic, bus")
     quiet = Figure("quiet", "ratio_to_nats", "one sends, bus")
-    few = Figure("peers_few_of_40", "times_the_peer", "50 a second: tcb-dynamic")
-    routed = Figure("peers_few_of_40", "times_the_peer", r"50 a second: locamu\(routed=true\)")
+    few = Figure("breadth_few", "bus", "one reader")
+    routed = Figure("breadth_few", "bus:locamu(routed=true)", "one reader")
     return (
-        f"The CPU time of a bus on TCB, as a multiple of that of NATS, is {bursts.text()} in bursts, "
+        f"The CPU time of a bus on TCB, as a multiple of that of NATS, is {bursts.text()} in bursts of small messages, "
         f"{steady.text()} at 20 messages a second, and {quiet.text()} when one of fifty members sends "
-        "once a second. Where each of 50 messages a second has one reader among forty buses, "
+        "once a second. Where each of 50 messages a second has one reader among forty processes, "
         f"it is {few.text()} on TCB and {routed.text()} on a routed tree."
     )
 
