@@ -23,7 +23,13 @@ as both judge by the same values. Source: ours.
 
 from __future__ import annotations
 
-from typing import NamedTuple
+from typing import Final, NamedTuple
+
+RIVAL_S: Final = 20.0
+"""For so long a bus waits for another group on its list to give way. Then it gives way itself.
+
+The other group may be unable to dial this one, as with NAT, while this direction is known to work.
+"""
 
 
 class Claimant(NamedTuple):

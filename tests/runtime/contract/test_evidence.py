@@ -109,10 +109,7 @@ async def test_buses_that_have_started_apart_merge_whichever_of_them_is_behind_n
             for number, bus in enumerate(buses):
                 await publish(bus, [number])
                 await asyncio.sleep(5)
-            has_merged = [await rest(each) for each in readers] == [[0, 1]] * 2
-            # On TCB, a member must be able to dial the seed of the group to which it gives way.
-            is_reported = scene.stack == "tcb-dynamic" and way == "join" and buses[hidden == "b"].status().conflict
-            assert has_merged or is_reported, (way, hidden)
+            assert [await rest(each) for each in readers] == [[0, 1]] * 2, (way, hidden)
             await end_all(scene)
 
 
