@@ -26,7 +26,7 @@ from __future__ import annotations
 from typing import Final, NamedTuple
 
 RIVAL_S: Final = 20.0
-"""For so long a bus waits for another group on its list to give way. Then it gives way itself.
+"""In a split brain, a bus waits so long for the other group on its list to rejoin. Then it rejoins that group itself.
 
 The other group may be unable to dial this one, as with NAT, while this direction is known to work.
 """

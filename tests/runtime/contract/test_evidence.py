@@ -8,7 +8,7 @@ import causalcast
 from causalcast import LastHolderError
 from causalcast.daemon.health import why_not_ready
 from tests.runtime.contract.buses import end_all, now, start, warnings, ways_in
-from tests.runtime.contract.readers import ROOM, publish, rest
+from tests.runtime.contract.readers import GAP, ROOM, publish, rest
 from tests.runtime.contract.scene import NAMES, promise, until
 from tests.runtime.internals import crash_bus
 
@@ -90,7 +90,8 @@ async def test_a_seed_that_restarts_publishes_to_the_buses_that_have_outlived_it
                 except LastHolderError:
                     assert is_behind_nat
                 else:
-                    assert await rest(messages, 3), (is_behind_nat, own_list, pause_s)
+                    got = await rest(messages, 3)
+                    assert number in got or (is_behind_nat and GAP in got), (is_behind_nat, own_list, pause_s, got)
             await end_all(scene)
 
 
