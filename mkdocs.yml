@@ -26,23 +26,23 @@ nav:
       - Quickstart: start/quickstart.md
       - Concepts: start/concepts.md
       - Choosing: start/choosing.md
-  - The five systems:
-      - Overview: systems/works.md
-      - The bus: systems/bus.md
-      - WebSockets without Redis: systems/websockets.md
-      - TCB: systems/tcb.md
-      - PC-broadcast and CPTCast: systems/overlays.md
-      - VCube-PS: systems/vcube-ps.md
-      - LoCaMu: systems/locamu.md
-      - Groups and messages: systems/groups.md
-      - Testing an application: systems/testing.md
+      - The five systems: start/works.md
+  - Guides:
+      - The bus: guide/bus.md
+      - WebSockets without Redis: guide/websockets.md
+      - Groups and messages: guide/groups.md
+      - Testing an application: guide/testing.md
+  - Protocols:
+      - TCB: protocols/tcb.md
+      - PC-broadcast and CPTCast: protocols/overlays.md
+      - VCube-PS: protocols/vcube-ps.md
+      - LoCaMu: protocols/locamu.md
   - Operate:
       - Run a group: operate/index.md
       - When something fails: operate/troubleshooting.md
-      - Settings and monitoring: operate/operations.md
+      - Settings and monitoring: operate/monitoring.md
       - Networks: operate/networks.md
       - Security: operate/security.md
-      - MQTT across sites: operate/mqtt.md
       - The journal: operate/journal.md
       - Upgrading: operate/upgrading.md
   - Experiments:
@@ -59,44 +59,44 @@ nav:
       - Your own workload and network: research/scenarios.md
       - Errata: research/errata.md
       - References: research/references.md
-  - Replicated data:
-      - Replicated data in Python: library/index.md
-      - Data types: library/datatypes.md
-      - Replicas in a web service: library/web.md
-      - Records: library/records.md
-      - Followers: library/followers.md
-      - Laptops and hubs: library/hubs.md
-      - Changing a data model: library/migrations.md
-      - Handling failures of replicas: library/failures.md
-      - Data for some members only: library/partial.md
-  - Store:
-      - A Redis at several sites: store/index.md
-      - Commands and concurrent writes: store/store.md
-      - One Redis that outlives a site: store/exact.md
-      - Exact locks and queues: store/homes.md
-      - Streams and consumer groups: store/streams.md
-      - Keys at some sites only: store/places.md
-      - Clients: store/clients.md
-      - Moving in and out: store/moving-in.md
-      - Deploying: store/deploy.md
-      - Running: store/store-operation.md
-      - Monitoring: store/monitoring.md
-      - Backups: store/backup.md
-      - Long and slow links: operate/long-links.md
-      - Runbook: operate/runbook.md
-      - The store's reference: store/reference.md
-  - Audit:
-      - Audit your logs: audit/index.md
-      - Queues and consumer groups: audit/queues.md
-      - Logs as they are: audit/mapping.md
-      - Broadcasts: audit/audit.md
-      - The trace: audit/trace.md
-      - Files and storage: audit/inputs.md
-      - On your Spark: audit/spark.md
-      - Watching: audit/watch.md
-      - Traces of other systems: audit/importers.md
-      - Client histories: audit/histories.md
-      - The audit's reference: audit/reference.md
+  - Add-ons:
+      - MQTT across sites: addons/mqtt.md
+      - Replicated data:
+          - Replicated data in Python: addons/datatypes/index.md
+          - Data types: addons/datatypes/datatypes.md
+          - Replicas in a web service: addons/datatypes/deploy.md
+          - Records: addons/datatypes/records.md
+          - Followers: addons/datatypes/followers.md
+          - Laptops and hubs: addons/datatypes/hubs.md
+          - Changing a data model: addons/datatypes/migrations.md
+          - Handling failures of replicas: addons/datatypes/failures.md
+          - Data for some members only: addons/datatypes/partial.md
+      - Store:
+          - A Redis at several sites: addons/store/index.md
+          - Commands and concurrent writes: addons/store/conflicts.md
+          - One Redis that outlives a site: addons/store/exact.md
+          - Exact locks and queues: addons/store/leaders.md
+          - Streams and consumer groups: addons/store/streams.md
+          - Keys at some sites only: addons/store/placement.md
+          - Clients: addons/store/clients.md
+          - Moving in and out: addons/store/moving-in.md
+          - Deploying: addons/store/deploy.md
+          - Running: addons/store/operate.md
+          - Monitoring: addons/store/monitoring.md
+          - Backups: addons/store/backup.md
+          - Long and slow links: addons/store/long-links.md
+          - Runbook: addons/store/runbook.md
+      - Audit:
+          - Audit your logs: addons/audit/index.md
+          - Queues and consumer groups: addons/audit/queues.md
+          - Logs as they are: addons/audit/mapping.md
+          - Broadcasts: addons/audit/broadcasts.md
+          - The trace: addons/audit/trace.md
+          - Files and storage: addons/audit/inputs.md
+          - On your Spark: addons/audit/spark.md
+          - Watching: addons/audit/watch.md
+          - Traces of other systems: addons/audit/importers.md
+          - Client histories: addons/audit/histories.md
   - Internals:
       - How it works: internals/index.md
       - Design: internals/design.md
@@ -114,6 +114,8 @@ nav:
       - Stacks: reference/protocols.md
       - Limits: reference/limits.md
       - Probes: reference/probes.md
+      - The store's reference: reference/store.md
+      - The audit's reference: reference/audit.md
       - Performance: reference/performance.md
       - Glossary: reference/glossary.md
 

@@ -10,6 +10,7 @@ import re
 import subprocess
 import sys
 from pathlib import Path
+from types import SimpleNamespace
 
 import markdown
 import pytest
@@ -139,13 +140,13 @@ def test_every_module_and_function_on_the_way_of_a_log_line_exists() -> None:
 
 
 def test_the_page_of_the_trace_names_every_field_and_event() -> None:
-    text = page("audit/trace.md")
+    text = page("addons/audit/trace.md")
     assert not {name for name in (*TraceEvent.__struct_fields__, *EVENTS) if f"`{name}`" not in text}
 
 
 def test_the_pages_of_the_mapping_name_every_field_event_and_preset() -> None:
-    assert [name for name in (*FIELDS, *PRESETS) if f"| `{name}` |" not in page("audit/mapping.md")] == []
-    assert [name for name in (*QUEUE_FIELDS, *QUEUE_EVENTS) if f"`{name}`" not in page("audit/queues.md")] == []
+    assert [name for name in (*FIELDS, *PRESETS) if f"| `{name}` |" not in page("addons/audit/mapping.md")] == []
+    assert [name for name in (*QUEUE_FIELDS, *QUEUE_EVENTS) if f"`{name}`" not in page("addons/audit/queues.md")] == []
 
 
 def test_every_link_between_pages_and_from_the_readme_leads_somewhere() -> None:
@@ -156,13 +157,17 @@ def test_every_link_between_pages_and_from_the_readme_leads_somewhere() -> None:
             assert not anchor or f'id="{anchor}"' in rendered(target), f"{source.name}: {file}#{anchor}"
 
 
+def as_mkdocs_page(path: Path) -> SimpleNamespace:
+    return SimpleNamespace(file=SimpleNamespace(src_uri=path.relative_to(ROOT / "docs").as_posix()))
+
+
 def test_no_link_of_the_built_site_leaves_the_manual(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.syspath_prepend(ROOT / "tools/scripts")
     names = re.findall(r"- tools/scripts/(\w+)\.py", (ROOT / "mkdocs.yml").read_text(encoding="utf-8"))
     for path in (ROOT / "docs").rglob("*.md"):
         text = path.read_text(encoding="utf-8")
         for name in names:
-            text = importlib.import_module(name).on_page_markdown(text)
+            text = importlib.import_module(name).on_page_markdown(text, page=as_mkdocs_page(path))
         targets = [(path.parent / file).resolve() for file in re.findall(r"\]\((\.\./[^)#]+)", text)]
         assert [each for each in targets if not each.is_relative_to(ROOT / "docs")] == [], path.name
 
@@ -170,7 +175,8 @@ def test_no_link_of_the_built_site_leaves_the_manual(monkeypatch: pytest.MonkeyP
 def test_the_built_site_links_to_the_repository_if_it_has_an_address(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.syspath_prepend(ROOT / "tools/scripts")
     monkeypatch.setenv("CAUSALCAST_REPOSITORY", "https://git.example/a/b.git")
-    built = importlib.import_module("source_links").on_page_markdown("[x](../../tests/README.md#audit) [y](../y.md)")
+    hook = importlib.import_module("source_links").on_page_markdown
+    built = hook("[x](../../tests/README.md#audit) [y](../y.md)", as_mkdocs_page(ROOT / "docs/guide/bus.md"))
     assert built == "[x](https://git.example/a/b/blob/main/tests/README.md#audit) [y](../y.md)"
 
 
@@ -181,7 +187,7 @@ def test_every_test_named_for_a_situation_or_an_erratum_is_there() -> None:
     assert [name for name in named if f"def {name}(" not in source] == []
 
 
-@pytest.mark.parametrize(("name", "fewest_rows"), [("operate/troubleshooting.md", 25), ("operate/runbook.md", 20)])
+@pytest.mark.parametrize(("name", "fewest_rows"), [("operate/troubleshooting.md", 25), ("addons/store/runbook.md", 20)])
 def test_every_text_that_a_page_of_symptoms_quotes_is_in_the_source(name: str, fewest_rows: int) -> None:
     source = "".join(file.read_text(encoding="utf-8") for file in (ROOT / "src").rglob("*.py"))
     source = re.sub(r'"\n *f?"', "", source)  # joins the strings that go on in the next line
@@ -195,7 +201,7 @@ def test_every_text_that_a_page_of_symptoms_quotes_is_in_the_source(name: str, f
 
 
 @pytest.mark.parametrize("seed", [1, 2])
-@pytest.mark.parametrize("name", ["library/datatypes.md", "../examples/editor/README.md"])
+@pytest.mark.parametrize("name", ["addons/datatypes/datatypes.md", "../examples/editor/README.md"])
 def test_the_sessions_in_a_page_print_what_they_show(name: str, seed: int) -> None:
     session = "\n".join(re.findall(r"(?ms)^```pycon\n(.*?)^```$", page(name)))
     with Cluster(seed) as cluster:

@@ -14,22 +14,23 @@ from tests.cli.reader import carry_out
 
 ROOT = Path(__file__).resolve().parents[2]
 NAVIGATION = re.findall(r"(?m): (\w+/\S+\.md)$", (ROOT / "mkdocs.yml").read_text(encoding="utf-8"))
-FIRST = {page.partition("/")[0]: page for page in reversed(NAVIGATION)}
+FIRST = {page.rpartition("/")[0]: page for page in reversed(NAVIGATION)}
+TESTED_ELSEWHERE = {"addons/mqtt.md", "guide/bus.md", "protocols/tcb.md"}
 GUIDES = {
-    "audit/audit.md",
-    "audit/histories.md",
-    "audit/importers.md",
-    "audit/inputs.md",
-    "audit/queues.md",
-    "library/migrations.md",
+    "addons/audit/broadcasts.md",
+    "addons/audit/histories.md",
+    "addons/audit/importers.md",
+    "addons/audit/inputs.md",
+    "addons/audit/queues.md",
+    "addons/datatypes/migrations.md",
 }
-PAGES = ["README.md", *(f"docs/{page}" for page in sorted({*FIRST.values(), *GUIDES}))]
+PAGES = ["README.md", *(f"docs/{page}" for page in sorted({*FIRST.values(), *GUIDES} - TESTED_ELSEWHERE))]
 
 
 def test_every_folder_is_in_the_navigation_and_begins_with_its_index() -> None:
-    folders = {page.parent.name for page in (ROOT / "docs").glob("*/*.md")}
-    assert set(FIRST) == folders
-    assert {f"{page.parent.name}/index.md" for page in (ROOT / "docs").glob("*/index.md")} <= set(FIRST.values())
+    pages = {page.relative_to(ROOT / "docs").as_posix() for page in (ROOT / "docs").glob("*/**/*.md")}
+    assert set(FIRST) == {page.rpartition("/")[0] for page in pages}
+    assert {page for page in pages if page.endswith("/index.md")} <= set(FIRST.values())
 
 
 @pytest.mark.parametrize("name", PAGES)

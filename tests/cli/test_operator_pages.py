@@ -7,7 +7,7 @@ import pytest
 
 from tests.cli.reader import ROOT, carry_out
 
-RUNBOOK = (ROOT / "docs/operate/runbook.md").read_text(encoding="utf-8")
+RUNBOOK = (ROOT / "docs/addons/store/runbook.md").read_text(encoding="utf-8")
 PORTS = {"paris": (6379, 7401), "london": (6380, 7402), "tokyo": (6381, 7403)}
 
 
@@ -85,8 +85,8 @@ def test_the_runbook_replaces_a_dead_site_under_its_name_and_under_another(tmp_p
 
 @pytest.mark.parametrize(
     ("name", "last_heading"),
-    [("homes", "Three kinds of homes"), ("places", "What clients see"), ("exact", "What it promises")],
+    [("leaders", "Three kinds of homes"), ("placement", "What clients see"), ("exact", "What it promises")],
 )
 def test_the_opening_example_of_a_page_of_the_store_does_what_it_says(name, last_heading, tmp_path):
-    page = (ROOT / f"docs/store/{name}.md").read_text(encoding="utf-8")
+    page = (ROOT / f"docs/addons/store/{name}.md").read_text(encoding="utf-8")
     carry_out(page[: page.index(f"## {last_heading}")], tmp_path)

@@ -1,7 +1,7 @@
 """Random batches for replicas, and an oracle that shares no code with the data types.
 
 Every batch adds its own number to a grow-only set. So a test can read which batches a replica has, and it notes which
-ones the writer had. From that alone the oracle computes each value, by the rules of `docs/library/datatypes.md`.
+ones the writer had. From that alone the oracle computes each value, by the rules of `datatypes/datatypes.md`.
 """
 
 from collections import defaultdict

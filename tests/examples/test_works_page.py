@@ -21,11 +21,11 @@ DOCS = Path(__file__).resolve().parents[2] / "docs"
 @pytest.mark.parametrize(
     ("page", "stack"),
     [
-        ("systems/tcb.md", "tcb-dynamic"),
-        ("systems/overlays.md", "pc"),
-        ("systems/overlays.md", "cptcast"),
-        ("systems/vcube-ps.md", "vcube-ps"),
-        ("systems/locamu.md", "locamu"),
+        ("protocols/tcb.md", "tcb-dynamic"),
+        ("protocols/overlays.md", "pc"),
+        ("protocols/overlays.md", "cptcast"),
+        ("protocols/vcube-ps.md", "vcube-ps"),
+        ("protocols/locamu.md", "locamu"),
     ],
 )
 def test_the_program_of_a_system_delivers_on_sockets(page, stack, capsys):
@@ -37,14 +37,14 @@ def test_the_program_of_a_system_delivers_on_sockets(page, stack, capsys):
 
 
 def test_the_program_with_a_state_counts_its_own_message(capsys):
-    text = (DOCS / "systems/overlays.md").read_text(encoding="utf-8")
+    text = (DOCS / "protocols/overlays.md").read_text(encoding="utf-8")
     program = re.findall(r"```python\n(.*?)```", text, re.DOTALL)[1]
     exec(program.replace("7401", "0"), {})
     assert "b'1'" in capsys.readouterr().out.splitlines()
 
 
 def test_the_service_of_tcbs_page_leaves_its_group_on_sigterm():
-    text = (DOCS / "systems/tcb.md").read_text(encoding="utf-8")
+    text = (DOCS / "protocols/tcb.md").read_text(encoding="utf-8")
     program = re.findall(r"```python\n(.*?)```", text, re.DOTALL)[1]
 
     async def change(group, field):

@@ -18,7 +18,7 @@ from harness.processes import ROOT
 from tests.mqtt.edits import replace
 from tests.mqtt.nodes import RawClient, login
 
-STEPS = (ROOT / "docs/operate/mqtt.md").read_text("utf-8").split("## Move one site at a time")[1].split("\n## ")[0]
+STEPS = (ROOT / "docs/addons/mqtt.md").read_text("utf-8").split("## Move one site at a time")[1].split("\n## ")[0]
 
 
 def nodes_of_the_manual(folder):

@@ -15,7 +15,7 @@ def test_every_entry_names_a_test(pytestconfig):
 @pytest.mark.parametrize("page", ["bus.md", "tcb.md", "overlays.md", "vcube-ps.md", "locamu.md"])
 def test_each_numbered_promise_has_a_test_in_the_short_run(pytestconfig, page):
     root = pytestconfig.rootpath
-    sections = (root / "docs/systems" / page).read_text("utf-8").split("\n## ")
+    sections = next(root.glob(f"docs/*/{page}")).read_text("utf-8").split("\n## ")
     promising = [each for each in sections if each.startswith(("The promise", "Guarantees", "Replicated state"))]
     promises = re.findall(r"^\d+\. ", "\n".join(promising), re.MULTILINE)
     block = (

@@ -7,7 +7,7 @@ import pytest
 
 from harness.processes import ROOT
 
-RUNBOOK = (ROOT / "docs/operate/runbook.md").read_text(encoding="utf-8")
+RUNBOOK = (ROOT / "docs/addons/store/runbook.md").read_text(encoding="utf-8")
 SECTIONS = {
     heading.lower().replace(" ", "-"): text for heading, text in re.findall(r"(?ms)^## (.*?)$(.*?)(?=^## |\Z)", RUNBOOK)
 }

@@ -8,7 +8,7 @@ import redis
 from causalcast.testing import Cluster
 from harness.processes import ROOT
 
-PAGE = (ROOT / "docs/store/homes.md").read_text(encoding="utf-8")
+PAGE = (ROOT / "docs/addons/store/leaders.md").read_text(encoding="utf-8")
 HEAD, _, *ROWS = (
     line[2:-2].split(" | ") for line in re.search(r"(?m)^\| Case \| One site.*\n(\|.*\n)+", PAGE)[0].splitlines()
 )

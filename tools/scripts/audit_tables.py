@@ -51,14 +51,18 @@ def docstring_of(path: str) -> str:
 def sections() -> Iterator[tuple[str, str, str]]:
     """The page, the source named in the mark, and the text of each generated part."""
     of_queues = ((f"`{kind}`", meaning) for kind, meaning in queue.MEANINGS.items())
-    yield "audit/queues.md", "the findings of a queue", table(("Kind", "Meaning"), of_queues)
+    yield "addons/audit/queues.md", "the findings of a queue", table(("Kind", "Meaning"), of_queues)
     of_broadcasts = ((f"`{kind}`", PROPERTY.get(kind, ""), meaning) for kind, meaning in words.MEANINGS.items())
-    yield "audit/audit.md", "the findings of a broadcast", table(("Kind", "Property", "Meaning"), of_broadcasts)
+    yield (
+        "addons/audit/broadcasts.md",
+        "the findings of a broadcast",
+        table(("Kind", "Property", "Meaning"), of_broadcasts),
+    )
     excuses = ((f"`{excuse}`", why, "yes" if excuse in UNDECIDED else "no") for excuse, why in EXCUSES.items())
     headings = ("Excuse", "Why a process may lack the messages", "Leaves loss not judged")
-    yield "audit/reference.md", "the excuses", table(headings, excuses)
+    yield "reference/audit.md", "the excuses", table(headings, excuses)
     for source, paths in REFERENCE.items():
-        yield "audit/reference.md", source, "\n".join(map(docstring_of, paths))
+        yield "reference/audit.md", source, "\n".join(map(docstring_of, paths))
 
 
 if __name__ == "__main__":

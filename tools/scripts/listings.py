@@ -16,7 +16,7 @@ from marked import DOCS, keep_current, store
 
 LISTING = re.compile(r"(<!-- file: ([^\s:]+)(?::([\w,]+))? -->\n```\w*\n).*?^```$", re.DOTALL | re.MULTILINE)
 GUIDES = {
-    "store/deploy.md": "deploy/README.md",
+    "addons/store/deploy.md": "deploy/README.md",
     "internals/tcb-dynamic.md": "src/causalcast/protocols/tcb_dynamic/README.md",
 }
 """The pages that show a guide which is kept beside its files, each with the path of that guide."""

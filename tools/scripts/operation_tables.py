@@ -165,29 +165,29 @@ def heading_of(target: str) -> str:
     return next(each for each in headings if anchor in {"", each.lower().replace(" ", "-")})
 
 
-def alerts(pages: dict[Alert, str]) -> str:
-    """Some alerts, grouped by the section of the manual that has their remedy."""
+def alerts(pages: dict[Alert, str], up: str) -> str:
+    """Some alerts, grouped by the section of the manual that has their remedy. `up` leads to `docs/`."""
     names = defaultdict(list)
     for alert, page in pages.items():
         names[page].append(f"`{alert.name}`")
-    return table(("Alert", "Go to"), ((", ".join(names[page]), f"[{heading_of(page)}](../{page})") for page in names))
+    return table(("Alert", "Go to"), ((", ".join(names[page]), f"[{heading_of(page)}]({up}/{page})") for page in names))
 
 
 def sections() -> Iterator[tuple[str, str, str]]:
     """The page, the source named in the mark, and the text of each generated part."""
-    yield "operate/runbook.md", "the problems", alerts({kind.alert: kind.page for kind in TABLE})
-    yield "operate/operations.md", "the alerts of a member", alerts(MEMBER_ALERTS)
-    yield "store/reference.md", "the table of commands", commands()
-    yield "store/reference.md", "the libraries", libraries()
-    yield "store/reference.md", "the limits of a site", site_limits()
-    yield "store/reference.md", "the settings", settings()
+    yield "addons/store/runbook.md", "the problems", alerts({kind.alert: kind.page for kind in TABLE}, "../..")
+    yield "operate/monitoring.md", "the alerts of a member", alerts(MEMBER_ALERTS, "..")
+    yield "reference/store.md", "the table of commands", commands()
+    yield "reference/store.md", "the libraries", libraries()
+    yield "reference/store.md", "the limits of a site", site_limits()
+    yield "reference/store.md", "the settings", settings()
     families = {family.name.removeprefix("causalcast_store_"): family for family in site_metrics()}
-    yield "store/reference.md", "the fields of INFO causal", fields_with_metrics(CAUSAL_FIELDS, "", families)
-    yield "store/reference.md", "the fields of a link", fields_with_metrics(LINK_FIELDS, "link_", families)
-    yield "store/reference.md", "the fields of backups", fields(BACKUP_FIELDS)
-    yield "store/reference.md", "the metrics of a site", metrics(families.values(), {"site"})
+    yield "reference/store.md", "the fields of INFO causal", fields_with_metrics(CAUSAL_FIELDS, "", families)
+    yield "reference/store.md", "the fields of a link", fields_with_metrics(LINK_FIELDS, "link_", families)
+    yield "reference/store.md", "the fields of backups", fields(BACKUP_FIELDS)
+    yield "reference/store.md", "the metrics of a site", metrics(families.values(), {"site"})
     member_metrics = GroupCollector(SampleMember()).collect()
-    yield "operate/operations.md", "the metrics of a member", metrics(member_metrics, {"group", "member"})
+    yield "operate/monitoring.md", "the metrics of a member", metrics(member_metrics, {"group", "member"})
 
 
 if __name__ == "__main__":

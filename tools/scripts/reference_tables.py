@@ -259,8 +259,8 @@ def sections() -> Iterator[tuple[str, str, str]]:
     yield "research/simulation.md", "the faults", variants(Fault, "fault")
     yield "research/simulation.md", "the workloads", variants(AnyWorkload, "workload")
     yield "reference/options.md", "the commands", option_reference.sections()
-    yield "audit/trace.md", "the fields", fields("trace.TraceEvent", "Field")
-    yield "audit/mapping.md", "the options", fields("audit.mapping.file.MappingOptions", "Key")
+    yield "addons/audit/trace.md", "the fields", fields("trace.TraceEvent", "Field")
+    yield "addons/audit/mapping.md", "the options", fields("audit.mapping.file.MappingOptions", "Key")
     yield "reference/limits.md", "the limits", bounds()
     yield "reference/probes.md", "the probes", probes()
     experiments = {name: load(name) for name in current_names()}

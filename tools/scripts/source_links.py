@@ -7,23 +7,28 @@ file's path.
 
 from __future__ import annotations
 
+import posixpath
 import re
+from typing import Any
 
 from marked import DOCS
 from package_metadata import repository
 
-LEAVES_THE_MANUAL = re.compile(r"\[([^\]]+)\]\(\.\./\.\./([^)#]+)([^)]*)\)")
-"""A link out of a folder of the manual. The groups are its text, its path in the repository and its anchor."""
+LINK_UPWARDS = re.compile(r"\[([^\]]+)\]\((\.\./[^)#]+)([^)]*)\)")
+"""A link to a parent directory. The groups are its text, its relative path and its anchor."""
 
 
-def plain(link: re.Match[str]) -> str:
-    """Return the text of a link, with the path unless the text names it."""
-    text, path, _ = link.groups()
-    return text if path in text else f"{text} (`{path}`)"
-
-
-def on_page_markdown(markdown: str, **_: object) -> str:
+def on_page_markdown(markdown: str, page: Any, **_: object) -> str:
     """Return a page without relative links that leave the manual. MkDocs calls this function for each page."""
-    if home := repository(DOCS.parent):
-        return LEAVES_THE_MANUAL.sub(lambda link: f"[{link[1]}]({home}/blob/main/{link[2]}{link[3]})", markdown)
-    return LEAVES_THE_MANUAL.sub(plain, markdown)
+    home = repository(DOCS.parent)
+
+    def rewritten(link: re.Match[str]) -> str:
+        text, relative, anchor = link.groups()
+        path = posixpath.normpath(posixpath.join("docs", posixpath.dirname(page.file.src_uri), relative))
+        if path.startswith("docs/"):
+            return link[0]
+        if home:
+            return f"[{text}]({home}/blob/main/{path}{anchor})"
+        return text if path in text else f"{text} (`{path}`)"
+
+    return LINK_UPWARDS.sub(rewritten, markdown)

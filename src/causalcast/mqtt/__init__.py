@@ -1,4 +1,4 @@
-"""An MQTT 3.1, 3.1.1 and 5 broker in a node of a tree. `docs/operate/mqtt.md` has its promise.
+"""An MQTT 3.1, 3.1.1 and 5 broker in a node of a tree. `docs/addons/mqtt.md` has its promise.
 
 Each publication is one broadcast of the group, on one of three topics of the tree: its *reach*. Only a local one that
 is neither acknowledged nor retained needs none. Each node matches the filters of its own clients. The package uses only

@@ -77,7 +77,7 @@ def test_an_empty_log_is_excused_only_if_its_process_crashed_or_is_no_member(tmp
 
 
 def test_the_manuals_mapping_of_numbered_messages_passes_a_run_with_two_killed_processes(tmp_path) -> None:
-    page = (Path(__file__).parents[3] / "docs/audit/mapping.md").read_text()
+    page = (Path(__file__).parents[3] / "docs/addons/audit/mapping.md").read_text()
     (mapping,) = re.findall(r'```toml\n(\[fields\]\nid = \["proc.*?)```', page, re.DOTALL)
     (tmp_path / "m.toml").write_text(mapping)
     (folder := tmp_path / "logs").mkdir()

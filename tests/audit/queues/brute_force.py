@@ -1,4 +1,4 @@
-"""The rules of `docs/audit/queues.md` by plain loops over all events, sharing nothing with the queries."""
+"""The rules of `docs/addons/audit/queues.md` by plain loops over all events, sharing nothing with the queries."""
 
 from __future__ import annotations
 

@@ -206,7 +206,7 @@ async def test_wrong_calls_are_refused_and_leave_nothing(scene):
 @promise()
 async def test_the_reader_on_the_page_reloads_at_each_gap(scene):
     scene.limits(SUBSCRIPTION_MESSAGES=5)
-    page = (ROOT / "docs/systems/bus.md").read_text(encoding="utf-8")
+    page = (ROOT / "docs/guide/bus.md").read_text(encoding="utf-8")
     (recipe,) = (each for each in re.findall(r"(?s)```python\n(.*?)```", page) if "async def visit" in each)
     names = {"causalcast": causalcast}
     exec(recipe, names)

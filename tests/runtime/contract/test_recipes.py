@@ -22,7 +22,7 @@ from harness.ports import free_address
 from harness.processes import ROOT
 from tests.runtime.contract.scene import SYSTEMS, promise, systems_with, until, way_in
 
-RECIPES = re.findall(r"(?s)```python\n(.*?)```", (ROOT / "docs/systems/groups.md").read_text(encoding="utf-8"))
+RECIPES = re.findall(r"(?s)```python\n(.*?)```", (ROOT / "docs/guide/groups.md").read_text(encoding="utf-8"))
 # A new block on the page fails here, until it has a name and a test.
 HELLO, CACHE, CONSUMER, THREADS, PUBLISHER, TOPIC_READER = RECIPES
 

@@ -1,6 +1,6 @@
 """The reasons for which the manual lets a running member be evicted. Any other eviction is a failure.
 
-| Page in docs/systems | Reason |
+| Page in docs/protocols | Reason |
 |---|---|
 | all | An operator has evicted it. |
 | tcb, While a member is absent | It has no journal, and a connected majority has not heard it for a grace period. |

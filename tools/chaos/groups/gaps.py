@@ -2,7 +2,7 @@
 
 A fault alone is no reason: the message must have passed a bound of what members keep, or have no holder in reach.
 
-| Page in docs/systems | Reason |
+| Page in docs/protocols | Reason |
 |---|---|
 | tcb | None. |
 | overlays, A member was away | A fault has held the message up until it was too old, or too many had followed. |

@@ -3,7 +3,7 @@
 A sender survives its eviction, and can send again what the group lacks. So each of its own messages must arrive, or
 come back to it: in a `Lost` event, also after it has joined again with its journal, or in `EvictedError.unconfirmed`.
 
-| Page in docs/systems | A message need do neither if |
+| Page in docs/protocols | A message need do neither if |
 |---|---|
 | all | A member has got it, and has then died. |
 | groups, Lost messages | Its sender has lost its disk before the `Lost` events could come. |

@@ -108,7 +108,7 @@ class Checks:
             seconds, _ = await ask(self._world, self._sites[0], "time")
             far_ms = 1000 * (int(seconds) + NEAR_DEADLINE_S)
             for key, value in self._contents.items():
-                # docs/store/streams.md: a group's counters begin anew in a file, such as a kept copy.
+                # docs/addons/store/streams.md: a group's counters begin anew in a file, such as a kept copy.
                 may_be_recounted = value.type == "stream" and self._ledger.holder_lists.get(key[0])
                 if value.outlasts(far_ms) and not may_be_recounted:
                     self._ledger.unchanging[key] = value
@@ -195,7 +195,7 @@ class Checks:
         return not self._ledger.identities_are_kept and not self._ledger.is_exact(key[0])
 
     def _is_only_in_an_old_journal(self, write: Write) -> bool:
-        """docs/store/homes.md: the list lacks a write if only its deciding vote, of a restored voter, is lost."""
+        """leaders.md: the list lacks a write if only its deciding vote, of a restored voter, is lost."""
         ledger = self._ledger
         restores = [each for each in ledger.rollbacks if each.cause == "restore" and each.at < write.ended]
         if not (restores and write.key[0] in (VOTED, CHANGING) and self._may_be_listed(write.key)):
@@ -228,7 +228,7 @@ class Checks:
         logs = (text for site in self._sites for _, text in self._world.log(site))
         ledger.has_given_keys_back = any("gives back the keys" in text for text in logs)
         for write, story in ledger.stale_reads:
-            # docs/store/places.md: a write is given up once all sites that had it are gone.
+            # docs/addons/store/placement.md: a write is given up once all sites that had it are gone.
             may_be_void = ledger.holder_lists.get(write.key[0]) and not ledger.identities_are_kept
             if present[write.marker] or not (may_be_void or ledger.is_missing_cause_allowed(write)):
                 ledger.fail("stale read", story)

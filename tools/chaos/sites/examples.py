@@ -1,6 +1,6 @@
 """This module plays the manual's examples of concurrent writes in a store that has been through its faults.
 
-Each row of the tables in docs/store/store.md gets keys of its own, and all rows share one cut. `MORE_ROWS` adds what
+Each row of the tables in store/conflicts.md gets keys of its own, and all rows share one cut. `MORE_ROWS` adds what
 the manual says in sentences. Each row is played in both directions, and the store itself shows which side was later.
 """
 
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from chaos.sites.ledger import Ledger
     from chaos.sites.world import World
 
-MANUAL: Final = ROOT / "docs/store/store.md"
+MANUAL: Final = ROOT / "docs/addons/store/conflicts.md"
 MORE_ROWS: Final = """
 | `SET k xyz` | `SETRANGE k 1 ab` `APPEND k c` | `SETRANGE k 2 d` `APPEND k e` | `GET k` | `xadce` |
 | `SET k x` | `SETRANGE k 3 a` | `SETRANGE k 5 b` | `STRLEN k` `GETRANGE k 3 3` | `6` `a` |

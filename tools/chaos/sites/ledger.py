@@ -296,7 +296,7 @@ class Ledger:
         return write.outcome == "acknowledged" and len(harmed) < (1 if has_moved else write.copies)
 
     def is_missing_cause_allowed(self, write: Write) -> bool:
-        """Whether the manual allows that a write is missing although its effects show: docs/store/places.md."""
+        """Whether the manual allows that a write is missing although its effects show: placement.md."""
         return self.has_given_keys_back and write.marker in self.listed
 
     def _takes_acknowledged(self, rollback: Rollback) -> bool:

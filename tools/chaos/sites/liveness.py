@@ -59,7 +59,7 @@ class Liveness:
         reasons = {site: await self._world.why_not_ready(site) for site in ledger.plan.sites}
         ready = [site for site, reason in reasons.items() if not reason]
         has_room = "small backlog" not in ledger.plan.features and not self._must_restart()
-        # docs/store/places.md: a holder of a strict place may wait for a write, and with it whoever needs that holder.
+        # placement.md: a holder of a strict place may wait for a write, and with it whoever needs that holder.
         is_promised = ledger.identities_are_kept and has_room and not await self._waiting_holders()
         failures = [
             Failure("no progress: readiness", f"{site} is not ready: {reasons[site]}")
@@ -137,7 +137,7 @@ class Liveness:
         return None
 
     def _abstains(self, site: str) -> bool:
-        """docs/store/homes.md: after a crash a site waits for one that it could reach last, and its log names them."""
+        """leaders.md: after a crash a site waits for one that it could reach last, and its log names them."""
         matches = (_ABSTAINS.search(text) for _, text in self._world.log(site))
         return any(match and set(match[1].split(" or ")) <= set(self._broken) for match in matches)
 

@@ -1,4 +1,4 @@
-"""This module judges concurrent writes by a model of the manual's three rules (docs/store/store.md).
+"""This module judges concurrent writes by a model of the manual's three rules (docs/addons/store/conflicts.md).
 
 A *cell* is a string, a field of a hash, a score, or a member of a set. Two sites that have the same cells are cut off
 from each other, and each assigns, increments and removes some. Then all sites must have what the model gives.

@@ -176,7 +176,7 @@ class Client:
                 self._reported.update(self._written)
 
     def _most_copies(self, write: Write) -> int:
-        """docs/store/places.md: WAIT forgets a write to a place that it has reported, if all holders have that."""
+        """placement.md: WAIT forgets a write to a place that it has reported, if all holders have that."""
         plan = self._ledger.plan
         prefix = write.key.partition(":")[0]
         if prefix not in (PLACED, STRICT, CHANGING) or write not in self._reported:

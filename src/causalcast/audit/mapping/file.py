@@ -1,4 +1,4 @@
-"""The mapping file: its tables, and the message for each mistake in it. `docs/audit/mapping.md` has the format."""
+"""The mapping file: its tables, and the message for each mistake in it. `mapping.md` has the format."""
 
 from __future__ import annotations
 

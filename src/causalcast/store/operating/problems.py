@@ -162,7 +162,7 @@ def _old_backup(info: Info) -> Iterator[str]:
         yield f"its last backup is {(_number(info, NOW) - saved) / 3600:,.0f} hours old, and lacks some writes"
 
 
-_RUNBOOK: Final = "operate/runbook.md#"
+_RUNBOOK: Final = "addons/store/runbook.md#"
 SITE_DOWN: Final = f"{_RUNBOOK}a-site-is-down"
 _NO_LEADER: Final = f"{_RUNBOOK}a-home-has-no-leader"
 _RECOVERY: Final = f"{_RUNBOOK}replay-lost-writes"
@@ -247,7 +247,7 @@ TABLE: Final = (
     ProblemKind(
         _slow_links,
         "Write less, or give the link more bandwidth. Look at the disk and the CPU of the other site too.",
-        "operate/long-links.md#when-a-link-is-full",
+        "addons/store/long-links.md#when-a-link-is-full",
         Alert(
             "CausalcastSiteLags",
             "warning",
@@ -361,7 +361,7 @@ TABLE: Final = (
     ProblemKind(
         _if_set("clocks_off", "its clock is seconds off that of {} of the other sites"),
         "Run NTP.",
-        "store/monitoring.md",
+        "addons/store/monitoring.md",
         Alert(
             "CausalcastClocksOff",
             "warning",
@@ -457,7 +457,7 @@ TABLE: Final = (
     ProblemKind(
         _if_set("missing_homes", "two sites pop or lock keys that have no home, and lack the option {}"),
         "Give all sites that option.",
-        "store/homes.md",
+        "addons/store/leaders.md",
         Alert(
             "CausalcastHomeMissing",
             "warning",
@@ -493,7 +493,7 @@ TABLE: Final = (
     ProblemKind(
         _if_set("rdb_last_error", "its last backup has failed: {}"),
         "Fix that, and use BGSAVE.",
-        "store/backup.md",
+        "addons/store/backup.md",
         Alert(
             "CausalcastBackupFailed",
             "warning",
@@ -505,7 +505,7 @@ TABLE: Final = (
     ProblemKind(
         _old_backup,
         "Use BGSAVE, and give the setting `save` a schedule.",
-        "store/backup.md",
+        "addons/store/backup.md",
         Alert(
             "CausalcastBackupOld",
             "warning",

@@ -113,7 +113,9 @@ def test_the_advised_pattern_matches_its_key_and_is_plain_text(key):
 
 
 def test_the_manual_has_the_patterns_of_every_library():
-    manual = "".join(page.read_text() for page in (ROOT / "docs/store").glob("*.md"))
+    manual = "".join(
+        page.read_text() for page in (ROOT / "docs").rglob("*.md") if "store" in str(page.relative_to(ROOT))
+    )
     for library, patterns in PATTERNS.items():
         row = manual.partition(f"| `{library}` |")[2].partition("\n")[0]
         assert all(f"`{ascii(each)[1:-1]}`" in row for each in patterns)

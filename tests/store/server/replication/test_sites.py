@@ -14,7 +14,7 @@ from causalcast.store.resp import flat
 from causalcast.store.server.monitoring.info_fields import BACKUP_FIELDS, CAUSAL_FIELDS, LINK_FIELDS
 from harness.store_sites import Cluster, connect, until
 
-MANUAL = Path(__file__).parents[4] / "docs/store/store.md"
+MANUAL = Path(__file__).parents[4] / "docs/addons/store/conflicts.md"
 
 
 @pytest.fixture(scope="module")

@@ -205,7 +205,9 @@ async def follow_a_stream(stage: Stage) -> None:
                 await stage.require("does not serve", other, "xadd", key, "4-0", "f", 4, wanted="4-0")
                 await asyncio.sleep(PAUSE_S)
                 replies = [await reader.call("xread", "streams", key, "2-0")]
-                if str(replies[0]).startswith("PLACEDOWN"):  # docs/store/places.md allows that as a cut begins
+                if str(replies[0]).startswith(
+                    "PLACEDOWN"
+                ):  # docs/addons/store/placement.md allows that as a cut begins
                     replies = [await reader.call("xread", "streams", key, "2-0")]
             await stage.spread(apart, other)
             replies.append(await reader.call("xread", "streams", key, "4-0"))

@@ -136,7 +136,9 @@ async def _take_lock(stage: Stage, site: str, prefix: str) -> tuple[float, float
 async def _require_ttl(stage: Stage, site: str, prefix: str, taken: tuple[float, float]) -> None:
     acquire = "set", f"{prefix}:lease", 2, "nx"
     reply = await stage.operator.command(site, *acquire)
-    if str(reply).startswith("LOADING"):  # docs/store/homes.md: a failover may outlast a request, and clients retry
+    if str(reply).startswith(
+        "LOADING"
+    ):  # docs/addons/store/leaders.md: a failover may outlast a request, and clients retry
         reply = await stage.operator.command(site, *acquire)
     stage.expect("no progress: homes", f"{acquire} at {site}", reply, None)
     most = LOCK_MS - 1000 * (stage.world.now() - taken[1]) + CONVERSION_MS
