@@ -10,6 +10,7 @@ from causalcast.runtime.bus.absentees import Absentees
 LONE_HOST = SimpleNamespace(
     peers=SimpleNamespace(reachable=tuple),
     missing=(),
+    split_off={},
     gives_joiners_its_backlog=True,
     address_of=lambda _: None,
     settings=SimpleNamespace(own_address=None),

@@ -10,6 +10,8 @@ connection does not show that, since a proxy closes connections too. These do:
 | Its port refuses connections | no | yes |
 | It was evicted over `LONG_EVICTED_S` ago | no | yes |
 
+A member of the same deployment that runs in a second group, after a split brain, counts as one that was just evicted.
+
 An acknowledgement shows only that one member has a publication. For example, two buses share a network link that is
 down, and a deploy closes both. Each acknowledges the other's publications, and the members behind the link never get
 them. The last of the two cannot tell those members from dead ones, so an error would fail every survivor of a crash. It
@@ -85,7 +87,7 @@ class Absentees:
     def have_all_ended(self, host: BaseHost, probes: PortProbes, has_ended: Callable[[ProcessId], bool]) -> bool:
         """Return whether all other members are known to have ended. `has_ended` tells of a further proof."""
         # An event that `note` has not seen yet may tell of an eviction.
-        if any(map(host.is_connected, host.counted)) or MembershipChanged in map(type, host.queue):
+        if any(map(host.is_connected, host.recipients)) or MembershipChanged in map(type, host.queue):
             return False
         unproved = [each for name, each in self._absentees(host).items() if not has_ended(name)]
         # All are probed, since `seem_to_have_ended` needs the results later.
@@ -94,7 +96,7 @@ class Absentees:
 
     def seem_to_have_ended(self, host: BaseHost, probes: PortProbes, has_ended: Callable[[ProcessId], bool]) -> bool:
         """Return whether `close` only logs, at the end of a wait in which `have_all_ended` was asked."""
-        return not any(map(host.is_connected, host.counted)) and all(
+        return not any(map(host.is_connected, host.recipients)) and all(
             has_ended(name) or probes.refuses(each.address) or (each.evicted_s or 0) > LONG_EVICTED_S
             for name, each in self._absentees(host).items()
         )
@@ -102,7 +104,8 @@ class Absentees:
     def _absentees(self, host: BaseHost) -> dict[ProcessId, _Absentee]:
         now = time.monotonic()
         evicted = {name: _Absentee(self._addresses[name], now - at) for name, at in self._given_up.items()}
-        return evicted | {name: _Absentee(host.address_of(name), host.evicted_s(name)) for name in host.counted}
+        evicted |= {name: _Absentee(address, 0.0) for name, address in host.split_off.items()}
+        return evicted | {name: _Absentee(host.address_of(name), host.evicted_s(name)) for name in host.recipients}
 
     def watch_close(self, host: BaseHost, *, waits: bool) -> Callable[[], set[ProcessId]]:
         """Call this before `host` closes. Afterwards, the result returns whom it has missed, if it was the last to go.
@@ -114,7 +117,7 @@ class Absentees:
         missing = host.missing
         cut_at = began - max((host.heard_s(peer) or 0.0 for peer in missing), default=0.0)
         heard = [peer for peer in host.peers.reachable() if self._joined_at.get(member_name(peer), cut_at) <= cut_at]
-        missed = {*missing, *self._given_up}
+        missed = {*missing, *self._given_up, *host.split_off}
 
         def missed_by_last() -> set[ProcessId]:
             staying = [peer for peer in heard if not host.has_said_goodbye(peer)]
