@@ -14,7 +14,7 @@ SECRET_FILE_BYTES: Final = 16 * 2**20
 
 
 class SecretError(CausalcastError, ValueError):
-    """A file of secrets cannot be used. The text names the file, and never shows its content."""
+    """A secret is missing, or its file cannot be used. The message never shows the content of the file."""
 
 
 def read_private(path: str | os.PathLike[str], *, is_secret: bool = True) -> bytes:

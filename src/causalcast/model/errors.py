@@ -1,4 +1,4 @@
-"""Every error that causalcast raises on purpose; each carries the offending value and says what to do."""
+"""The errors that causalcast raises deliberately. Each names the offending value and says what to do."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ class CausalcastError(Exception):
 
 
 class InvalidNameError(CausalcastError, ValueError):
-    """A process or group name that cannot be used."""
+    """The name of a process or a group is invalid."""
 
 
 class NotAMemberError(CausalcastError, ValueError):
@@ -48,9 +48,9 @@ class CallError(CausalcastError, ConnectionError):
 
 
 class ApplyError(CausalcastError, RuntimeError):
-    """A callback of the application raised an exception, or one interrupted a write. It is the `__cause__`.
+    """A callback of the application raised an exception, or an exception interrupted a write.
 
-    The member has stopped as if it had been killed.
+    That exception is the `__cause__`. The member has stopped as if it had been killed.
     """
 
 
@@ -96,7 +96,7 @@ class UnsupportedByStackError(CausalcastError, RuntimeError):
 
 
 class StateTransferError(CausalcastError, RuntimeError):
-    """The application's state could not be given to a new member."""
+    """The application's state could not be transferred to a joining member."""
 
 
 class TopicError(CausalcastError, ValueError):
@@ -104,11 +104,14 @@ class TopicError(CausalcastError, ValueError):
 
 
 class SubscriptionTimeoutError(CausalcastError, TimeoutError):
-    """A subscription was not complete in time. It stays asked for, and the message names whom it awaits."""
+    """A subscription was not confirmed in time. The message names the members that have not answered.
+
+    In a group, the subscription remains pending.
+    """
 
 
 class GapError(CausalcastError):
-    """An iteration of topics has come to messages that it will never get. Iterate again to go on."""
+    """The subscriber has missed messages that it will never receive. Iterate again to get the following ones."""
 
     def __init__(self, gaps: tuple[Gap, ...], reason: str = "") -> None:
         count = sum(gap.last - gap.first + 1 for gap in gaps)

@@ -1,4 +1,4 @@
-"""A cluster runs replicas, groups and sites in one thread, and plays their network, their clock and their failures."""
+"""A cluster runs replicas, groups and sites in one thread, and simulates their network, clock and failures."""
 
 from __future__ import annotations
 
@@ -45,9 +45,9 @@ _T = TypeVar("_T")
 
 SEED_VARIABLE: Final = "CAUSALCAST_SEED"
 PATIENCE_S: Final = 120.0
-"""The virtual time after which a wait is given up."""
+"""The virtual time after which a wait times out."""
 STEP_S: Final = 0.05
-"""How often `settle` looks."""
+"""How often `settle` polls."""
 PORT: Final = 7400
 _BYTES_PER_MBIT: Final = 125_000
 _OWN_OPTIONS: Final = "--listen", "--advertise", "--port", "--bind", "--journal", "--metrics", "--tls", "--client-tls"
@@ -98,14 +98,18 @@ class _Follower:
 
 
 class Cluster:
-    """The members of one group, or the sites of one store, in memory, for a test.
+    """A deterministic simulation of the members of one group, or the sites of one store, for use in tests.
 
-    Use it with `with`, or through the fixture `causal_cluster`.
+    Use it as a context manager, or through the pytest fixture `causal_cluster`. Only one cluster can be open at a time.
 
-    Time passes and messages travel only inside the methods that say so. In between, the test reads and writes the
-    replicas directly. `seed` decides the delays of the network and the draws of `shake`; by default it is the variable
-    `CAUSALCAST_SEED`, or else new each time. An exception that leaves the `with` block gets a note with the seed.
-    `time_of_day` is where the members' wall clocks begin, in seconds since 1970; by default it is now.
+    Virtual time passes, and messages travel, only inside the methods that say so. Between those calls, the test reads
+    and writes the replicas directly. A wait that cannot finish raises `TimeoutError` after 120 virtual seconds. If a
+    task or a callback leaves an exception uncaught, the running method of the cluster raises it.
+
+    `seed` determines the network delays, the choices of `shake`, and `random`, a generator that the test can use for
+    its own choices. The default is the environment variable `CAUSALCAST_SEED`, or else a new random seed. An exception
+    that leaves the `with` block gets a note with the seed. `time_of_day` is the initial wall-clock time of the members,
+    in seconds since 1970, and defaults to the current time.
     """
 
     def __init__(self, seed: int | None = None, *, time_of_day: float | None = None) -> None:
@@ -168,15 +172,15 @@ class Cluster:
     # ------------------------------------------------------------------ members
 
     def replica(self, name: str, *, journal: bool = True, **options: Any) -> Replica:
-        """Start a replica, which founds the group or joins it; time passes. `options` are those of `datatypes.open`."""
+        """Start a replica, which bootstraps or joins the group. Time passes. `options` go to `datatypes.open`."""
         replica: Replica = self._add(name, datatypes.open, journal, options)
         return replica
 
     def worker(self, name: str, *, machine: str | None = None, **options: Any) -> Worker:
-        """Start a worker; time passes. `options` are those of `datatypes.worker`.
+        """Start a worker. Time passes. `options` go to `datatypes.worker`.
 
-        The workers of one `machine` share its folder, its links and its clock. By default each has a machine of its
-        own, called `name`. The cluster knows the worker as `name`, whichever slot it takes.
+        The workers of one `machine` share its directory, its links and its clock. By default each worker has its own
+        machine, called `name`. The cluster knows the worker as `name`, whichever slot it takes.
         """
         machine = machine or name
         host = self._machines.setdefault(machine, f"machine{len(self._machines)}")
@@ -188,14 +192,14 @@ class Cluster:
         return worker
 
     def follower(self, name: str, *, of: Iterable[str] | None = None, **options: Any) -> Follower:
-        """Start a follower of the members `of`, or of all so far; time passes. `options` are those of `follow`.
+        """Start a follower of the members `of`, or of all current members. Time passes. `options` go to `follow`.
 
-        The cluster knows it as `name`, for links, failures and its clock. Write with `run`, or through `blocking`.
+        The methods for links, failures and clocks accept its `name`. Write to it inside `run`, or through `blocking`.
         """
         return self.followers([name], of=of, **options)[0]
 
     def followers(self, names: Sequence[str], *, of: Iterable[str] | None = None, **options: Any) -> list[Follower]:
-        """Do what `follower` does, for several that start at the same moment."""
+        """Start several followers at the same moment, as `follower` does."""
         members = self._members if of is None else [of] if isinstance(of, str) else of
         addresses = [f"{self._member(each).host}:{PORT}" for each in members]
         for name in names:
@@ -208,24 +212,25 @@ class Cluster:
             self._followers = {name: each for name, each in self._followers.items() if each.has_started}
 
     def group(self, name: str, *, journal: bool = True, **options: Any) -> Group:
-        """Start a member of `causalcast.open` as `replica` does. Without `apply`, take its events inside `run`.
+        """Start a member with `causalcast.open`. Time passes. Without `apply`, consume its events inside `run`.
 
-        Fixed members must know each other. So on such a stack, name all members first: they start together when the
-        cluster is next used. On a stack without journals, pass `journal=False`, or on an overlay `merge`.
+        On a stack with fixed members, create all members first: they start together when the cluster is next used. On a
+        stack without journals, pass `journal=False`. On an overlay, you can pass `apply` and `merge` instead.
         """
         group: Group = self._add(name, runtime.open, journal, options)
         return group
 
     def bus(self, name: str, **options: Any) -> Bus:
-        """Start a `causalcast.Bus` as `group` starts a member. Subscribe and publish inside `run`."""
+        """Start a `causalcast.Bus` in the same way as `group` starts a member. Subscribe and publish inside `run`."""
         bus: Bus = self._add(name, _open_bus, False, options)
         return bus
 
     def site(self, name: str, *options: str, journal: bool = True, start: bool = True) -> Site:
-        """Start a site of the store, which founds the store or joins it; time passes until the site is ready.
+        """Start a site, which bootstraps or joins the store. Time passes until the site is ready.
 
-        `options` are those of `causalcast store`, such as `"--home", "lock*=paris"`. The cluster gives the addresses
-        and the journal. With `start=False` the site is only made. Raises what ends the site while it starts.
+        `options` are those of `causalcast store`, such as `"--home", "lock*=paris"`. The cluster supplies the addresses
+        and the journal. With `start=False` the site is created but not started. If the site fails while it starts, the
+        call raises that error.
         """
         self._require_new(name)
         if taken := [each for each in options if each.startswith(_OWN_OPTIONS)]:
@@ -252,7 +257,7 @@ class Cluster:
         return site
 
     def __getitem__(self, name: str) -> Any:
-        """Return what has a name: a site, or what was last started. Raises `NotAMemberError`."""
+        """Return the site `name`, or the member that was last started under that name. Raises `NotAMemberError`."""
         self._start_fixed()
         if name in self._sites:
             return self._sites[name]
@@ -268,7 +273,7 @@ class Cluster:
         return members + [name for name, site in self._sites.items() if site.is_running]
 
     def blocking(self, name: str) -> SyncReplica:
-        """Return a replica in the form that a threaded application uses. Time passes while one of its calls waits."""
+        """Return a replica as a `SyncReplica`, for testing threaded code. Time passes while one of its calls waits."""
         if not isinstance(replica := self[name], Replica | Follower):
             raise TypeError(f"{name} is a group, and only replicas have a blocking form here")
         blocking = SyncReplica(replica)
@@ -276,7 +281,7 @@ class Cluster:
         return blocking
 
     def record(self) -> None:
-        """Keep all bytes that members receive, for `exposed`, and compress none. Call it before any member starts."""
+        """Record all bytes that members receive, uncompressed, for `exposed`. Call this before any member starts."""
         if self._names:
             raise RuntimeError(f"{', '.join(self._names)} may have received something: call record() first of all")
         self._loop.network.records = []
@@ -339,23 +344,23 @@ class Cluster:
     # ------------------------------------------------------------------ failures
 
     def stall(self, one: str, other: str, seconds: float) -> None:
-        """Let nothing pass between two members for the next `seconds`. No time passes, and no byte is lost."""
+        """Suspend all traffic between two members for the next `seconds`. No time passes, and no byte is lost."""
         self._record(f"stall {one} - {other} for {check_seconds(seconds):.3f}")
         self._loop.network.stall(self._host(one), self._host(other), seconds)
         self._loop.network.stall(self._host(other), self._host(one), seconds)
 
     def dial_only(self, name: str) -> None:
-        """Let no member open a connection to `name` from now on, as if it were behind NAT. Its own dials work."""
+        """Block new connections to `name`, as if it were behind NAT. It can still connect to other members."""
         self._record(f"dial only {name}")
         self._loop.network.dial_only.add(self._host(name))
 
     def outdate_name(self, name: str, seconds: float) -> None:
-        """Let the host name of a member lead to a dead address for the next `seconds`, as cached DNS does."""
+        """Resolve the host name of a member to a dead address for the next `seconds`, as a stale DNS cache does."""
         self._record(f"outdate the name of {name} for {check_seconds(seconds):.3f}")
         self._loop.network.outdate_name(self._host(name), seconds)
 
     def set_clock(self, name: str, ahead_s: float) -> None:
-        """Let the time of day on a member's machine be `ahead_s` seconds ahead, from now on and after a restart."""
+        """Set the wall clock of a member's machine `ahead_s` seconds ahead. The offset survives restarts."""
         self._record(f"set the clock of {name} to {ahead_s:+g} s")
         if name in self._sites:
             self._sites[name].set_clock(ahead_s)
@@ -363,26 +368,27 @@ class Cluster:
             self._clocks[self._host(name)].ahead_s = ahead_s
 
     def partition(self, *sides: str | Iterable[str]) -> None:
-        """Separate each side, a name or several, from the other sides and from the rest. This replaces any earlier one.
+        """Partition the network. Each argument is a name or a list of names, and the other members form one more part.
 
-        Connections between sides break, and what was on its way is sent again after `heal`.
+        The call replaces any earlier partition. Connections between the parts break at once, and the data that was in
+        transit is sent again after `heal`.
         """
         groups = [[side] if isinstance(side, str) else list(side) for side in sides]
         self._loop.network.divide({self._host(name): side for side, names in enumerate(groups) for name in names})
         self._record(f"partition {' | '.join(map(', '.join, groups))}" if groups else "heal")
 
     def cut(self, sender: str, receiver: str) -> None:
-        """Let nothing pass from one member to another until `heal`. Connections stay open, and go silent."""
+        """Block all traffic from `sender` to `receiver` until `heal`. The connections stay open."""
         self._record(f"cut {sender} > {receiver}")
         self._loop.network.cut(self._host(sender), self._host(receiver))
 
     def heal(self) -> None:
-        """End the partition, and mend all links that were cut."""
+        """End the partition, and restore all links that `cut` has blocked."""
         self._loop.network.mend_all()
         self.partition()
 
     def kill(self, name: str) -> None:
-        """End a member as `kill -9` does. What is not in its journal or at another member is lost.
+        """Terminate a member as `kill -9` does. Data that is neither in its journal nor at another member is lost.
 
         A write reaches the journal as soon as any time passes. The old replica and its handles raise from now on.
         """
@@ -417,10 +423,10 @@ class Cluster:
         self._loop.create_task(current.close(0)).add_done_callback(lambda _: shutil.rmtree(old))
 
     def restart(self, name: str) -> Any:
-        """Start a member again, and return its site, or its new replica or group; time passes.
+        """Restart a member, and return its site, or its new replica, group or bus. Time passes.
 
-        A member that runs is closed first. As on real sockets, a replica with a journal has not caught up yet, unless
-        it was given `catch_up`.
+        A member that is still running is closed first. As in production, a replica has only the values of its journal
+        until more time passes, unless it was started with `catch_up`.
         """
         if name in self._sites:
             self._record(f"restart {name}")
@@ -441,9 +447,9 @@ class Cluster:
         return self._start(name, member)
 
     def shake(self) -> None:
-        """Do one thing at random: partition, heal, kill and restart a member that has a journal, or let time pass.
+        """Take one random step: partition, heal, kill and restart a member that has a journal, or let time pass.
 
-        Take the members from `cluster[name]` afterwards.
+        A restart creates a new object, so get the members from `cluster[name]` afterwards.
         """
         names = self.running
         draw = self.random.random()
@@ -461,7 +467,7 @@ class Cluster:
     # ------------------------------------------------------------------ time
 
     def run(self, work: Awaitable[_T], timeout: float = PATIENCE_S) -> _T:
-        """Await something, such as a handler of the application, while the members run; return its result.
+        """Run an awaitable, such as a handler of the application, and return its result. Time passes.
 
         Raises `TimeoutError` after `timeout` virtual seconds, and any exception that a task or callback left uncaught.
         """
@@ -495,14 +501,14 @@ class Cluster:
         return result
 
     def advance(self, seconds: float) -> None:
-        """Let so much time pass, by the members' wall clock too. The application's own `time.time` does not move."""
+        """Let `seconds` pass, also on the wall clocks of the members. The application's `time.time` is not affected."""
         self._record(f"advance {check_seconds(seconds):.3f}")
         self.run(asyncio.sleep(seconds), seconds + 1)
 
     def settle(self) -> None:
-        """Let time pass until the members that reach each other have the same messages and the same presence.
+        """Let time pass until the members that can reach each other have the same messages and the same presence.
 
-        Raises `TimeoutError` if that does not come about, and says what is missing.
+        Raises `TimeoutError`, with a description of what is missing, if they do not converge.
         """
         self._record("settle")
 

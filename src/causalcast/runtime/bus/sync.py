@@ -60,10 +60,11 @@ class _BusThread(MemberThread):
 
 
 class SyncBus:
-    """A blocking wrapper for a bus that has not been entered: `SyncBus(causalcast.Bus(...))`.
+    """A blocking wrapper that runs a bus in a background thread: `SyncBus(causalcast.Bus(...))`.
 
-    Any thread may call any method, which behaves and raises as that of `Bus` does. A `timeout` is in seconds; after a
-    `TimeoutError` nothing was sent or consumed. Start it after a server has forked.
+    The wrapped bus must not have been entered. Any thread may call any method, and each method behaves and raises like
+    the corresponding method of `Bus`. A `timeout` is in seconds, and after a `TimeoutError` nothing was sent or
+    consumed. In a server that forks, start the wrapper after the fork.
     """
 
     def __init__(self, bus: Bus) -> None:
@@ -75,7 +76,7 @@ class SyncBus:
         self._finalizer: Finalize[None] | None = None
 
     def start(self, timeout: float | None = None) -> Self:
-        """Start the thread and enter the group. The bus closes at the program's exit, if not before."""
+        """Start the thread and join the group. Unless the bus is closed earlier, it closes when the program exits."""
 
         async def enter() -> None:
             await self._bus.__aenter__()
@@ -94,11 +95,12 @@ class SyncBus:
         return self
 
     def publish(self, topic: str, payload: bytes, *, timeout: float | None = None) -> None:
-        """Send `payload` to all subscriptions of `topic`, see `Bus.publish`.
+        """Send `payload` to all subscribers of `topic`. See `Bus.publish`.
 
-        The first 16 calls of a thread after a pause return when their message is on its way. Further calls leave it in
-        an outbox, which `flush`, `close` and a normal exit empty. If such a message fails, the next call raises its
-        error, and sends nothing.
+        A thread's first 16 calls after a pause return once their message has been written to the connections. The rest
+        of a burst goes through an outbox of up to 256 messages or 1 MiB. `flush`, `close` and a normal exit drain the
+        outbox, also under `multiprocessing`, but a kill or `os._exit` loses its contents. If a message in the outbox
+        cannot be sent, the next call raises that error and sends nothing.
         """
         burst = self._burst
         outbox = self._thread.outbox
@@ -111,7 +113,7 @@ class SyncBus:
         burst.ends_at = time.monotonic() + COALESCE_S
 
     def flush(self, timeout: float | None = None) -> None:
-        """Wait until another member has all publications so far, see `Bus.flush`."""
+        """Wait until another member has acknowledged everything published so far. See `Bus.flush`."""
 
         async def flush() -> None:
             await self._bus.flush(await self._empty_outbox(timeout))
@@ -119,14 +121,14 @@ class SyncBus:
         self._thread.wait(flush)
 
     def subscribe(self, topic: str, *topics: str, on_gap: OnGap | None = None) -> SyncSubscription:
-        """Return a new reader of these topics, for `with`.
+        """Return a new subscription to these topics, to be entered with `with`.
 
-        A plain `on_gap` runs in the thread that reads, and an async one on the event loop of the bus.
+        A plain `on_gap` runs in the thread that reads the subscription. An async one runs on the event loop of the bus.
         """
         return SyncSubscription(self._thread, self._bus.subscribe(topic, *topics), on_gap)
 
     def status(self) -> BusStatus:
-        """Return the bus's status now."""
+        """Return a snapshot of the health and counters of the bus."""
 
         async def read() -> BusStatus:
             return self._bus.status()
@@ -134,9 +136,10 @@ class SyncBus:
         return self._thread.wait_in_order(read)
 
     def close(self, timeout: float | None = None) -> None:
-        """Close the bus and end its thread. Does nothing before `start`, a second time, or in a forked child.
+        """Close the bus and stop its thread.
 
-        Raises `LastHolderError` as `Bus.close` does. At the program's exit that error is only logged.
+        The call does nothing before `start`, after an earlier `close`, or in a forked child. It raises
+        `LastHolderError` as `Bus.close` does. When the bus closes because the program exits, that error is only logged.
         """
         if not self._thread.is_in_this_process:
             return
@@ -220,7 +223,7 @@ class SyncBus:
 
 
 class SyncSubscription:
-    """A `Subscription` for one thread: `with` begins and ends it, and `for` or `receive` reads it."""
+    """A blocking `Subscription` for one thread. Enter it with `with`, and read it with `for` or `receive`."""
 
     def __init__(self, thread: _BusThread, subscription: Subscription, on_gap: OnGap | None = None) -> None:
         self._on_gap = checked_on_gap(on_gap)
@@ -230,7 +233,7 @@ class SyncSubscription:
         """Messages on their way to `receive`. They come in batches, since each costs two thread switches otherwise."""
 
     def receive(self, timeout: float | None = None) -> Message:
-        """Return the next message. Raises `GapError`, `TimeoutError`, and at the end `GroupClosedError`."""
+        """Return the next message. Raises `GapError`, `TimeoutError`, and `GroupClosedError` once it has ended."""
 
         async def take() -> None:
             try:
@@ -257,11 +260,11 @@ class SyncSubscription:
             self._wait(lambda: result)
 
     def add(self, topic: str, *topics: str) -> None:
-        """Read these topics too, see `Subscription.add`. Any thread may call this, also while another one reads."""
+        """Subscribe to further topics, as `Subscription.add` does. Any thread may call this while another reads."""
         self._wait(lambda: self._subscription.add(topic, *topics))
 
     def remove(self, topic: str, *topics: str) -> None:
-        """Stop reading these topics, see `Subscription.remove`. Any thread may call this."""
+        """Unsubscribe from these topics, as `Subscription.remove` does. Any thread may call this."""
 
         async def remove() -> None:
             self._subscription.remove(topic, *topics)

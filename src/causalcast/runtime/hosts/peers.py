@@ -45,7 +45,7 @@ class PeerStatus(msgspec.Struct, frozen=True):
 
     state: PeerState
     heard_s: float | None = None
-    """The seconds since the peer was last heard, by any way."""
+    """The seconds since data from the peer last arrived, directly or through another member."""
     suspected_s: float | None = None
     """The seconds of silence, once the failure detector suspects the peer."""
     relayed_by: ProcessId | None = None
