@@ -46,7 +46,7 @@ class Relay:
 def test_the_plan_knows_every_message_and_tags_judge_every_price(ticks_at_once: int) -> None:
     relay = Relay()
     for number in range(PLAN.rounds):
-        relay.say("ross", relay.participants["ross"].begin_round(number))
+        relay.say("tess", relay.participants["tess"].begin_round(number))
         relay.carry_all()
     for _ in range(PLAN.ticks // ticks_at_once):
         for name in MEMBERS:
@@ -65,15 +65,15 @@ def test_the_plan_knows_every_message_and_tags_judge_every_price(ticks_at_once: 
 
 
 def test_a_reply_before_its_question_is_noticed() -> None:
-    tag = Tag("ross", 1, (), (0, 0, 0, 0, 1), ROSTER)
-    joey = Participant("joey", PLAN)
-    lines = [Participant("ross", PLAN).begin_round(0)]
+    tag = Tag("tess", 1, (), (0, 0, 0, 0, 1), ROSTER)
+    iris = Participant("iris", PLAN)
+    lines = [Participant("tess", PLAN).begin_round(0)]
     for speaker, _ in SCRIPT[1:]:
         lines.append(Participant(speaker, PLAN).receive(lines[-1], tag) or b"")
     for number in (0, 3, 2, 1):
-        assert joey.receive(lines[number], tag) is None
-    assert joey.score.replies_early == 2
-    assert joey.score.confused == [0, 3, 2, 1]
+        assert iris.receive(lines[number], tag) is None
+    assert iris.score.replies_early == 2
+    assert iris.score.confused == [0, 3, 2, 1]
 
 
 def test_the_delay_of_a_direction_depends_on_seed_and_time_alone() -> None:
@@ -82,8 +82,8 @@ def test_the_delay_of_a_direction_depends_on_seed_and_time_alone() -> None:
     def delays(source: str, target: str, seed: int = 1) -> list[float]:
         return [delay(seed, source, target, now) for now in times]
 
-    assert delays("joey", "ross") == delays("joey", "ross")
-    assert delays("joey", "ross") != delays("ross", "monica")
-    assert delays("joey", "ross") != delays("joey", "ross", seed=2)
+    assert delays("iris", "tess") == delays("iris", "tess")
+    assert delays("iris", "tess") != delays("tess", "marcus")
+    assert delays("iris", "tess") != delays("iris", "tess", seed=2)
     slow, ordinary = delays(*SLOW), delays(*reversed(SLOW))
     assert sum(slow) / sum(ordinary) == pytest.approx(SLOW_FACTOR, rel=0.3)

@@ -180,11 +180,11 @@ def test_nobody_else_gets_a_members_port_before_it_enters(tmp_path, monkeypatch)
     monkeypatch.setattr(children, "DelayingRelay", lambda *given: ports.append(given[1]) or relay(*given))
 
     async def main():
-        member = DemoMember("ross", TalkPlan())
+        member = DemoMember("tess", TalkPlan())
         await member.listen(LOOPBACK)
         with pytest.raises(OSError, match="in use"):
             socket.create_server((LOOPBACK, ports[0]))
-        await member.open("tcb-dynamic", {"ross": f"{LOOPBACK}:{ports[0]}"}, "", "a secret of 16 bytes", tmp_path)
+        await member.open("tcb-dynamic", {"tess": f"{LOOPBACK}:{ports[0]}"}, "", "a secret of 16 bytes", tmp_path)
         socket.create_connection((LOOPBACK, ports[0])).close()
         await member.close()
 
@@ -192,13 +192,13 @@ def test_nobody_else_gets_a_members_port_before_it_enters(tmp_path, monkeypatch)
 
 
 def test_a_child_ends_with_the_connection_to_its_parent():
-    with contextlib.closing(MemberProcess("ross", partial(DemoMember, "ross", TalkPlan()))) as member:
+    with contextlib.closing(MemberProcess("tess", partial(DemoMember, "tess", TalkPlan()))) as member:
         host, _, port = member.ask("listen", LOOPBACK).partition(":")
         with socket.create_connection((host, int(port)), timeout=60) as relay:
             member.pipe.close()
             with contextlib.suppress(ConnectionResetError):
                 assert relay.recv(1) == b""
-        with pytest.raises(MemberEndedError, match="ross"):
+        with pytest.raises(MemberEndedError, match="tess"):
             member.answer()
 
 

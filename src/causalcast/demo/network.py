@@ -13,7 +13,7 @@ SLOT_SECONDS: Final = 0.02
 """How long the extra delay of a direction stays the same."""
 LOW_SECONDS: Final = 0.002
 HIGH_SECONDS: Final = 0.02
-SLOW: Final = ("ross", "joey")
+SLOW: Final = ("tess", "iris")
 SLOW_FACTOR: Final = 10.0
 
 

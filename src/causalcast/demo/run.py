@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     from causalcast.demo.stage import Performance
     from causalcast.demo.workload import TalkPlan
 
-READER: Final = "joey"
+READER: Final = "iris"
 """Who only reads in the example of Younes 2023. Another member's view is shown if his made sense."""
 SHOWN: Final = ("latency_ns", "rmr", "metadata_bytes")
 """The metrics of the table and the page."""

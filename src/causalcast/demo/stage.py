@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
     from causalcast.demo.workload import Score, TalkPlan
 
-CONTACTS: Final = {"rachel": "", "ross": "rachel", "phoebe": "rachel", "joey": "phoebe", "monica": "ross"}
+CONTACTS: Final = {"oliver": "", "tess": "oliver", "nadine": "oliver", "iris": "nadine", "marcus": "tess"}
 """Where members join: through whom, and in which order. On `locamu` this is the tree."""
 LEAD_SECONDS: Final = 0.7
 """From the last member's entry to the first message, in which the links come up."""

@@ -1,4 +1,4 @@
-"""What the five members say, and why: the conversation and the stock trading of Younes 2023 (sections 3.2, 3.4.1).
+"""The messages of the five members: a conversation, and option prices as in Younes 2023, section 3.4.1.
 
 Nobody here knows sockets or time. A member is asked to start something (`tick`, `begin_round`) and is given what it
 delivers (`receive`); both return the payloads that it broadcasts in consequence. The parts of all members together
@@ -15,15 +15,15 @@ import msgspec
 if TYPE_CHECKING:
     from causalcast import Tag
 
-MEMBERS: Final = ("ross", "rachel", "phoebe", "joey", "monica")
+MEMBERS: Final = ("tess", "oliver", "nadine", "iris", "marcus")
 
 SCRIPT: Final = (
-    ("ross", "I won't be able to join, I have to give a late lecture"),
-    ("rachel", "Oh, too bad!"),
-    ("ross", "Lecture canceled, joining soon!"),
-    ("phoebe", "Great news!!"),
+    ("tess", "The build is broken, so I am holding back the release"),
+    ("oliver", "Try my patch"),
+    ("tess", "That worked, the release is out"),
+    ("nadine", "Deploying it"),
 )
-"""Each line is said once the one before it is delivered. Joey and Monica read."""
+"""Each line is said once the one before it is delivered. Iris and Marcus only read."""
 
 
 class Line(msgspec.Struct, frozen=True, tag="line"):

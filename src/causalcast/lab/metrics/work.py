@@ -1,9 +1,9 @@
-"""What an algorithm itself takes to deliver, and to find stable, once it could: the non-causal latency of Younes 2023.
+"""The processing cost of an ordering algorithm, which Younes 2023 (section 8.3) calls its non-causal latency.
 
-Section 8.3: the time between the receive of the last causal predecessor and the delivery of what waited for it, and
-between the receive that made it possible and the news that a message is stable. In virtual time both are 0, since a
-process answers a message at once. So they are measured inside of that answer: in operations, which an ordering counts
-itself and which repeat from the seed, and in CPU time, which does not.
+A measurement starts when a process receives a message, and stops at each result that this message unblocks: a
+delivery, or a report of stability. Waiting for the network is therefore excluded. In virtual time both intervals are 0,
+because a process handles a message instantly. So the probes measure inside the handler, either in operations, which the
+ordering counts itself and which are reproducible from the seed, or in CPU time, which is not reproducible.
 """
 
 from __future__ import annotations
