@@ -110,4 +110,4 @@ def test_two_web_containers_and_a_worker_lose_no_line_in_three_rolling_deploys(t
     asyncio.run(chat_through_deploys(tmp_path))
     logs = "".join(path.read_text(encoding="utf-8") for path in tmp_path.glob("w*-*.log"))
     assert "Application startup complete" in logs
-    assert [text for text in ("Traceback", "miss messages", "sends to nobody") if text in logs] == []
+    assert [text for text in ("Traceback", "missed messages", "sends to nobody") if text in logs] == []

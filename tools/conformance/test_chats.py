@@ -148,4 +148,4 @@ def test_visitors_of_the_other_workers_lose_nothing_when_one_is_killed(kind, com
             due.append("view")
         until(lambda: all(sorted(visitors.heard()[each][-len(due) :]) == sorted(due) for each in everyone))
         assert "Traceback" not in server.log
-        assert "miss messages" not in server.log
+        assert "missed messages" not in server.log

@@ -267,7 +267,7 @@ def test_three_nodes_are_one_guarded_broker_over_restarts_and_lost_volumes(tmp_p
     with tree_of(tmp_path) as machines:
         for machine in machines:
             machine.reload(NODE_UNIT)
-            assert "is no setting" not in machine.log.read_text()
+            assert "is not a setting" not in machine.log.read_text()
             with pytest.raises(mqtt.MQTTException):
                 publish.single("door", **machine.anonymous)
             status = [PROGRAM, "status", machine.placed("127.0.0.1:7400")]

@@ -320,7 +320,7 @@ def test_a_chat_on_three_servers_loses_nothing_when_one_is_killed(kind, python, 
         script = finished([*python, str(PROGRAMS / f"{kind}_chat.py"), "script"], env=environment)
         assert (script.returncode, [line for line in script.stderr.splitlines() if PORT_SKIPPED not in line]) == (0, [])
         assert [visitor.hear() for visitor in visitors] == ["script"] * 3
-        assert not re.search("Traceback|miss messages", (tmp_path / "log").read_text())
+        assert not re.search("Traceback|missed messages", (tmp_path / "log").read_text())
 
 
 # ---------------------------------------------------------------------- what needs Linux or macOS

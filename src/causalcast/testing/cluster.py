@@ -770,9 +770,9 @@ def _unrest_in_mesh(member: _Member, host: DynamicHost, near: dict[str, _Member]
         # Two members that cannot dial each other are through once a third member relays them.
         is_relayed = {member.host, other.host} <= dial_only and peer in group.reachable()
         if links[peer].unacknowledged if is_linked else not is_relayed:
-            return f"{name} is not through with {peer}. {group.status().conflict}".strip()
+            return f"{name} has not finished synchronizing with {peer}. {group.status().conflict}".strip()
         if host.protocol.fetches_from(peer):
-            return f"{name} has yet to fetch what it lacks from {peer}"
+            return f"{name} has not yet fetched its missing messages from {peer}"
     if isinstance(replica := member.current, Replica):
         timeline = replica._document.timeline
         for peer, other in near.items():

@@ -21,9 +21,9 @@ def unrest_among_few(group: Group, reachable: Sequence[Group]) -> str:
     near = {each.identity for each in reachable}
     for link in status.links:
         if link.peer in near and (link.unacknowledged or not link.connected):
-            return f"{name} is not through with {link.peer}. {status.conflict}".strip()
+            return f"{name} has not finished synchronizing with {link.peer}. {status.conflict}".strip()
         if link.peer not in near and link.peer not in status.silent and _waits_for_suspicion(group, link.peer):
-            return f"{name} has yet to notice that {link.peer} is away"
+            return f"{name} has not yet detected that {link.peer} is unreachable"
     if status.pending:
         return f"messages at {name} wait for their causes"
     if isinstance(host, DurableHost) or (counts := _counts(group)) is None:

@@ -83,5 +83,5 @@ def _compare(merged: dict[str, bytes], applied: dict[str, bytes], steps: list[st
         if merged.get(key) != applied.get(key):
             raise AssertionError(
                 f"the row {key!r} is {merged.get(key)!r} after merge, but {applied.get(key)!r} after apply of the same "
-                "messages; members would differ for good. The steps:\n  " + "\n  ".join(steps)
+                "messages; members would diverge permanently. The steps:\n  " + "\n  ".join(steps)
             )

@@ -187,7 +187,7 @@ class PostOffice:
             try:
                 batch = await messages._next_batch(QUICK_EVENTS_AT_ONCE)
             except GapError as gap:
-                logger.warning("the consumers of this worker miss messages: %s", gap.reason)
+                logger.warning("the consumers of this worker have missed messages: %s", gap.reason)
             except StopAsyncIteration:
                 return
             else:

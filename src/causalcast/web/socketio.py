@@ -92,7 +92,7 @@ class _OverBus:
         return text if isinstance(text, bytes) else str(text).encode()
 
     def _report(self, gap: GapError) -> None:
-        self._get_logger().warning("the clients of this worker miss messages: %s", gap.reason)  # type: ignore[attr-defined]
+        self._get_logger().warning("the clients of this worker have missed messages: %s", gap.reason)  # type: ignore[attr-defined]
 
 
 class AsyncBusManager(_OverBus, AsyncPubSubManager):  # type: ignore[misc] # the library has no types
@@ -103,7 +103,7 @@ class AsyncBusManager(_OverBus, AsyncPubSubManager):  # type: ignore[misc] # the
     """
 
     async def pre_connect(self, *arguments: Any, **named: Any) -> Any:
-        """Let the application's handler see a client only once this worker hears the others."""
+        """Let the application's handler see a client only once this worker is connected to the others."""
         return await self._once_subscribed(await super().pre_connect(*arguments, **named))
 
     async def connect(self, *arguments: Any, **named: Any) -> Any:
@@ -159,7 +159,7 @@ class BusManager(_OverBus, PubSubManager):  # type: ignore[misc] # the library h
         super().initialize()
 
     def pre_connect(self, *arguments: Any, **named: Any) -> Any:
-        """Let the application's handler see a client only once this worker hears the others."""
+        """Let the application's handler see a client only once this worker is connected to the others."""
         return self._once_subscribed(super().pre_connect(*arguments, **named))
 
     def connect(self, *arguments: Any, **named: Any) -> Any:

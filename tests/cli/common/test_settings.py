@@ -71,7 +71,7 @@ def test_a_variable_that_nearly_names_a_setting_is_reported_without_its_value(co
         monkeypatch.setenv(variable, "hunter2")
     assert "hunter2" not in str(parsed(command))
     assert capsys.readouterr().err.splitlines() == [
-        f"causalcast: {variable} is no setting of `{command}`, and is ignored; did you mean CAUSALCAST_{name}?"
+        f"causalcast: {variable} is not a setting of `{command}`, and is ignored; did you mean CAUSALCAST_{name}?"
         for variable, name in sorted(meant.items())
     ]
 
@@ -103,4 +103,4 @@ def test_all_commands_take_the_control_socket_in_the_same_ways(tmp_path, monkeyp
             done = invoke(*command.split(), *given.split())
             assert done.returncode == 2
             assert said in done.stderr, (command, given)
-    assert "is no control socket" in invoke("leave", "127.0.0.1:1").stderr
+    assert "is not a control socket" in invoke("leave", "127.0.0.1:1").stderr

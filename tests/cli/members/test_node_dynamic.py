@@ -158,7 +158,7 @@ def test_one_that_is_evicted_while_it_is_stopped_says_so_and_ends_with_status_4(
         assert stopped.process.wait(PATIENCE_S) == 4
         assert stopped.process.stderr is not None
         assert stopped.process.stderr.read().decode().splitlines()[-1] == (
-            "causalcast: c was evicted, or has given way to another member; start it again to have it join anew"
+            "causalcast: c was evicted, or must resynchronize; start it again, and it rejoins"
         )
         stopped.read_to_the_end()
         assert stopped.of("membership")[-1]["evicted"] == ["c"]
@@ -191,7 +191,7 @@ def test_nodes_with_journals_come_back_leave_and_learn_that_they_were_evicted(tm
         again.say(b"anew")
         nodes.nodes["b"].wait_for(lambda events: any(event.get("origin", "").startswith("c+") for event in events))
         assert run("resync", "z", "--control", nodes.control("c")).returncode == 2
-        assert run("resync", "b", "--control", nodes.control("c")).stdout == "it gives way to b\n"
+        assert run("resync", "b", "--control", nodes.control("c")).stdout == "it resynchronizes from b\n"
         assert nodes.nodes.pop("c").process.wait(15) == 4
         nodes.start_with_journal("c").say(b"once more")
         nodes.nodes["b"].wait_for(lambda events: any(event.get("payload") == "once more" for event in events))

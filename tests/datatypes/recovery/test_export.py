@@ -118,7 +118,7 @@ def test_a_node_loads_into_a_journal_and_exports_from_a_group(tmp_path: Path) ->
     address, journal, file = free_address(), str(tmp_path / "journal"), str(tmp_path / "file")
     node = "node", "keeper", "--listen", address
     assert_one_line(invoke(*node, "--journal", journal, "--export", file), 2, "--export needs values")
-    assert_one_line(invoke(*node, "--load", str(STORED)), 2, "--load needs a place")
+    assert_one_line(invoke(*node, "--load", str(STORED)), 2, "--load needs somewhere")
     assert_one_line(invoke(*node, "--journal", journal, "--load", __file__), 2, "no export")
     assert_one_line(invoke(*node, "--journal", journal, "--load", str(STORED)), 0, "loaded")
     with SyncReplica(datatypes.open("keeper", listen=address, journal=journal)) as keeper:

@@ -201,7 +201,7 @@ def mqtt(engine: Engine) -> Iterator[str]:
     for node in nodes:
         if _mosquitto("pub", node, "-t", "door", "-n", password="") is not None:
             raise RunError(f"{node.name} serves a client without a password")
-        if "is no setting" in node.log.read_text():
+        if "is not a setting" in node.log.read_text():
             raise RunError(f"{node.name} warns of a variable of the image")
         node.execute("causalcast", "status", "/tmp/control", "--check")
     yield "each demands the password, and answers at its control socket"

@@ -15,13 +15,13 @@ COMMAND_GROUPS: Final = {
         "measure": "Measure a sweep or a trace on Spark.",
     },
     "Running groups and replicated data": {
-        "status": "Show how a member is doing, and what the others lack.",
+        "status": "Show a member's health, and the lag of its peers.",
         "get": "Print a replicated value, and its changes.",
         "members": "List the members that a running node knows.",
         "found": "Bootstrap a group although some addresses do not answer.",
         "evict": "Remove a crashed member from its group.",
         "resync": "Resynchronize a node from another member, after a conflict.",
-        "leave": "Have a node leave its group for good.",
+        "leave": "Make a node leave its group permanently.",
         "moved": "Confirm that a member has moved to a new address.",
     },
     "A Redis at several sites": {

@@ -57,7 +57,7 @@ def _load(context: typer.Context, path: Path | None, settings: Mapping[str, obje
         if name not in names:
             close = difflib.get_close_matches(name, names, 1)
             hint = f"did you mean {close[0]!r}?" if close else f"see '{context.command_path} --help'"
-            raise CommandError(f"{path}: {key!r} is no setting; {hint}", 2)
+            raise CommandError(f"{path}: {key!r} is not a setting; {hint}", 2)
         if isinstance(value, bool) and not getattr(names[name], "is_flag", False):
             raise CommandError(f"{key} in {path} cannot be {str(value).lower()}: give a value, or leave it out", 2)
         if items := list(filter(None, _items(value))):
@@ -95,7 +95,7 @@ def _warn_of_near_misses(variables: Iterable[str], known: list[str], command: st
         words = set(name.split("_"))
         similar = [each for each in names if words.intersection(each.split("_")) or _is_spelt_like(name, each)]
         if closest := difflib.get_close_matches(name, similar, n=1, cutoff=0):
-            warning = f"{variable} is no setting of `{command}`, and is ignored; did you mean {PREFIX}{closest[0]}?"
+            warning = f"{variable} is not a setting of `{command}`, and is ignored; did you mean {PREFIX}{closest[0]}?"
             print(f"causalcast: {printable(warning)}", file=sys.stderr)
 
 
@@ -122,7 +122,7 @@ def content_of(path: Path) -> bytes:
     with path.open("rb") as file:
         data = file.read(FILE_BYTES + 1)
     if len(data) > FILE_BYTES:
-        raise CommandError(f"{path} is no settings file: it has more than {FILE_BYTES:,} bytes", 2)
+        raise CommandError(f"{path} is not a settings file: it has more than {FILE_BYTES:,} bytes", 2)
     return data
 
 

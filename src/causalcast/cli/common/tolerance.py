@@ -9,7 +9,8 @@ import typer
 from causalcast.protocols.parameters import split
 
 Tolerance = Annotated[
-    int | None, typer.Option("--f", min=0, help="For locamu: how many nodes in a row may be down.", show_default="1")
+    int | None,
+    typer.Option("--f", min=0, help="For locamu: how many consecutive nodes on a path may be down.", show_default="1"),
 ]
 
 

@@ -36,5 +36,5 @@ def socket_path(argument: str | None, option: str | None) -> Path:
     """Return the control socket that a command was given. Raises `CommandError`."""
     named = named_node(argument, option)
     if is_address(named):
-        raise CommandError(f"{named} is no control socket: give the path that the node has as --control", 2)
+        raise CommandError(f"{named} is not a control socket: give the path that the node has as --control", 2)
     return Path(named)

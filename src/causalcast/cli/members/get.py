@@ -64,7 +64,7 @@ async def _print(follower: Follower, name: str, *, watch: bool) -> None:
         while True:
             is_old = follower.age > OLD_S
             if is_old and not was_old:
-                print("causalcast: the value may be old: no member in touch with a majority serves", file=sys.stderr)
+                print("causalcast: the value may be stale: its member is not connected to a majority", file=sys.stderr)
             was_old = is_old
             if changed.is_set():
                 changed.clear()

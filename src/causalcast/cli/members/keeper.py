@@ -76,7 +76,7 @@ class Keeper(NamedTuple):
             try:
                 return await self.replica.prepare_leave()
             except LastHolderError as error:
-                print(f"causalcast: does not leave: {leave_refusal(error)}", file=sys.stderr)
+                print(f"causalcast: cannot leave: {leave_refusal(error)}", file=sys.stderr)
 
     def check_ended_early(self) -> None:
         """Raise `CommandError` if the node was stopped before its load or export was done."""
@@ -92,7 +92,7 @@ def check_files(load: Path | None, export: Path | None, journal: Path | None, *,
         raise CommandError(f"--load: there is no file {load}", 2)
     keeps_values = has_others or journal or export
     if load is not None and not keeps_values:
-        raise CommandError("--load needs a place for the values: give --join or --journal", 2)
+        raise CommandError("--load needs somewhere to store the values: give --join or --journal", 2)
     gets_values = has_others or load or (journal and journal.exists())
     if export is not None and not gets_values:
         raise CommandError("--export needs values: give --join, or the --journal of a replica", 2)

@@ -57,7 +57,7 @@ SYSTEMS: Final = (
         "LoCaMu",
         "Santos 2019",
         "locamu",
-        "A tree of sites whose nodes know only their neighbourhood. It waits if too many nodes in a row are down.",
+        "A tree of sites whose nodes know only their neighbourhood. It waits if too many consecutive nodes are down.",
     ),
 )
 
@@ -136,7 +136,7 @@ def stacks(
 
 
 def _show_all(rows: list[StackRow]) -> None:
-    print("The five systems. Each delivers a message once, and never before its causes.\n")
+    print("The five systems. Each delivers a message at most once, and never before its causes.\n")
     for system in SYSTEMS:
         print(f"{system.title} ({system.work}): --stack {system.stack}")
         print(textwrap.fill(system.promise, 80, initial_indent="    ", subsequent_indent="    "))
