@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from causalcast.protocols.tree import locamu
+from causalcast.protocols.locamu import locamu
 from causalcast.runtime import limits as runtime_limits
 from causalcast.runtime.hosts.dynamic import bootstrap
 from causalcast.runtime.journal import writer

@@ -15,7 +15,6 @@ The first example::
 from importlib import import_module
 from typing import TYPE_CHECKING
 
-from causalcast.extras import MissingExtraError
 from causalcast.model import (
     ApplyError,
     CallError,
@@ -52,8 +51,9 @@ from causalcast.model import (
     VersionVector,
     Voided,
 )
-from causalcast.secret_files import SecretError
-from causalcast.version import __version__
+from causalcast.support.extras import MissingExtraError
+from causalcast.support.secret_files import SecretError
+from causalcast.support.version import __version__
 
 if TYPE_CHECKING:
     from causalcast import datatypes as datatypes

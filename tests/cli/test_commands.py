@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from causalcast.extras import install_command
 from causalcast.protocols import PROPERTIES, STACKS
+from causalcast.support.extras import install_command
 from harness.processes import SyncChild
 from tests.cli.command import COMMAND, assert_one_line, main_in_process, run
 from tests.cli.in_process import invoke

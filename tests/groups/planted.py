@@ -4,7 +4,7 @@ import json
 from unittest.mock import patch
 
 from causalcast import Gap, MembershipChanged, Message
-from causalcast.protocols.dissemination.ledger import Ledger
+from causalcast.protocols.overlay.history.ledger import Ledger
 from causalcast.runtime.hosts.base import BaseHost
 from causalcast.runtime.hosts.durable import DurableHost
 from causalcast.runtime.hosts.overlay.host import SessionHost

@@ -6,7 +6,7 @@ import pytest
 
 from causalcast.lab.experiment import current_names, load
 from causalcast.lab.sweeps import code, summary
-from causalcast.protocols.pubsub import srpt
+from causalcast.protocols.vcube import srpt
 from tests.compat import distribution
 from tests.lab.miniatures import BUNDLED, observed, recorded
 

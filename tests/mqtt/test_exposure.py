@@ -11,10 +11,10 @@ import pytest
 
 from causalcast.cli.common.errors import CommandError
 from causalcast.cli.members.mqtt import parse_ports
-from causalcast.client_tls import renewing_context
 from causalcast.mqtt import limits as bounds
 from causalcast.mqtt.auth.access import MqttAccess
 from causalcast.mqtt.filters import FilterTree, is_filter
+from causalcast.support.client_tls import renewing_context
 from fuzz import mqtt as fuzzed
 from harness.mqtt_packets import connect, field, framed, publish, subscribe
 from tests.cli.command import assert_one_line, run

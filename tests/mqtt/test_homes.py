@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from causalcast.protocols.tree import locamu
+from causalcast.protocols.locamu import locamu
 from causalcast.runtime.hosts.locamu import host
 from causalcast.testing.network import Wire
 from tests.mqtt.virtual import VirtualNode, simulate

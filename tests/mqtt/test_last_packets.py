@@ -7,8 +7,8 @@ import ssl
 
 import pytest
 
-from causalcast.client_tls import renewing_context
 from causalcast.mqtt.auth.access import MqttAccess
+from causalcast.support.client_tls import renewing_context
 from harness.mqtt import password_line
 from harness.mqtt_packets import connect, framed, publish, subscribe
 from harness.ports import HOST

@@ -9,10 +9,10 @@ import ssl
 import pytest
 
 from causalcast.cli.members.mqtt import parse_ports
-from causalcast.client_tls import renewing_context
 from causalcast.mqtt import incidents
 from causalcast.mqtt.auth.access import MqttAccess
 from causalcast.mqtt.storage import MqttStorage, MqttStorageError
+from causalcast.support.client_tls import renewing_context
 from harness.mqtt import mqtt_node, password_line
 from harness.mqtt_packets import connect, field, framed, publish
 from harness.ports import HOST, free_port

@@ -11,7 +11,7 @@ from functools import partial
 import pytest
 
 from causalcast.mqtt.storage import MqttStorage, MqttStorageError
-from causalcast.protocols.tree import locamu
+from causalcast.protocols.locamu import locamu
 from harness.mqtt_packets import framed, publish
 from tests.compat.conftest import STORED
 from tests.mqtt.nodes import PUBACK, PUBCOMP, PUBREC, PUBREL, play

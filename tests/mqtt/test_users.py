@@ -9,10 +9,10 @@ import threading
 import pytest
 
 from causalcast import SecretError
-from causalcast.client_tls import renewing_context
 from causalcast.mqtt.auth.access import MqttAccess
 from causalcast.mqtt.auth.acl import READ, WRITE, TopicAcl
 from causalcast.mqtt.auth.passwords import PasswordHash, parse_passwords
+from causalcast.support.client_tls import renewing_context
 from harness.mqtt import password_line as line
 from harness.mqtt_packets import connect, framed, publish
 from tests.mqtt import edits

@@ -11,9 +11,9 @@ from websockets.asyncio.client import connect as open_websocket
 from websockets.exceptions import InvalidStatus
 from websockets.frames import Opcode
 
-from causalcast.client_tls import renewing_context
 from causalcast.mqtt import limits as bounds
 from causalcast.mqtt.auth.access import MqttAccess
+from causalcast.support.client_tls import renewing_context
 from harness.mqtt_packets import connect, framed, publish, subscribe
 from harness.ports import HOST
 from tests.mqtt.nodes import REQUEST, RawClient, frame, play

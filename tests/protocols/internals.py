@@ -2,19 +2,19 @@
 
 from __future__ import annotations
 
-from causalcast.protocols.dissemination.safelinks import SafeLinks
-from causalcast.protocols.pubsub.agenda import Agenda
-from causalcast.protocols.pubsub.vcube_ps import VCubePS
-from causalcast.protocols.tcb_dynamic.multicast.layer import Multicast
-from causalcast.protocols.tcb_dynamic.ordering import DynamicTCB
+from causalcast.protocols.overlay.safelinks import SafeLinks
+from causalcast.protocols.tcb.multicast.layer import Multicast
+from causalcast.protocols.tcb.ordering import TCBOrdering
+from causalcast.protocols.vcube.agenda import Agenda
+from causalcast.protocols.vcube.vcube_ps import VCubePS
 
 PASS_CONTROL_MESSAGE = SafeLinks._along
 OPEN_HEADER = Multicast._open
 
 # Private methods that a test replaces. Each is an owner and a name, as in `monkeypatch.setattr(*CHECK_DIGEST, new)`.
 PASSING_OF_CONTROL_MESSAGES = SafeLinks, "_along"
-CHECK_DIGEST = DynamicTCB, "_has_right_digest"
-CHECK_EARLIER_CLAIMS = DynamicTCB, "_keeps_word"
+CHECK_DIGEST = TCBOrdering, "_has_right_digest"
+CHECK_EARLIER_CLAIMS = TCBOrdering, "_keeps_word"
 TELL_OF_SUBSCRIPTION = VCubePS, "_tell"
 LOOK_FOR_LOST = VCubePS, "_look_for_lost"
 HAND_OVER_PUBLICATION = VCubePS, "_hand"

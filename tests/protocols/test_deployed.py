@@ -3,7 +3,7 @@
 from dataclasses import replace
 
 from causalcast.protocols import stack
-from causalcast.protocols.membership.spray import Spray
+from causalcast.protocols.overlay.membership.spray import Spray
 from causalcast.protocols.parameters import deployed
 
 

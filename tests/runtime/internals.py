@@ -16,7 +16,7 @@ import msgspec
 
 import causalcast
 from causalcast.daemon import control
-from causalcast.protocols.tcb_dynamic.protocol import DynamicProtocol
+from causalcast.protocols.tcb.protocol import TCBProtocol
 from causalcast.runtime.hosts.dynamic.bootstrap import Bootstrap
 from causalcast.runtime.hosts.dynamic.host import DynamicHost
 from causalcast.runtime.hosts.dynamic.reachability.failure_detector import FailureDetector
@@ -251,8 +251,8 @@ def check_replay(app, folder):
     try:
         # The member goes on in its run: only the starts that are in the journal count.
         now = time.time_ns()
-        begin_run = DynamicProtocol.begin_run
-        with mock.patch.object(DynamicProtocol, "begin_run", lambda self, run: run < now and begin_run(self, run)):
+        begin_run = TCBProtocol.begin_run
+        with mock.patch.object(TCBProtocol, "begin_run", lambda self, run: run < now and begin_run(self, run)):
             twin.recover()
         _assert_alike(twin, host)
     finally:

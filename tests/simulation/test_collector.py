@@ -9,9 +9,9 @@ from dataclasses import replace
 import pytest
 
 from causalcast.protocols import WireMessage, stack
-from causalcast.protocols.tcb_dynamic.delivery.relay import RelayCursor, RelayedBatch
-from causalcast.protocols.tcb_dynamic.membership import DotMembership
-from causalcast.protocols.tcb_dynamic.state.phantoms import Phantoms
+from causalcast.protocols.tcb.delivery.relay import RelayCursor, RelayedBatch
+from causalcast.protocols.tcb.membership import DotMembership
+from causalcast.protocols.tcb.state.phantoms import Phantoms
 from causalcast.simulation.explorer import Case, explore
 from causalcast.simulation.explorer.local import Promptness
 from causalcast.simulation.world import steps as step

@@ -7,15 +7,15 @@ so live stability. `make test-thorough` adds the larger cases.
 import pytest
 from msgspec.structs import replace
 
-from causalcast.protocols.tcb_dynamic.multicast.holders import GOING, Holders
-from causalcast.protocols.tcb_dynamic.multicast.layer import Multicast
-from causalcast.protocols.tcb_dynamic.multicast.wants import Wants
+from causalcast.protocols.tcb.multicast.holders import GOING, Holders
+from causalcast.protocols.tcb.multicast.layer import Multicast
+from causalcast.protocols.tcb.multicast.wants import Wants
 from causalcast.simulation.explorer import Case, explore
 from causalcast.simulation.explorer.local import Promptness
 from causalcast.simulation.world.properties import own_tables
 from causalcast.simulation.world.steps import Broadcast, CrashStep, Subscribe, Suspect, Unsubscribe
 from tests.protocols import internals
-from tests.protocols.tcb_dynamic.holders import STACK, stack_with
+from tests.protocols.tcb.holders import STACK, stack_with
 
 STEPS = {
     "send": lambda name, topic: Broadcast(name, topic=topic),

@@ -10,8 +10,8 @@ from typer.testing import CliRunner
 
 from causalcast.cli.app import app
 from causalcast.protocols import STACKS, Stack, stack
-from causalcast.protocols.dissemination.prc import PRC
-from causalcast.protocols.dissemination.retention import Retention
+from causalcast.protocols.overlay.history.retention import Retention
+from causalcast.protocols.overlay.prc import PRC
 from causalcast.simulation import NS_PER_MS, Broadcasts, Network, Simulator, Uniform, process_names
 from causalcast.simulation.check import UncheckableError, check
 from causalcast.simulation.model.faults import Crash, Join, Leave, Partition

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from causalcast.model import Roster
-from causalcast.protocols.pubsub.srpt import RoutedAck
+from causalcast.protocols.vcube.srpt import RoutedAck
 from causalcast.simulation import Constant, Network
 from causalcast.simulation.simulator.links import SimulatedLinks
 from causalcast.simulation.simulator.queue import TimeQueue

@@ -8,7 +8,7 @@ from dataclasses import replace
 import pytest
 
 from causalcast.protocols import stack
-from causalcast.protocols.tcb_dynamic import ordering
+from causalcast.protocols.tcb import ordering
 from causalcast.simulation import (
     NS_PER_MS,
     Broadcasts,

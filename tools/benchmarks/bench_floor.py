@@ -22,7 +22,7 @@ import msgspec
 
 import causalcast
 from benchmarks.report import Case, write
-from causalcast.protocols.ordering.path import LabelledMessage
+from causalcast.protocols.overlay.path import LabelledMessage
 from causalcast.runtime.transport.frames import DATA, HEADER
 from harness.ports import free_address
 

@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 import causalcast
 from benchmarks.report import Case, write
-from causalcast.waiting import block_until
+from causalcast.support.waiting import block_until
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

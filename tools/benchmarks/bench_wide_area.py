@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Final
 import redis
 
 from benchmarks.report import Case, write
-from causalcast.waiting import block_until
+from causalcast.support.waiting import block_until
 from harness.far_servers import PATIENCE_S, ROUND_TRIP_S, far_servers
 from harness.processes import RunError
 from harness.wide_area import isolate

@@ -7,7 +7,7 @@ import time
 from collections import Counter
 from typing import TYPE_CHECKING, Final
 
-from causalcast.protocols.tree.shape import parent
+from causalcast.protocols.locamu.shape import parent
 from chaos.faults import plan
 from chaos.members import Member, Report, rows, suffer, workload
 from harness.network import Network

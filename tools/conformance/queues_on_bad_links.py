@@ -14,7 +14,7 @@ import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-from causalcast.waiting import block_until
+from causalcast.support.waiting import block_until
 from conformance.programs import Program
 from harness.far_servers import PATIENCE_S, far_servers
 from harness.processes import RunError

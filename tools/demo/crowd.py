@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
-from causalcast.waiting import poll_until
+from causalcast.support.waiting import poll_until
 from harness.node import Node, NodeEvent
 from harness.ports import free_ports
 from harness.processes import RunError

@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 
 OUT = Path("build/fuzz")
 SOURCE = Path(__file__).parents[2] / "src" / "causalcast"
-NOT_REACHED = ("protocols/tree", "runtime/api", "store/server", "testing", "trace")
+NOT_REACHED = ("protocols/locamu", "protocols/tree", "runtime/api", "store/server", "testing", "trace")
 """Packages that the targets import, and that read no input. Instrumenting them would take seconds."""
 
 

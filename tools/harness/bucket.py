@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from pyarrow import fs
 
-from causalcast.waiting import SLOW_POLL_S, block_until
+from causalcast.support.waiting import SLOW_POLL_S, block_until
 from harness.ports import free_ports
 from harness.processes import ROOT, running
 

@@ -17,7 +17,7 @@ import redis
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
-from causalcast.waiting import block_until
+from causalcast.support.waiting import block_until
 from harness.processes import RunError, SyncChild
 from harness.wide_area import WideArea
 

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, Final
 from paho.mqtt.client import Client, MQTTMessage
 from paho.mqtt.enums import CallbackAPIVersion
 
-from causalcast.waiting import poll_until
+from causalcast.support.waiting import poll_until
 from harness.ports import HOST, free_port
 from harness.processes import Child, RunError
 

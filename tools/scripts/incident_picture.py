@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Final
 
 from causalcast.audit import run_audit
-from causalcast.version import __version__
+from causalcast.support.version import __version__
 from system_packages import BROWSERS
 
 ROOT: Final = Path(__file__).resolve().parents[2]

@@ -17,7 +17,7 @@ from marked import DOCS, keep_current, store
 LISTING = re.compile(r"(<!-- file: ([^\s:]+)(?::([\w,]+))? -->\n```\w*\n).*?^```$", re.DOTALL | re.MULTILINE)
 GUIDES = {
     "addons/store/deploy.md": "deploy/README.md",
-    "internals/tcb-dynamic.md": "src/causalcast/protocols/tcb_dynamic/README.md",
+    "internals/tcb-dynamic.md": "src/causalcast/protocols/tcb/README.md",
 }
 """The pages that show a guide which is kept beside its files, each with the path of that guide."""
 LINKED_PATH = re.compile(r"(?<=\]\()[\w./-]+(?=[)#])")

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 from causalcast.audit.errors import AuditError, EnvironmentUnusable, InputUnusable
 from causalcast.audit.result import AuditResult, Finding, QueueFinding
-from causalcast.extras import require
+from causalcast.support.extras import require
 
 if TYPE_CHECKING:
     from causalcast.audit.pipeline import SessionAudit, audit_in_session, run_audit

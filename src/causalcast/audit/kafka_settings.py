@@ -12,7 +12,7 @@ import textwrap
 from typing import TYPE_CHECKING, Any, Final
 
 from causalcast.audit.errors import InputUnusable
-from causalcast.decoding import NOT_UTF8, UndecodableError, read_text
+from causalcast.support.decoding import NOT_UTF8, UndecodableError, read_text
 
 if TYPE_CHECKING:
     from collections.abc import Mapping

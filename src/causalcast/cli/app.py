@@ -19,11 +19,11 @@ from causalcast.cli.common.help_layout import COMMAND_GROUPS
 from causalcast.cli.common.help_page import CommandWithHelp, GroupWithHelp
 from causalcast.cli.common.passwords import hide_from_ps, without_passwords
 from causalcast.daemon.errors import ControlError
-from causalcast.extras import MissingExtraError
 from causalcast.model import CausalcastError
-from causalcast.printable import printable
 from causalcast.store import compiled
-from causalcast.version import __version__
+from causalcast.support.extras import MissingExtraError
+from causalcast.support.printable import printable
+from causalcast.support.version import __version__
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -13,8 +13,8 @@ from concurrent.futures import CancelledError, Future
 from typing import TYPE_CHECKING, Final
 
 from causalcast.daemon.errors import ListenError
-from causalcast.extras import require
-from causalcast.http_server import BoundedHttpServer
+from causalcast.support.extras import require
+from causalcast.support.http_server import BoundedHttpServer
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Iterable

@@ -25,7 +25,7 @@ from causalcast.datatypes.recovery.export import ExportLoad, exported
 from causalcast.datatypes.replica_base import NotEntered, ReplicaBase
 from causalcast.model import CausalcastError, NotAMemberError
 from causalcast.runtime import member_name
-from causalcast.whole_files import PRIVATE, write_lines
+from causalcast.support.whole_files import PRIVATE, write_lines
 
 if TYPE_CHECKING:
     import os

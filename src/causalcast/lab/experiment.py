@@ -18,7 +18,6 @@ from typing import TYPE_CHECKING, Any, Final, Literal, TypeAlias
 
 import msgspec
 
-from causalcast.decoding import NOT_UTF8, UndecodableError, decode
 from causalcast.lab.errors import ExperimentInvalidError, UnknownExperimentError
 from causalcast.lab.histogram import InvalidStatisticError, check_statistic
 from causalcast.lab.metrics import CALCULATIONS, PROBES, metrics_of
@@ -29,6 +28,7 @@ from causalcast.lab.model.tolerance import InvalidToleranceError, check_toleranc
 from causalcast.model.loading import LoadError, load_module, search_in
 from causalcast.protocols.parameters import split
 from causalcast.simulation.simulator.watchdog import STEP_LIMIT_S
+from causalcast.support.decoding import NOT_UTF8, UndecodableError, decode
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping

@@ -12,7 +12,6 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import msgspec
 
-from causalcast.extras import require
 from causalcast.lab.errors import ResultsUnusableError
 from causalcast.lab.metrics import metrics_of
 from causalcast.lab.metrics.timeline import is_of_timeline
@@ -21,6 +20,7 @@ from causalcast.lab.sweeps.code import write_sources
 from causalcast.lab.sweeps.judge import column_beside
 from causalcast.lab.verdicts.compare import compare
 from causalcast.lab.verdicts.estimate import interval_of
+from causalcast.support.extras import require
 
 if TYPE_CHECKING:
     import os

@@ -9,7 +9,6 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 import msgspec
 from pyspark.sql import functions as sql
 
-from causalcast.extras import require
 from causalcast.lab import frames
 from causalcast.lab.errors import MissingRowsError, ResultsUnusableError
 from causalcast.lab.experiment import Experiment
@@ -21,6 +20,7 @@ from causalcast.lab.verdicts import delivery
 from causalcast.lab.verdicts.estimate import interval_of
 from causalcast.spark import jobs
 from causalcast.spark.errors import JobFailed
+from causalcast.support.extras import require
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence

@@ -1,6 +1,6 @@
 """`PrefixDirectory` gives each publication for all nodes the label that keeps it from the sites of other prefixes.
 
-The tree sends a label only to the nodes whose prefix begins with it, or is its beginning; see `protocols.tree.labels`.
+The tree sends a label only to the nodes whose prefix begins with it, or is its beginning (see `locamu.labels`).
 A publication's label is the shortest beginning of its topic that no known prefix continues:
 
 | Known prefixes | Topic | Label | Sites that are sent it |

@@ -3,7 +3,9 @@
 Theory of operation. A *process* is a state machine without clock, socket, thread or randomness of its own. Its host
 feeds it (`Process`: start, broadcast, receive, timer, take) and it acts only by calling its host back (`Port`: send,
 deliver, stable, set_timer, cancel_timer, now_ns, random). Both hosts, sockets in real time and the simulator in
-virtual time, drive the same objects, so what is explored and simulated is what runs.
+virtual time, drive the same objects. So the explorer and the simulator check the protocols' own code. They do not
+check what the hosts on sockets add, such as bootstrap, failure detection and graceful shutdown, which have wire
+messages of their own. `causalcast.testing` and the fault plans of `tools/chaos` run those hosts.
 
 Three rules make that work:
 

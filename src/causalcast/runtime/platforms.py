@@ -22,7 +22,7 @@ import sys
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
-from causalcast.waiting import QUICK_POLL_S, SLOW_POLL_S, Backoff, block_until
+from causalcast.support.waiting import QUICK_POLL_S, SLOW_POLL_S, Backoff, block_until
 
 if sys.platform == "win32":
     import ctypes

@@ -11,7 +11,7 @@ from causalcast.spark import internals
 from causalcast.spark.errors import EnvironmentUnusable, JobFailed
 from causalcast.spark.javas import release
 from causalcast.spark.session import is_connect
-from causalcast.version import __version__
+from causalcast.support.version import __version__
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

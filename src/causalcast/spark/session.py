@@ -22,7 +22,6 @@ from contextvars import ContextVar
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
-from causalcast.extras import install_command
 from causalcast.spark import internals
 from causalcast.spark.errors import EnvironmentUnusable
 from causalcast.spark.javas import release
@@ -35,6 +34,7 @@ from causalcast.spark.tuning import (
     submit_arguments,
     with_connector,
 )
+from causalcast.support.extras import install_command
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

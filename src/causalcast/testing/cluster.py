@@ -23,6 +23,7 @@ from causalcast.protocols.registry import means_the_system_tcb
 from causalcast.runtime import Bus
 from causalcast.runtime.api.internals import GroupInternals
 from causalcast.runtime.hosts.dynamic.host import DynamicHost
+from causalcast.support.waiting import poll_until
 from causalcast.testing.bottleneck import BUFFER_BYTES, Bottleneck
 from causalcast.testing.disk import Disk
 from causalcast.testing.few_links import unrest_among_few
@@ -30,7 +31,6 @@ from causalcast.testing.loop import VirtualLoop, VirtualTask
 from causalcast.testing.process import CLOCK, VirtualClock, VirtualMachine
 from causalcast.testing.seams import Seams
 from causalcast.testing.site import LogFilter, Site, import_store
-from causalcast.waiting import poll_until
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Iterable, Sequence

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from causalcast.protocols.dissemination.safelinks import SafeLinks
+from causalcast.protocols.overlay.safelinks import SafeLinks
 from causalcast.runtime.hosts.durable import DurableHost
 
 if TYPE_CHECKING:

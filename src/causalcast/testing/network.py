@@ -11,8 +11,8 @@ from collections import Counter, deque
 from typing import TYPE_CHECKING, Any, Final
 
 from causalcast.runtime.transport.resolver import NameTable
+from causalcast.support.waiting import poll_until
 from causalcast.testing.process import CURRENT
-from causalcast.waiting import poll_until
 
 if TYPE_CHECKING:
     import random

@@ -51,8 +51,8 @@ _PACKAGES: Final = (
     "causalcast.datatypes.",
     "causalcast.store.",
     "causalcast.mqtt.",
-    "causalcast.waiting",
-    "causalcast.whole_files",
+    "causalcast.support.waiting",
+    "causalcast.support.whole_files",
 )
 _DRAWS: Final = "choice", "choices", "getrandbits", "randint", "random", "randrange", "sample", "shuffle", "uniform"
 _open: Final = threading.Lock()

@@ -7,7 +7,7 @@ from concurrent.futures import Future
 from typing import TYPE_CHECKING
 
 from causalcast.runtime.journal.disk import OnEnd, steps_of
-from causalcast.waiting import SLOW_POLL_S
+from causalcast.support.waiting import SLOW_POLL_S
 
 if TYPE_CHECKING:
     import asyncio

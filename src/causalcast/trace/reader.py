@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
-from causalcast.extras import require
 from causalcast.model import CausalcastError
+from causalcast.support.extras import require
 from causalcast.trace.schema import EVENTS, MESSAGE_EVENTS, SCHEMA_FIELD, SCHEMA_KEY, TraceEvent, other_schema
 
 if TYPE_CHECKING:

@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING, Any, Final, Protocol
 
 import msgspec
 
-from causalcast.extras import require
 from causalcast.model import CausalcastError
+from causalcast.support.extras import require
 from causalcast.trace.schema import SCHEMA_FIELD, SCHEMA_KEY, SCHEMA_VERSION
 
 if TYPE_CHECKING:

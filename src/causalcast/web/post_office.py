@@ -25,7 +25,7 @@ from causalcast.model import CausalcastError, GapError, GroupClosedError, NoRoom
 from causalcast.runtime.hosts.peers import REACHABLE
 from causalcast.runtime.limits import QUICK_EVENTS_AT_ONCE
 from causalcast.runtime.transport.identity import member_name
-from causalcast.waiting import QUICK_POLL_S, poll_until
+from causalcast.support.waiting import QUICK_POLL_S, poll_until
 from causalcast.web.inboxes import TO_CHANNEL
 from causalcast.web.named_channels import ANSWER_S, BEAT_S, largest_job
 

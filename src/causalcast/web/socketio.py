@@ -14,9 +14,9 @@ import threading
 import time
 from typing import TYPE_CHECKING, Any, Final
 
-from causalcast.extras import require
 from causalcast.model import CausalcastError, GapError, GroupClosedError
 from causalcast.runtime.limits import QUICK_EVENTS_AT_ONCE
+from causalcast.support.extras import require
 from causalcast.web import green_threads
 from causalcast.web.process_bus import ProcessBus
 

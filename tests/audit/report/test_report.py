@@ -233,7 +233,7 @@ def test_report_is_never_empty_nor_half_written(tmp_path: Path, monkeypatch: pyt
     def full_disk(_: int) -> None:
         raise OSError(28, "No space left on device")
 
-    monkeypatch.setattr("causalcast.whole_files.sync_data", full_disk)
+    monkeypatch.setattr("causalcast.support.whole_files.sync_data", full_disk)
     with pytest.raises(OSError, match="No space left"):
         write_report(FAIL, path)
     assert path.read_bytes() == before

@@ -12,8 +12,8 @@ import pytest
 import causalcast
 from causalcast.cli.app import _run
 from causalcast.daemon import health
-from causalcast.http_server import REQUESTS
 from causalcast.runtime.transport.address import Address
+from causalcast.support.http_server import REQUESTS
 from harness.ports import free_ports
 from harness.processes import SyncChild
 from tests.cli.command import COMMAND, ENVIRONMENT, get

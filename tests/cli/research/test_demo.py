@@ -15,8 +15,8 @@ from rich.console import Console
 
 from causalcast.demo import large_group, run, stage
 from causalcast.demo.workload import TalkPlan
-from causalcast.extras import install_command
 from causalcast.lab.measure_page import SHOWN
+from causalcast.support.extras import install_command
 from tests.audit.conftest import spark
 from tests.cli.command import assert_one_line
 from tests.cli.in_process import invoke

@@ -12,8 +12,8 @@ import pytest
 
 from causalcast import CausalcastError
 from causalcast.cli.common.passwords import without_passwords
-from causalcast.printable import logger_named
 from causalcast.store import compiled
+from causalcast.support.printable import logger_named
 from tests.cli.in_process import invoke
 
 

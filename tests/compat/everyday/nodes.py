@@ -9,7 +9,7 @@ import tempfile
 import time
 from pathlib import Path
 
-from causalcast.waiting import poll_until
+from causalcast.support.waiting import poll_until
 from harness.mqtt import PahoClient, mqtt_node
 from harness.ports import free_address
 from harness.processes import Child

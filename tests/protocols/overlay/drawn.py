@@ -12,12 +12,12 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, ClassVar
 
 from causalcast.protocols import STACKS
-from causalcast.protocols.dissemination.cptcast import MISSING_TIMER as CPTCAST_MISSING
-from causalcast.protocols.dissemination.plumtree import MISSING_TIMER as PLUMTREE_MISSING
-from causalcast.protocols.dissemination.pruning import PRUNING_TIMER
-from causalcast.protocols.dissemination.safelinks import LINK_TIMER
-from causalcast.protocols.membership.overlay import Overlay
-from causalcast.protocols.ordering.path import Path
+from causalcast.protocols.overlay.cptcast import MISSING_TIMER as CPTCAST_MISSING
+from causalcast.protocols.overlay.membership.partial_view import Overlay
+from causalcast.protocols.overlay.path import Path
+from causalcast.protocols.overlay.plumtree import MISSING_TIMER as PLUMTREE_MISSING
+from causalcast.protocols.overlay.pruning import PRUNING_TIMER
+from causalcast.protocols.overlay.safelinks import LINK_TIMER
 from causalcast.protocols.port import WireMessage
 from tests.protocols import internals
 

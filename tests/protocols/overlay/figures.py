@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from causalcast.protocols.dissemination.safelinks import Along
-from causalcast.protocols.ordering.path import PathMessage
+from causalcast.protocols.overlay.path import PathMessage
+from causalcast.protocols.overlay.safelinks import Along
 
 if TYPE_CHECKING:
     from causalcast.simulation.world.world import World

@@ -8,7 +8,7 @@ from functools import partial
 from unittest.mock import Mock
 
 from causalcast.model import Roster
-from causalcast.protocols.membership.spray import Spray
+from causalcast.protocols.overlay.membership.spray import Spray
 
 JOINED_S = 1
 

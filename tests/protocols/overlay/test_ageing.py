@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 from causalcast.model import Roster
-from causalcast.protocols.membership.spray import Spray
+from causalcast.protocols.overlay.membership.spray import Spray
 from tests.protocols.overlay.slow_group import Port, SlowGroup
 
 SEEDS = "abc"

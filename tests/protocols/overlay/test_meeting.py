@@ -7,7 +7,7 @@ import pytest
 
 from causalcast.model import Roster
 from causalcast.protocols import stack
-from causalcast.protocols.overlay_stacks import OVERLAY_STACKS
+from causalcast.protocols.overlay.stacks import OVERLAY_STACKS
 
 
 class Node:

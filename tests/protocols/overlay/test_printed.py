@@ -12,8 +12,8 @@ import pytest
 import causalcast
 from causalcast import UnsupportedByStackError
 from causalcast.protocols import stack
-from causalcast.protocols.dissemination.cptcast import CPTCast
-from causalcast.protocols.dissemination.pc import PC
+from causalcast.protocols.overlay.cptcast import CPTCast
+from causalcast.protocols.overlay.pc import PC
 from causalcast.simulation import NS_PER_MS, Broadcasts, Constant, Network, Simulator, Uniform, process_names, simulate
 from causalcast.simulation.simulator.topology import RandomGraph
 from causalcast.simulation.world.steps import Receive, Suspect

@@ -12,9 +12,9 @@ from causalcast.lab.model.spec import RunSpec
 from causalcast.lab.sweeps.observe import prepare
 from causalcast.model import Roster
 from causalcast.protocols import stack
-from causalcast.protocols.dissemination.cptcast import BACKLOG
-from causalcast.protocols.dissemination.pruning import PRUNING_TIMER, rank
-from causalcast.protocols.membership.hyparview import HyParView
+from causalcast.protocols.overlay.cptcast import BACKLOG
+from causalcast.protocols.overlay.membership.hyparview import HyParView
+from causalcast.protocols.overlay.pruning import PRUNING_TIMER, rank
 from causalcast.simulation import NS_PER_MS, Broadcasts, Network, Uniform
 from causalcast.simulation.model.faults import Turnover
 from causalcast.simulation.simulator.topology import RandomGraph

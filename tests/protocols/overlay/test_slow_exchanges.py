@@ -2,7 +2,7 @@
 
 import pytest
 
-from causalcast.protocols.membership.arcs import REPLY_NS, ROUND_TIMER, Exchange, Meet
+from causalcast.protocols.overlay.membership.arcs import REPLY_NS, ROUND_TIMER, Exchange, Meet
 from tests.protocols.overlay.judged import reached
 from tests.protocols.overlay.slow_group import JOINED_S, SlowGroup
 

@@ -4,16 +4,16 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from causalcast.protocols.dissemination.cptcast import Announce, CPTCast, Queue
-from causalcast.protocols.dissemination.pc import PC, Pong
-from causalcast.protocols.dissemination.plumtree import Plumtree
-from causalcast.protocols.dissemination.prc import PRC, Ack
-from causalcast.protocols.dissemination.safelinks import Broken
-from causalcast.protocols.ordering.path import PathMessage
+from causalcast.protocols.overlay.cptcast import Announce, CPTCast, Queue
+from causalcast.protocols.overlay.path import PathMessage
+from causalcast.protocols.overlay.pc import PC, Pong
+from causalcast.protocols.overlay.plumtree import Plumtree
+from causalcast.protocols.overlay.prc import PRC, Ack
+from causalcast.protocols.overlay.safelinks import Broken
 
 if TYPE_CHECKING:
     from causalcast.model import ProcessId
-    from causalcast.protocols.dissemination.identity import MessageId
+    from causalcast.protocols.overlay.history.identity import MessageId
     from causalcast.protocols.port import WireMessage
 
 

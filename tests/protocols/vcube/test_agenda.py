@@ -9,7 +9,7 @@ import pytest
 
 from causalcast.model import Roster
 from causalcast.protocols import stack
-from causalcast.protocols.pubsub import expiry, topic, vcube_ps
+from causalcast.protocols.vcube import expiry, topic, vcube_ps
 from tests.effort import examples
 from tests.protocols.internals import forget_agenda
 

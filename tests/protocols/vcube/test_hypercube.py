@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from causalcast.protocols.membership import hypercube
-from causalcast.protocols.membership.hypercube import cluster, everyone, first_child
+from causalcast.protocols.vcube.topology import hypercube
+from causalcast.protocols.vcube.topology.hypercube import cluster, everyone, first_child
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

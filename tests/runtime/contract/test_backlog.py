@@ -2,7 +2,7 @@
 
 import asyncio
 
-from causalcast.protocols.tcb_dynamic.state import backlog
+from causalcast.protocols.tcb.state import backlog
 from tests.runtime.contract.scene import promise, until
 
 

@@ -9,7 +9,7 @@ import pytest
 
 import causalcast
 from causalcast import LastHolderError, SyncBus
-from causalcast.protocols.tree import locamu
+from causalcast.protocols.locamu import locamu
 from causalcast.runtime.bus.absentees import LONG_EVICTED_S
 from causalcast.runtime.limits import GRACE_S
 from harness.ports import free_ports

@@ -9,8 +9,8 @@ import pytest
 
 import causalcast
 from causalcast.protocols import STACKS
-from causalcast.protocols.hypercube_state import CubeStack
-from causalcast.protocols.pubsub.vcube_ps import VCubePS
+from causalcast.protocols.vcube.state import CubeStack
+from causalcast.protocols.vcube.vcube_ps import VCubePS
 from harness.network import Network
 from harness.ports import free_ports
 from tests import clock

@@ -6,8 +6,8 @@ import string
 import pytest
 
 from causalcast import Gap
-from causalcast.protocols.pubsub import expiry
-from causalcast.protocols.pubsub.messages import Missed, Notice, Since
+from causalcast.protocols.vcube import expiry
+from causalcast.protocols.vcube.messages import Missed, Notice, Since
 from causalcast.runtime.hosts.vcube.host import PubSubHost
 from tests.runtime.contract.scene import got, named, until
 from tests.runtime.cubes import play_in

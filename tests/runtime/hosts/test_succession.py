@@ -8,8 +8,8 @@ from types import SimpleNamespace
 import pytest
 
 from causalcast import Gap, JoinError, LastHolderError, Lost
-from causalcast.protocols.pubsub import claim, topic
-from causalcast.protocols.pubsub.vcube_ps import VCubePS
+from causalcast.protocols.vcube import claim, topic
+from causalcast.protocols.vcube.vcube_ps import VCubePS
 from causalcast.runtime.hosts.vcube import host
 from causalcast.runtime.hosts.vcube.messages import Holder, Holders
 from tests.runtime.contract.scene import got, named, until

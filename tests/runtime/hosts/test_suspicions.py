@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from causalcast.protocols.pubsub.srpt import root_of
-from causalcast.protocols.pubsub.topic import Stage
+from causalcast.protocols.vcube.srpt import root_of
+from causalcast.protocols.vcube.topic import Stage
 from harness.ports import free_ports
 from tests.audit.local import judge
 from tests.cli.command import Node

@@ -10,7 +10,7 @@ import pytest
 
 import causalcast
 from causalcast import Delivered, Subscribed
-from causalcast.protocols.tree.locamu import COLLECT_BYTES
+from causalcast.protocols.locamu.locamu import COLLECT_BYTES
 from causalcast.runtime.hosts.locamu.host import TreeHost
 from causalcast.runtime.transport.frames import LinkError
 from causalcast.testing import Cluster

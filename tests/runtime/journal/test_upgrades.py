@@ -38,7 +38,7 @@ def hosts(method):
 
 
 def renamed_timer(patch):
-    for module in ("ordering.tcb", "tcb_dynamic.state.phantoms"):
+    for module in ("ordering.fixed_tcb", "tcb.state.phantoms"):
         patch.setattr(f"causalcast.protocols.{module}.PHANTOM_TIMER", "renamed")
 
 

@@ -12,9 +12,9 @@ import trustme
 from cryptography import x509
 
 import causalcast
-from causalcast import certificates
-from causalcast.certificates import CHECK_S, CertificateFiles, CertificateWatch
 from causalcast.runtime.metrics import GroupCollector
+from causalcast.support import certificates
+from causalcast.support.certificates import CHECK_S, CertificateFiles, CertificateWatch
 from harness.ports import free_address
 from harness.processes import running
 from tests import clock

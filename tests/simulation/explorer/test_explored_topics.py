@@ -9,7 +9,7 @@ import pytest
 
 from causalcast.cli.research.script import scripts_of
 from causalcast.protocols import stack
-from causalcast.protocols.pubsub.vcube_ps import VCubePS
+from causalcast.protocols.vcube.vcube_ps import VCubePS
 from causalcast.simulation.explorer import Case, explore
 from causalcast.simulation.schedule import Schedule, replay
 from causalcast.simulation.shrink import shrink

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from causalcast.model import Delivered, Message, Roster, Stable
 from causalcast.protocols import stack
-from causalcast.protocols.dissemination.retention import BY_NUMBER
+from causalcast.protocols.overlay.history.retention import BY_NUMBER
 from causalcast.simulation import NS_PER_MS, Network, SimulatedHost, Simulator, Uniform, process_names
 
 if TYPE_CHECKING:

@@ -10,13 +10,13 @@ import pytest
 import redis
 import trustme
 
-from causalcast.certificates import CertificateFiles
 from causalcast.cli.app import _run
 from causalcast.store.migration.servers import fields_of
 from causalcast.store.operating import checking
 from causalcast.store.operating.problems import LOST, NOW, TABLE, problems_of
 from causalcast.store.server.monitoring.info_fields import BACKUP_FIELDS, CAUSAL_FIELDS
 from causalcast.store.server.monitoring.machine import MachineFigures
+from causalcast.support.certificates import CertificateFiles
 from harness.ports import free_port
 from harness.store_sites import Cluster, redis_server, until
 from tests.store.server.peers.support import ask, store

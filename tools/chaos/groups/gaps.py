@@ -27,9 +27,9 @@ from functools import reduce
 from operator import or_
 from typing import TYPE_CHECKING, Final
 
-from causalcast.protocols.dissemination.retention import DEFAULT_RETENTION
-from causalcast.protocols.pubsub.messages import BYTES_PER_PUBLICATION
-from causalcast.protocols.tree import locamu
+from causalcast.protocols.locamu import locamu
+from causalcast.protocols.overlay.history.retention import DEFAULT_RETENTION
+from causalcast.protocols.vcube.messages import BYTES_PER_PUBLICATION
 from causalcast.runtime import limits
 from chaos.groups.plan import ABSENCES, CUTS, DEPARTURES, FAST_LINE, LOADS, OVERLAYS, RESTARTS, TURNOVER
 

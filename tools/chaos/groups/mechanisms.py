@@ -77,7 +77,7 @@ PLANTED: Final = (
     ),
     Planted(
         "tcb-joiner-learns-no-suffix",
-        "protocols/tcb_dynamic/snapshots/transfer.py",
+        "protocols/tcb/snapshots/transfer.py",
         "ledger.learn_suffix(name)",
         "pass",
         "15",
@@ -140,21 +140,21 @@ PLANTED: Final = (
     ),
     Planted(
         "tcb-joiner-skips-no-untaken-message",
-        "protocols/tcb_dynamic/joins.py",
+        "protocols/tcb/joins.py",
         "self._skip_untaken(state)",
         "pass",
         "join-busy-consumers on tcb-dynamic",
     ),
     Planted(
         "tcb-joiner-takes-its-state-for-stable",
-        "protocols/tcb_dynamic/snapshots/transfer.py",
+        "protocols/tcb/snapshots/transfer.py",
         "if each.stable:\n                outbox.stable(",
         "if True:\n                outbox.stable(",
         "a_joiner_gets_a_state_that_an_absent_member_lacks",
     ),
     Planted(
         "tcb-joiner-takes-untaken-messages-for-stable",
-        "protocols/tcb_dynamic/snapshots/transfer.py",
+        "protocols/tcb/snapshots/transfer.py",
         "lanes.pack(_word_of(state))",
         "lanes.pack(state.taken)",
         "a_contact_admits_ahead_of_its_application",
@@ -204,7 +204,7 @@ PLANTED: Final = (
     # Overlays
     Planted(
         "overlay-sender-drops-what-it-alone-has",
-        "protocols/dissemination/ledger.py",
+        "protocols/overlay/history/ledger.py",
         "self._held.append(message)",
         "pass",
         "a_sender_of_an_overlay_is_alone_for_long",
@@ -240,14 +240,14 @@ PLANTED: Final = (
     ),
     Planted(
         "overlay-lists-all-past-writers",
-        "protocols/dissemination/archiving_ledger.py",
+        "protocols/overlay/history/archiving_ledger.py",
         "(*self._old, *self.recent, *owner, *also)",
         "(*self._old, *self.recent, *owner, *also, *dict(self.archive.items()))",
         "a-year-of-members on cptcast",
     ),
     Planted(
         "overlay-spray-never-rests-behind-nat",
-        "protocols/membership/arcs.py",
+        "protocols/overlay/membership/arcs.py",
         "self._quiet = quiet",
         "pass",
         "spray_comes_to_rest_after_one_restart_with_members_behind_nat",
@@ -264,7 +264,7 @@ PLANTED: Final = (
     ),
     Planted(
         "overlay-archive-forgets-counts",
-        "protocols/dissemination/archiving_ledger.py",
+        "protocols/overlay/history/archiving_ledger.py",
         "self.archive.assign(counts.items())",
         "pass",
         "writers_come_and_go_during_a_long_absence",
@@ -272,28 +272,28 @@ PLANTED: Final = (
     # VCube-PS
     Planted(
         "cube-gives-way-by-its-table",
-        "protocols/pubsub/admission.py",
+        "protocols/vcube/admission.py",
         "(own.hears, own.founders.rank, own.sender) < (theirs.hears, theirs.founders.rank, theirs.sender)",
         "(own.founders.rank, own.sender) < (theirs.founders.rank, theirs.sender)",
         "restart-without-journals on vcube-ps",
     ),
     Planted(
         "cube-with-journals-gives-way",
-        "protocols/pubsub/admission.py",
+        "protocols/vcube/admission.py",
         "return own.has_journal != theirs.has_journal",
         "return False",
         "the_smaller_side_of_a_cube_alone_has_journals",
     ),
     Planted(
         "cube-closes-no-name",
-        "protocols/pubsub/admission.py",
+        "protocols/vcube/admission.py",
         "self.adopt(self.founders.with_closed(due))",
         "pass",
         "found-under-evicted-names on vcube-ps",
     ),
     Planted(
         "cube-gives-a-held-name-away",
-        "protocols/pubsub/claim.py",
+        "protocols/vcube/claim.py",
         "return Testimony.HELD if is_heard else Testimony.UNSURE",
         "return Testimony.VACANT",
         "18",
@@ -321,14 +321,14 @@ PLANTED: Final = (
     ),
     Planted(
         "cube-tells-no-suffix-of-far-founders",
-        "protocols/pubsub/founders.py",
+        "protocols/vcube/founders.py",
         "marks = self.marks & ~earlier.marks",
         "marks = 0",
         "start-at-once on vcube-ps",
     ),
     Planted(
         "cube-believes-a-dead-witness",
-        "protocols/pubsub/claim.py",
+        "protocols/vcube/claim.py",
         "answering = self._saying(Testimony.NOTHING)",
         "answering: list[ProcessId] = []",
         "the_witnesses_of_a_replacement_on_a_cube_are_replaced_too",
@@ -342,7 +342,7 @@ PLANTED: Final = (
     ),
     Planted(
         "cube-successor-calls-a-name-new",
-        "protocols/pubsub/claim.py",
+        "protocols/vcube/claim.py",
         "if is_founder and not is_known:",
         "if not is_known:",
         "a_replacement_on_a_cube_reaches_only_another_replacement",
@@ -356,7 +356,7 @@ PLANTED: Final = (
     ),
     Planted(
         "cube-counts-no-publication-of-a-left-topic",
-        "protocols/pubsub/inventory.py",
+        "protocols/vcube/inventory.py",
         " + in_left_topics",
         "",
         "a_member_of_a_cube_gives_way_after_it_has_left_topics",
@@ -413,7 +413,7 @@ PLANTED: Final = (
     ),
     Planted(
         "tree-gives-no-message-back",
-        "protocols/tree/locamu.py",
+        "protocols/locamu/locamu.py",
         "if type(copy) is not Shed and self._is_own(copy.origin)]",
         "if False]",
         "an_offline_site_publishes_and_is_evicted_by_a_new_root",
@@ -427,7 +427,7 @@ PLANTED: Final = (
     ),
     Planted(
         "tree-message-has-no-suffix",
-        "protocols/tree/process.py",
+        "protocols/locamu/process.py",
         "return suffix if is_plain else None",
         "return None",
         "restart-all-without-journals on locamu",

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar, cast
 from msgspec.structs import replace
 
 from causalcast import member_name
-from causalcast.protocols.dissemination.retention import DEFAULT_RETENTION
+from causalcast.protocols.overlay.history.retention import DEFAULT_RETENTION
 from causalcast.testing import Cluster
 from chaos.forking import run_forked
 from chaos.groups import checks, tags
@@ -96,7 +96,7 @@ def simulate(plan: Plan) -> Result:
     if plan.kept_messages and plan.has_state:
         # So that an overlay's writers are archived within a run, and its gaps and journals have many origins.
         object.__setattr__(DEFAULT_RETENTION, "forget_after", 1)
-        set_limits_by_path({"protocols.dissemination.archiving_ledger.LISTED_ORIGINS": 1})
+        set_limits_by_path({"protocols.overlay.history.archiving_ledger.LISTED_ORIGINS": 1})
     return run_world(plan, World, _play, 10 * (plan.seconds + FORGETTING_S))
 
 

@@ -15,17 +15,18 @@ from chaos.forking import fix_hash_seed
 from chaos.groups.plan import KEPT_PLANS, named
 from chaos.lines import Lines
 
-DISSEMINATION: Final = "pc", "safelinks", "cptcast", "prc", "plumtree", "search", "*ledger", "archive", "relay"
-MEMBERSHIP: Final = "spray", "arcs", "hyparview", "overlay", "vcube", "diagnosis", "waves"
+OVERLAY: Final = "pc", "safelinks", "cptcast", "prc", "plumtree", "search", "history/*ledger", "history/archive"
+VIEWS: Final = "spray", "arcs", "hyparview", "partial_view"
 PARTS: Final = (
     "runtime/hosts/*",
     "runtime/transport/join*.py",
     "protocols/founding.py",
-    "protocols/tcb_dynamic/*",
-    "protocols/pubsub/*",
-    "protocols/tree/*",
-    *(f"protocols/dissemination/{name}.py" for name in DISSEMINATION),
-    *(f"protocols/membership/{name}.py" for name in MEMBERSHIP),
+    "protocols/dissemination/relay.py",
+    "protocols/tcb/*",
+    "protocols/vcube/*",
+    "protocols/locamu/*",
+    *(f"protocols/overlay/{name}.py" for name in OVERLAY),
+    *(f"protocols/overlay/membership/{name}.py" for name in VIEWS),
 )
 SEEDS: Final = "0-89", "100050-100064"
 """These have each family of plans on each system."""

@@ -111,8 +111,8 @@ AREAS: Final = {
     "places": Area(("store/engine/places/*.py",), ("store/engine", "store/server/remote", "store/server/recovery")),
     "merges": Area(("store/data/types/cells.py", "store/data/forms/key.py"), ("store/data",)),
     "repair": Area(
-        ("store/data/replication/repair.py", "protocols/tcb_dynamic/delivery/repair.py"),
-        ("store/data", "protocols/tcb_dynamic"),
+        ("store/data/replication/repair.py", "protocols/tcb/delivery/repair.py"),
+        ("store/data", "protocols/tcb"),
     ),
     "journal": Area(("runtime/journal/*.py",), ("runtime/journal", "runtime/hosts")),
 }

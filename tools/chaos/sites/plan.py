@@ -81,9 +81,9 @@ LIMITS: Final[dict[str, tuple[float, ...]]] = {
     "runtime.limits.IDLE_UNSAVED_ROWS": (16,),
     "runtime.limits.RESEND_FRAMES": (64,),
     "runtime.limits.RESEND_BYTES": (128 * 1024,),
-    "protocols.tcb_dynamic.state.backlog.MARKS": (4,),
-    "protocols.tcb_dynamic.state.backlog.CACHED_PAGES": (2,),
-    "protocols.tcb_dynamic.delivery.repair.SUPPLY_WEIGHT": (8 * 1024,),
+    "protocols.tcb.state.backlog.MARKS": (4,),
+    "protocols.tcb.state.backlog.CACHED_PAGES": (2,),
+    "protocols.tcb.delivery.repair.SUPPLY_WEIGHT": (8 * 1024,),
     "runtime.limits.COLLECTED_MEMBERS": (3,),
     "runtime.limits.QUEUED_EVENTS": (64,),
     "runtime.limits.PENDING_MESSAGES": (64,),
@@ -112,8 +112,8 @@ FIXED_LIMITS: Final[dict[str, float]] = {
     "runtime.limits.TAIL_BYTES": 16 * 1024,
     "runtime.journal.writer.KEPT_BYTES": 64 * 1024,
     "runtime.hosts.state.UNSAVED_ROWS": 100,
-    "protocols.tcb_dynamic.state.backlog.PAGE_WEIGHT": 32 * 1024,
-    "protocols.tcb_dynamic.wire.spans.SPAN_LEAST": 1,
+    "protocols.tcb.state.backlog.PAGE_WEIGHT": 32 * 1024,
+    "protocols.tcb.wire.spans.SPAN_LEAST": 1,
     "store.engine.keys.large_moves.MAX_SENT_AT_ONCE": 20,
     "store.commands.ranges.MAX_NAMED_ELEMENTS": 2,
     "store.commands.types.lists.MAX_POSITIONED_ELEMENTS": 100,
@@ -128,7 +128,7 @@ SLOW_BACKUPS: Final = {
     "store.server.recovery.backups.LEAST_TURN_S": 0.03,
 }
 """Short turns and long pauses, so that clients write while a backup of a few keys is made."""
-_BEFORE_BACKLOG: Final = "runtime.limits.RESEND_BYTES", "protocols.tcb_dynamic.state.backlog.MARKS"
+_BEFORE_BACKLOG: Final = "runtime.limits.RESEND_BYTES", "protocols.tcb.state.backlog.MARKS"
 """Only what is beyond these limits goes to the backlog."""
 
 

@@ -148,14 +148,14 @@ PLANTED: Final = (
     # Forks and lost writes
     Planted(
         "fork-is-not-noticed",
-        "protocols/tcb_dynamic/forks.py",
+        "protocols/tcb/forks.py",
         "    outcomes = zip(_failed_tests(mine)",
         "    return ForkVerdict.AGREE\n    outcomes = zip(_failed_tests(mine)",
         faults=("restore disk",),
     ),
     Planted(
         "fork-wrong-side-gives-way",
-        "protocols/tcb_dynamic/forks.py",
+        "protocols/tcb/forks.py",
         "return ForkVerdict.GIVE_WAY if i_fail else ForkVerdict.PREVAIL",
         "return ForkVerdict.PREVAIL if i_fail else ForkVerdict.GIVE_WAY",
         faults=("restore disk",),

@@ -29,7 +29,7 @@ from causalcast.audit.errors import InputUnusable
 from causalcast.audit.reading import reader
 from causalcast.audit.reading.quarantine import Facts
 from causalcast.audit.reading.sources import File
-from causalcast.version import __version__
+from causalcast.support.version import __version__
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator

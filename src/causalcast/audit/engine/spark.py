@@ -33,7 +33,7 @@ from causalcast.spark import jobs
 from causalcast.spark.javas import release
 from causalcast.spark.progress import step
 from causalcast.spark.session import is_connect, on_this_machine
-from causalcast.version import __version__
+from causalcast.support.version import __version__
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator

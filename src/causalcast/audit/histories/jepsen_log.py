@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from causalcast.audit.histories.edn import read_edn
 from causalcast.audit.histories.forms import MAX_FORM_BYTES, BrokenOperation
-from causalcast.decoding import escaped
+from causalcast.support.decoding import escaped
 from causalcast.trace.importers.items import Rejected, lines_of
 
 if TYPE_CHECKING:

@@ -38,7 +38,7 @@ from causalcast.audit.mapping.workers import FRESH_START, LAST_LINE, WORKERS, Jo
 from causalcast.audit.reading import rotation
 from causalcast.audit.reading.quarantine import MAX_QUARANTINED, MAX_TEXT, Facts
 from causalcast.audit.reading.values import Unfit, name_of, number_of, shown
-from causalcast.decoding import ESCAPED_BYTE, NOT_UTF8, SAVE_AS_UTF8
+from causalcast.support.decoding import ESCAPED_BYTE, NOT_UTF8, SAVE_AS_UTF8
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping, Sequence

@@ -24,7 +24,7 @@ from causalcast.audit.mapping.ranges import RANGE_FIELDS
 from causalcast.audit.reading.storage import named_errors, open_file
 from causalcast.audit.reading.values import shown
 from causalcast.audit.rules import DEFAULT_RULES, MAX_GRACE, AuditRules, Wildcards
-from causalcast.decoding import UndecodableError, decode
+from causalcast.support.decoding import UndecodableError, decode
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterator, Sequence

@@ -16,7 +16,7 @@ import pyarrow.compute as pc
 
 from causalcast.audit.mapping.templates import TEMPLATE_PART, TIME_EXPRESSION, values_in
 from causalcast.audit.reading.values import any_true, shown
-from causalcast.decoding import ESCAPED_BYTE
+from causalcast.support.decoding import ESCAPED_BYTE
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

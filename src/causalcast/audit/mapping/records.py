@@ -23,7 +23,7 @@ from causalcast.audit.reading.csv_rows import MOST_TITLE_LINES, SEPARATORS, CsvH
 from causalcast.audit.reading.json_rows import document_records, parsed
 from causalcast.audit.reading.text import MAX_LINE, lines_of, whole_lines
 from causalcast.audit.reading.values import FileRefused, Unfit
-from causalcast.decoding import escaped, without_mark
+from causalcast.support.decoding import escaped, without_mark
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterable, Iterator, Sequence

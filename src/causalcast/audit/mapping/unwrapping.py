@@ -29,7 +29,7 @@ from causalcast.audit.mapping.times import time_of
 from causalcast.audit.reading.json_rows import document_records, parsed
 from causalcast.audit.reading.text import MAX_LINE
 from causalcast.audit.reading.values import FileRefused, Unfit
-from causalcast.decoding import escaped
+from causalcast.support.decoding import escaped
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator

@@ -12,7 +12,7 @@ import time
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from causalcast.audit.errors import InputUnusable
-from causalcast.extras import require
+from causalcast.support.extras import require
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

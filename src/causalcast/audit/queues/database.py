@@ -12,7 +12,7 @@ import numpy as np
 import pyarrow as pa
 
 from causalcast.audit.errors import AuditError
-from causalcast.extras import require
+from causalcast.support.extras import require
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -40,8 +40,8 @@ from causalcast.audit.broadcasts.findings.outputs import (
 )
 from causalcast.audit.queues.checks import CASES, REPORTED
 from causalcast.audit.result import QueueFinding
-from causalcast.version import __version__
-from causalcast.whole_files import put_in_place
+from causalcast.support.version import __version__
+from causalcast.support.whole_files import put_in_place
 
 if TYPE_CHECKING:
     from collections.abc import Iterable

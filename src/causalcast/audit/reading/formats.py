@@ -18,7 +18,7 @@ from causalcast.audit.reading.json_rows import is_document, parsed
 from causalcast.audit.reading.storage import Look, named_errors, open_file
 from causalcast.audit.reading.text import as_utf8, blocks
 from causalcast.audit.reading.values import REQUIRED, FileRefused, Unfit, field_named
-from causalcast.decoding import is_plain, is_utf8
+from causalcast.support.decoding import is_plain, is_utf8
 from causalcast.trace.compression import compression_of
 
 if TYPE_CHECKING:

@@ -21,7 +21,7 @@ import pyarrow.json as pj
 from causalcast.audit.reading.tables import Chunk, from_records, with_partition
 from causalcast.audit.reading.text import MAX_LINE, whole_lines
 from causalcast.audit.reading.values import NUMBERS, WORDS, FileRefused, Unfit
-from causalcast.decoding import escaped, without_mark
+from causalcast.support.decoding import escaped, without_mark
 from causalcast.trace.schema import SCHEMA_FIELD
 
 if TYPE_CHECKING:

@@ -30,7 +30,7 @@ from pyarrow import fs
 from causalcast.audit.errors import InputUnusable
 from causalcast.audit.reading import archives
 from causalcast.spark.session import is_connect
-from causalcast.whole_files import replacing
+from causalcast.support.whole_files import replacing
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

@@ -10,10 +10,10 @@ from typing import IO, TYPE_CHECKING, Final
 import numpy as np
 import pyarrow as pa
 
-from causalcast import decoding
 from causalcast.audit.reading.archives import decompressed
 from causalcast.audit.reading.storage import named_errors, open_file
 from causalcast.audit.reading.values import FileRefused
+from causalcast.support import decoding
 
 if TYPE_CHECKING:
     from collections.abc import Generator, Iterable, Iterator

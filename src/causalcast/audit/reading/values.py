@@ -33,7 +33,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from causalcast.decoding import SAVE_AS_UTF8
+from causalcast.support.decoding import SAVE_AS_UTF8
 from causalcast.trace.schema import EVENTS, MESSAGE_EVENTS, SCHEMA_FIELD, other_schema
 
 if TYPE_CHECKING:

@@ -35,8 +35,8 @@ from causalcast.audit.report.words import (
     verdict,
 )
 from causalcast.audit.result import EXCUSES, MOST_LOST
-from causalcast.version import __version__
-from causalcast.whole_files import replacing
+from causalcast.support.version import __version__
+from causalcast.support.whole_files import replacing
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

@@ -16,9 +16,9 @@ from rich.text import Text
 from causalcast.cli.auditing.privacy import as_private_as
 from causalcast.cli.common.console import forget_stdout, stderr_console, stdout_console
 from causalcast.cli.common.errors import EXIT_INCONCLUSIVE, EXIT_PASS, EXIT_VIOLATED, CommandError
-from causalcast.decoding import read_text
-from causalcast.extras import require
 from causalcast.model.properties import UNTRACED
+from causalcast.support.decoding import read_text
+from causalcast.support.extras import require
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

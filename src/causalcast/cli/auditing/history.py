@@ -11,7 +11,7 @@ import typer
 
 from causalcast.cli.common.console import forget_stdout, stderr_console, stdout_console
 from causalcast.cli.common.errors import EXIT_UNDECIDED, CommandError
-from causalcast.extras import require
+from causalcast.support.extras import require
 
 if TYPE_CHECKING:
     from rich.console import Console

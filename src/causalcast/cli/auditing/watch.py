@@ -36,8 +36,8 @@ from causalcast.cli.auditing.privacy import as_private_as
 from causalcast.cli.auditing.watch_queue import QueueOptions, conclude_queue, follow_queue
 from causalcast.cli.common.console import stderr_console, stdout_console
 from causalcast.cli.common.errors import CommandError
-from causalcast.extras import require
-from causalcast.version import __version__
+from causalcast.support.extras import require
+from causalcast.support.version import __version__
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -14,8 +14,8 @@ import msgspec
 from causalcast.cli.auditing.audit import exit_status, print_result, showing_progress
 from causalcast.cli.common.console import stderr_console, stdout_console
 from causalcast.cli.common.errors import EXIT_INCONCLUSIVE, EXIT_PASS, EXIT_VIOLATED, CommandError
-from causalcast.extras import require
-from causalcast.version import __version__
+from causalcast.support.extras import require
+from causalcast.support.version import __version__
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence

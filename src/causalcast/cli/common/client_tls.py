@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from causalcast.cli.common.errors import CommandError
-from causalcast.client_tls import renewing_context
+from causalcast.support.client_tls import renewing_context
 
 if TYPE_CHECKING:
     import ssl

@@ -15,8 +15,8 @@ from typing import Annotated, Any, Final, TypeAlias
 import typer
 
 from causalcast.cli.common.errors import CommandError
-from causalcast.decoding import UndecodableError, decode
-from causalcast.printable import printable
+from causalcast.support.decoding import UndecodableError, decode
+from causalcast.support.printable import printable
 
 PREFIX: Final = "CAUSALCAST_"
 FILE_BYTES: Final = 2**20

@@ -6,12 +6,12 @@ import os
 from typing import TYPE_CHECKING, Final, get_args
 
 from causalcast.cli.common.errors import CommandError
-from causalcast.extras import require
 from causalcast.mqtt.filters import FILTER_RULE, is_filter
 from causalcast.mqtt.limits import PREFIX_BYTES
 from causalcast.mqtt.messages import ALL, HERE, UP
 from causalcast.mqtt.settings import LoginMethod, MqttPort
 from causalcast.runtime.transport.address import Address, is_loopback
+from causalcast.support.extras import require
 
 if TYPE_CHECKING:
     import ssl

@@ -10,8 +10,8 @@ import typer
 from causalcast.cli.common.console import stdout_console
 from causalcast.cli.common.errors import EXIT_FAILED, CommandError
 from causalcast.cli.research.folders import local_only
-from causalcast.extras import require
 from causalcast.spark.errors import AuditError
+from causalcast.support.extras import require
 
 OUT: Final = Path("build/demo")
 

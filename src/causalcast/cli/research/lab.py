@@ -23,8 +23,8 @@ from causalcast.cli.common.errors import EXIT_FAILED, CommandError
 from causalcast.cli.common.progress import showing, time_left
 from causalcast.cli.research.doubts import printing_warnings
 from causalcast.cli.research.folders import local_only
-from causalcast.extras import require
 from causalcast.spark.errors import AuditError
+from causalcast.support.extras import require
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence

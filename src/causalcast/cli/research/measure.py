@@ -14,9 +14,9 @@ from rich.text import Text
 from causalcast.cli.common.console import stdout_console
 from causalcast.cli.common.errors import CommandError
 from causalcast.cli.common.progress import showing
-from causalcast.extras import require
-from causalcast.printable import printable
 from causalcast.spark.errors import AuditError
+from causalcast.support.extras import require
+from causalcast.support.printable import printable
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

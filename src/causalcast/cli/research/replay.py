@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final
 from causalcast.cli.common.console import stdout_console
 from causalcast.cli.common.errors import CommandError
 from causalcast.cli.research.spacetime import draw
-from causalcast.decoding import read_text
+from causalcast.support.decoding import read_text
 
 if TYPE_CHECKING:
     from pathlib import Path

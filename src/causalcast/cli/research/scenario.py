@@ -8,7 +8,6 @@ from typing import TYPE_CHECKING, Any, Final
 import msgspec
 
 from causalcast.cli.common.errors import CommandError
-from causalcast.decoding import read_text
 from causalcast.simulation import (
     NS_PER_MS,
     AnyWorkload,
@@ -24,6 +23,7 @@ from causalcast.simulation import (
 )
 from causalcast.simulation.model.foreign import CHURN_ADVICE, refuse_graph_formats
 from causalcast.simulation.model.measured import with_tables
+from causalcast.support.decoding import read_text
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

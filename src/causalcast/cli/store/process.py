@@ -20,9 +20,9 @@ from causalcast.cli.common.errors import CommandError
 from causalcast.cli.common.event_loop import new_event_loop
 from causalcast.daemon import health
 from causalcast.daemon.signals import install_signals
-from causalcast.extras import require
 from causalcast.runtime.transport.address import Address
 from causalcast.store.config import Config
+from causalcast.support.extras import require
 
 if TYPE_CHECKING:
     import ssl

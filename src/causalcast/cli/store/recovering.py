@@ -8,8 +8,8 @@ from typing import Annotated, Final
 import typer
 
 from causalcast.cli.store.site_options import DEFAULT_PORT, PasswordFile, Port, site_url
-from causalcast.extras import require
-from causalcast.printable import printable
+from causalcast.support.extras import require
+from causalcast.support.printable import printable
 
 EXIT_INCOMPLETE: Final = 1
 

@@ -28,10 +28,10 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from causalcast.cli.common.errors import CommandError
 from causalcast.cli.common.settings import content_of
-from causalcast.secret_files import read_private
 from causalcast.store.config import Config
 from causalcast.store.errors import ReplyError
 from causalcast.store.resp import words
+from causalcast.support.secret_files import read_private
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

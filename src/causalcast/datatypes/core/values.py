@@ -12,8 +12,8 @@ from uuid import UUID
 
 import msgspec
 
-from causalcast.containers import plain_containers
 from causalcast.datatypes.core.errors import InvalidValueError
+from causalcast.support.containers import plain_containers
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -31,7 +31,6 @@ from causalcast.datatypes.followers.writes import SEND_S, WriteQueue, refused
 from causalcast.datatypes.hosting.owner import DocumentOwner
 from causalcast.datatypes.replica_base import NotEntered
 from causalcast.model import ApplyError, CausalcastError, GroupClosedError
-from causalcast.printable import logger_named
 from causalcast.runtime import JoinError
 from causalcast.runtime.hosts.dynamic.transfer import whole_rows
 from causalcast.runtime.limits import CLOCK_ROUND_TRIP_S, CLOCK_TOLERANCE_S, GOODBYE_S, REDIAL_FIRST_S, REDIAL_MOST_S
@@ -39,7 +38,8 @@ from causalcast.runtime.links.clients import ClientDialler, message_frame
 from causalcast.runtime.links.clocks import wall_clock
 from causalcast.runtime.links.rpc import ROWS
 from causalcast.runtime.transport.frames import PARTED, LinkError
-from causalcast.waiting import Backoff, poll_until
+from causalcast.support.printable import logger_named
+from causalcast.support.waiting import Backoff, poll_until
 
 if TYPE_CHECKING:
     import os

@@ -11,8 +11,8 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from causalcast.model import CausalcastError
-from causalcast.printable import logger_named
-from causalcast.waiting import poll_until
+from causalcast.support.printable import logger_named
+from causalcast.support.waiting import poll_until
 
 if TYPE_CHECKING:
     from causalcast.datatypes.hosting.host import GroupHost

@@ -36,7 +36,7 @@ from causalcast.runtime.limits import HEARTBEAT_S, REASON_LIMIT, REQUEST_BYTES, 
 from causalcast.runtime.links.clients import decoded, message_frame
 from causalcast.runtime.platforms import descriptor_limit
 from causalcast.runtime.transport.frames import EARLY, REFUSED, LinkError
-from causalcast.waiting import QUICK_POLL_S, poll_until
+from causalcast.support.waiting import QUICK_POLL_S, poll_until
 
 if TYPE_CHECKING:
     from collections.abc import Coroutine

@@ -17,7 +17,7 @@ from causalcast.datatypes.hosting.machines import voters_of
 from causalcast.model import CausalcastError
 from causalcast.runtime.api.internals import GroupInternals
 from causalcast.runtime.limits import SILENCE_S
-from causalcast.waiting import poll_until
+from causalcast.support.waiting import poll_until
 
 if TYPE_CHECKING:
     from causalcast.runtime import Group

@@ -20,9 +20,9 @@ from statistics import median_low
 from typing import TYPE_CHECKING
 
 from causalcast.datatypes.hosting.machines import voters_of
-from causalcast.printable import logger_named
 from causalcast.runtime.api.internals import GroupInternals
 from causalcast.runtime.limits import CLOCK_TOLERANCE_S
+from causalcast.support.printable import logger_named
 
 if TYPE_CHECKING:
     from causalcast.runtime import Group

@@ -10,9 +10,9 @@ from causalcast.datatypes.core.errors import InvalidValueError
 from causalcast.datatypes.core.values import checked_text, refusal
 from causalcast.datatypes.documents.holdings import RESERVES
 from causalcast.model import Dropped, Held, LastHolderError, Skipped, Voided
-from causalcast.printable import logger_named
 from causalcast.runtime.limits import LINGER_S
-from causalcast.waiting import poll_until
+from causalcast.support.printable import logger_named
+from causalcast.support.waiting import poll_until
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable

@@ -48,10 +48,10 @@ from causalcast.model import (
     Stable,
     Voided,
 )
-from causalcast.printable import logger_named
 from causalcast.runtime.api.internals import GroupInternals
 from causalcast.runtime.links.clients import FOLLOWERS
 from causalcast.runtime.transport.frames import EARLY, REFUSED, LinkError
+from causalcast.support.printable import logger_named
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Sequence

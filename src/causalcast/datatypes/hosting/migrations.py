@@ -20,7 +20,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final, Protocol, TypeVar
 
-from causalcast.waiting import Backoff, poll_until
+from causalcast.support.waiting import Backoff, poll_until
 
 if TYPE_CHECKING:
     from collections.abc import Callable

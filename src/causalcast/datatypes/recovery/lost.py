@@ -24,7 +24,7 @@ from causalcast.datatypes.crdts.sequence import Sequence, position_of
 from causalcast.datatypes.crdts.sorted_set import ScoredSet
 from causalcast.datatypes.recovery.export import as_json
 from causalcast.model import Dot
-from causalcast.whole_files import PRIVATE
+from causalcast.support.whole_files import PRIVATE
 
 if TYPE_CHECKING:
     from causalcast.datatypes.core.base import DataType

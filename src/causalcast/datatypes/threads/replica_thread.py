@@ -24,10 +24,10 @@ from causalcast.datatypes.followers.follower import Follower
 from causalcast.datatypes.hosting.termination import on_termination, told_to_stop
 from causalcast.datatypes.workers.worker import Worker
 from causalcast.model import EvictedError, GroupClosedError, NoRoomError
-from causalcast.printable import logger_named
 from causalcast.runtime.api.private_loop import PrivateLoop
 from causalcast.runtime.platforms import register_at_fork
-from causalcast.waiting import SLOW_POLL_S
+from causalcast.support.printable import logger_named
+from causalcast.support.waiting import SLOW_POLL_S
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Iterator

@@ -9,9 +9,9 @@ import time
 from typing import TYPE_CHECKING, Final
 
 from causalcast.datatypes.hosting.machines import machine_of
-from causalcast.printable import logger_named
 from causalcast.runtime import member_name
 from causalcast.runtime.limits import CLOCK_TOLERANCE_S
+from causalcast.support.printable import logger_named
 
 if TYPE_CHECKING:
     from collections.abc import Iterable

@@ -15,10 +15,10 @@ from causalcast.datatypes.replica import Replica
 from causalcast.datatypes.replica_base import CurrentDocument, NotEntered
 from causalcast.datatypes.workers.machine import Caretaker, Machine
 from causalcast.model import CausalcastError, EvictedError, GroupClosedError, NoRoomError, Roster
-from causalcast.printable import logger_named
 from causalcast.runtime import JoinError, JournalError
 from causalcast.runtime.slots import ATTEMPT_PAUSE_S
-from causalcast.waiting import SLOW_POLL_S, poll_until
+from causalcast.support.printable import logger_named
+from causalcast.support.waiting import SLOW_POLL_S, poll_until
 
 if TYPE_CHECKING:
     import os

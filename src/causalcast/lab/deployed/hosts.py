@@ -26,10 +26,10 @@ from causalcast.lab.sweeps.observe import ENTERING_NS
 from causalcast.protocols import stack
 from causalcast.runtime.limits import GRACE_S
 from causalcast.simulation import Crash, Pause
+from causalcast.support.waiting import poll_until
 from causalcast.testing.bottleneck import Bottleneck, InSeries
 from causalcast.testing.cluster import PORT, Cluster
 from causalcast.testing.program import Program
-from causalcast.waiting import poll_until
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -14,7 +14,7 @@ from causalcast.lab.deployed.log import logging_stack
 from causalcast.lab.sweeps.observe import SEED_NODES
 from causalcast.model import EvictedError, MembershipChanged, NoRoomError, NotAMemberError
 from causalcast.protocols import stack
-from causalcast.protocols.tree.process import TreeStack
+from causalcast.protocols.locamu.process import TreeStack
 from causalcast.trace import TraceEvent
 
 if TYPE_CHECKING:

@@ -11,10 +11,10 @@ from causalcast.lab.errors import MeasurementError
 from causalcast.lab.histogram import Histogram
 from causalcast.lab.metrics.base import UNDECLARED, Copies, Measured, MessageName, Metric, Probe, is_list_of_integers
 from causalcast.model import Delivered
-from causalcast.protocols.dissemination.pc import Pong
-from causalcast.protocols.dissemination.prc import Ack
-from causalcast.protocols.dissemination.safelinks import Along, Ask, Broken
-from causalcast.protocols.ordering.path import PathMessage
+from causalcast.protocols.overlay.path import PathMessage
+from causalcast.protocols.overlay.pc import Pong
+from causalcast.protocols.overlay.prc import Ack
+from causalcast.protocols.overlay.safelinks import Along, Ask, Broken
 from causalcast.simulation import NS_PER_MS
 
 if TYPE_CHECKING:

@@ -15,8 +15,8 @@ from causalcast.lab.histogram import Histogram
 from causalcast.lab.metrics.base import Measured, Metric, Probe
 from causalcast.model import Delivered, ProcessId
 from causalcast.protocols import STACKS
-from causalcast.protocols.dissemination.aggregating_tree import HEADER_BYTES, Packet, message_bytes
-from causalcast.protocols.ordering.aggregation import CausalMessage
+from causalcast.protocols.vcube.broadcast.aggregating_tree import HEADER_BYTES, Packet, message_bytes
+from causalcast.protocols.vcube.broadcast.aggregation import CausalMessage
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence

@@ -11,12 +11,12 @@ from weakref import WeakValueDictionary
 
 from causalcast.protocols import STACKS
 from causalcast.protocols.ordering import StableVV
-from causalcast.protocols.pubsub.vcube_ps import VCubePS
+from causalcast.protocols.vcube.vcube_ps import VCubePS
 
 if TYPE_CHECKING:
     from causalcast.protocols import Port
-    from causalcast.protocols.membership.vcube import VCube
-    from causalcast.protocols.membership.waves import Wave
+    from causalcast.protocols.vcube.topology.membership import VCube
+    from causalcast.protocols.vcube.topology.waves import Wave
 
 
 class WholeMatrixVV(StableVV):

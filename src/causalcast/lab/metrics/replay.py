@@ -20,7 +20,7 @@ from causalcast.lab.metrics.work import Cpu, Operations
 from causalcast.model import Delivered, Stable
 from causalcast.protocols import STACKS
 from causalcast.protocols.ordering.cbcast import CBCAST, VectorMessage
-from causalcast.protocols.ordering.tcb_graph import TaggedMessage
+from causalcast.protocols.ordering.fixed_tcb_graph import TaggedMessage
 from causalcast.protocols.ordering.vv import TwoVectorMessage
 from causalcast.protocols.twin_stacks import TWIN_STACKS
 

@@ -15,9 +15,9 @@ from causalcast.lab.errors import MeasurementError
 from causalcast.lab.histogram import Histogram
 from causalcast.lab.metrics.base import Measured, Metric, Probe
 from causalcast.model import Delivered
-from causalcast.protocols.pubsub.messages import PUB, Publication
-from causalcast.protocols.pubsub.srpt import SRPT, Routed, root_of
-from causalcast.protocols.pubsub.vcube_ps import VCubePS
+from causalcast.protocols.vcube.messages import PUB, Publication
+from causalcast.protocols.vcube.srpt import SRPT, Routed, root_of
+from causalcast.protocols.vcube.vcube_ps import VCubePS
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence

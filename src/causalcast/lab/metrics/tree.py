@@ -15,12 +15,12 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from causalcast.model import Delivered
 from causalcast.protocols import stack
+from causalcast.protocols.locamu.locamu import REPORT_NS
+from causalcast.protocols.locamu.messages import Copy, Heard
+from causalcast.protocols.locamu.process import LOCAMU
+from causalcast.protocols.locamu.shape import layout, parent
 from causalcast.protocols.tree import baselines
-from causalcast.protocols.tree.locamu import REPORT_NS
-from causalcast.protocols.tree.messages import Copy, Heard
-from causalcast.protocols.tree.process import LOCAMU
 from causalcast.protocols.tree.renaming import RENAMING, Renamed
-from causalcast.protocols.tree.shape import layout, parent
 from causalcast.simulation import NS_PER_MS, Broadcasts, Constant, Network, Simulator, process_names
 
 if TYPE_CHECKING:

@@ -5,9 +5,9 @@ from __future__ import annotations
 from functools import lru_cache
 from typing import TYPE_CHECKING, Final
 
-from causalcast.extras import require
 from causalcast.lab.model.recording import shelve
 from causalcast.lab.recordings import tables
+from causalcast.support.extras import require
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -12,10 +12,10 @@ from datetime import UTC, datetime, timedelta
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Final
 
-from causalcast.decoding import UndecodableError, read_text
 from causalcast.lab.recordings.builder import RecordingBuilder
 from causalcast.simulation import InvalidModelError
 from causalcast.simulation.model.csv_tables import MOST_TITLE_LINES, SEPARATORS, column_name, is_number, parse_time
+from causalcast.support.decoding import UndecodableError, read_text
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence

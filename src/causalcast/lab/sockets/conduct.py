@@ -26,7 +26,7 @@ from causalcast.lab.sockets.member import SocketMember
 from causalcast.lab.sweeps.importing import importable
 from causalcast.model.loading import describe
 from causalcast.simulation import Crash, Pause, process_names
-from causalcast.waiting import SLOW_POLL_S, block_until
+from causalcast.support.waiting import SLOW_POLL_S, block_until
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from causalcast.model.loading import LoadError
-from causalcast.version import __version__
+from causalcast.support.version import __version__
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator

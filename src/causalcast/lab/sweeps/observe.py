@@ -17,7 +17,7 @@ from causalcast.lab.metrics.base import Interests, Probe, is_timed
 from causalcast.model import Delivered
 from causalcast.protocols import Stack
 from causalcast.protocols.link_rows import LinkRows
-from causalcast.protocols.pubsub.vcube_ps import VCubePS
+from causalcast.protocols.vcube.vcube_ps import VCubePS
 from causalcast.protocols.wire import FRAME_HEADER_BYTES
 from causalcast.simulation import Network, Simulator, process_names
 
@@ -37,7 +37,7 @@ ENTERING_NS: Final = 1_000_000_000
 """They do so within this time. Hosts that start together are spread out like that by their pauses between dials."""
 PERIOD_NS: Final = 5_000_000_000
 RETAINED_BYTES: Final = 32 * 2**20
-"""The period and the budget by which a host of VCube-PS expires publications, see `pubsub.expiry`. After a
+"""The period and the budget by which a host of VCube-PS expires publications, see `vcube.expiry`. After a
 silence of one period, a host suspects its peer.
 
 They equal `SUSPECT_S` and `RETAINED_BYTES` of `runtime.limits`, and stand here so that they count in a run's key.

@@ -11,7 +11,6 @@ from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 import msgspec
 
-from causalcast.extras import require
 from causalcast.lab.errors import ResultsUnusableError
 from causalcast.lab.experiment import Experiment, Scalar
 from causalcast.lab.histogram import Histogram
@@ -22,6 +21,7 @@ from causalcast.lab.model.looks import is_bundled_name, system_name
 from causalcast.model import CausalcastError
 from causalcast.protocols import STACKS, stack
 from causalcast.protocols.parameters import split
+from causalcast.support.extras import require
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence

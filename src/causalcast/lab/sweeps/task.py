@@ -29,8 +29,8 @@ from causalcast.model.properties import UNTRACED
 from causalcast.protocols import stack
 from causalcast.simulation.simulator.failure import failure_text
 from causalcast.simulation.simulator.watchdog import STEP_LIMIT_S, ProtocolHang, watched
+from causalcast.support.version import __version__
 from causalcast.trace import ParquetWriter
-from causalcast.version import __version__
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator, Sequence

@@ -16,7 +16,7 @@ from causalcast.mqtt.auth.acl import TopicAcl
 from causalcast.mqtt.auth.edited_file import EditedFile
 from causalcast.mqtt.auth.passwords import extend_passwords, parse_passwords
 from causalcast.mqtt.packets import PacketError, Reason
-from causalcast.secret_files import read_private
+from causalcast.support.secret_files import read_private
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

@@ -10,7 +10,7 @@ from causalcast.mqtt.auth.access import MqttLogin
 from causalcast.mqtt.connection import VERIFYING
 from causalcast.mqtt.limits import TAKEOVER_S
 from causalcast.mqtt.packets import PacketError, Reason
-from causalcast.waiting import poll_until
+from causalcast.support.waiting import poll_until
 
 if TYPE_CHECKING:
     from collections.abc import Callable

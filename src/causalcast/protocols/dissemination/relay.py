@@ -21,7 +21,7 @@ import msgspec
 
 from causalcast.model import ProtocolViolationError
 from causalcast.protocols.dissemination.direct import Direct
-from causalcast.protocols.ordering.tcb_graph import TaggedMessage
+from causalcast.protocols.ordering.fixed_tcb_graph import TaggedMessage
 from causalcast.protocols.port import WireMessage
 
 if TYPE_CHECKING:

@@ -1,4 +1,4 @@
-"""Who is in the group."""
+"""The membership layer of a fixed group. Each system has its own besides."""
 
 from causalcast.protocols.membership.static import StaticMembership
 

@@ -12,16 +12,16 @@ from functools import partial
 from typing import TYPE_CHECKING, ClassVar, Final
 
 from causalcast.protocols.layers import Dissemination
+from causalcast.protocols.locamu.messages import Copy
+from causalcast.protocols.locamu.neighbourhood import FixedTree
+from causalcast.protocols.locamu.process import TreeOrdering, TreeStack
+from causalcast.protocols.locamu.shape import distance, hops_to_scope, layout
 from causalcast.protocols.port import WireMessage
-from causalcast.protocols.tree.messages import Copy
-from causalcast.protocols.tree.neighbourhood import FixedTree
-from causalcast.protocols.tree.process import TreeOrdering, TreeStack
-from causalcast.protocols.tree.shape import distance, hops_to_scope, layout
 
 if TYPE_CHECKING:
     from causalcast.model import ProcessId, Roster
+    from causalcast.protocols.locamu.messages import Row
     from causalcast.protocols.port import BroadcastMessage, Port
-    from causalcast.protocols.tree.messages import Row
 
 
 class WholeTree(FixedTree):

@@ -27,10 +27,10 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, ClassVar, Final, TypeAlias
 
 from causalcast.protocols.layers import Dissemination
+from causalcast.protocols.locamu.messages import Copy
+from causalcast.protocols.locamu.shape import distance, hops_to_scope, on_way
 from causalcast.protocols.port import WireMessage
 from causalcast.protocols.tree.baselines import WholeTree, laboratory_stack
-from causalcast.protocols.tree.messages import Copy
-from causalcast.protocols.tree.shape import distance, hops_to_scope, on_way
 
 if TYPE_CHECKING:
     from causalcast.model import ProcessId

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from causalcast.model import LastHolderError
 from causalcast.runtime.transport.port_probes import PROBE_PAUSE_S, PortProbes
-from causalcast.waiting import poll_until
+from causalcast.support.waiting import poll_until
 
 if TYPE_CHECKING:
     from causalcast.runtime.hosts.base import BaseHost

@@ -6,8 +6,8 @@ from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from causalcast.model import InvalidNameError
-from causalcast.protocols.tree.process import TreeStack
-from causalcast.protocols.tree.shape import parent
+from causalcast.protocols.locamu.process import TreeStack
+from causalcast.protocols.locamu.shape import parent
 from causalcast.runtime.limits import GRACE_S
 
 if TYPE_CHECKING:

@@ -16,7 +16,7 @@ from collections import deque
 from typing import TYPE_CHECKING, Final
 
 from causalcast.model import CausalcastError, GroupClosedError, NoRoomError
-from causalcast.waiting import SLOW_POLL_S
+from causalcast.support.waiting import SLOW_POLL_S
 
 if TYPE_CHECKING:
     from causalcast.runtime.bus.bus import Bus

@@ -17,7 +17,7 @@ from causalcast.runtime.descriptors import close_lock, try_lock
 from causalcast.runtime.journal.journal import JournalError
 from causalcast.runtime.platforms import IS_WINDOWS
 from causalcast.runtime.slots import MAX_SLOTS, VERSION, Slot, Slots
-from causalcast.whole_files import write_lines
+from causalcast.support.whole_files import write_lines
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterator

@@ -11,9 +11,9 @@ import logging
 from functools import partial
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 
-from causalcast.lag import Lag
 from causalcast.runtime.hosts.peers import DOWN
 from causalcast.runtime.limits import LAG_IDLE_S, LAG_WARNING_S, NEXT_BEAT_S, STALL_WARNING_S
+from causalcast.support.lag import Lag
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Hashable, Iterable, Mapping

@@ -12,7 +12,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from causalcast.runtime.journal.database import JournalError
-from causalcast.whole_files import rename, sync_folder
+from causalcast.support.whole_files import rename, sync_folder
 
 
 class Replacement:

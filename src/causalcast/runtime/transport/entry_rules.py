@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from causalcast.runtime.transport.address import is_loopback
 from causalcast.runtime.transport.frames import EARLY, REFUSED, LinkError
 from causalcast.runtime.transport.local_users import is_trusted, owner_of_socket
-from causalcast.secret_files import SecretError
+from causalcast.support.secret_files import SecretError
 
 if TYPE_CHECKING:
     import asyncio

@@ -12,10 +12,10 @@ from __future__ import annotations
 import asyncio
 from typing import TYPE_CHECKING
 
-from causalcast.printable import logger_named
 from causalcast.runtime.limits import BOOK_ENTRIES, NEW_NAME_S
 from causalcast.runtime.transport.address import Address
 from causalcast.runtime.transport.resolver import is_ip_address
+from causalcast.support.printable import logger_named
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable

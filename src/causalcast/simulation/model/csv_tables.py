@@ -15,10 +15,10 @@ from decimal import Decimal
 from itertools import chain, takewhile
 from typing import TYPE_CHECKING, Final
 
-from causalcast.decoding import UndecodableError, read_text
 from causalcast.simulation.model.distributions import NS_PER_MS, InvalidModelError
 from causalcast.simulation.model.faults import ChurnTrace
 from causalcast.simulation.model.foreign import CHURN_ADVICE, is_json, refuse_graph_formats
+from causalcast.support.decoding import UndecodableError, read_text
 
 if TYPE_CHECKING:
     import os

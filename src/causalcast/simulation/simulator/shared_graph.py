@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from causalcast.model import Message, Tag
-from causalcast.protocols.ordering.tcb_graph import Phantom, TaggedMessage
+from causalcast.protocols.ordering.fixed_tcb_graph import Phantom, TaggedMessage
 
 if TYPE_CHECKING:
     from causalcast.model import ProcessId, Roster

@@ -7,7 +7,7 @@ import re
 import time
 from typing import TYPE_CHECKING
 
-from causalcast.whole_files import PRIVATE, rename, replacing
+from causalcast.support.whole_files import PRIVATE, rename, replacing
 
 if TYPE_CHECKING:
     from collections.abc import Iterable

@@ -37,7 +37,7 @@ from causalcast.store.migration.writes import refusal
 from causalcast.store.rdb.model import RdbError, RdbKey
 from causalcast.store.rdb.reading import read_payload
 from causalcast.store.table import find
-from causalcast.waiting import POLL_S
+from causalcast.support.waiting import POLL_S
 
 if TYPE_CHECKING:
     import threading

@@ -28,8 +28,8 @@ from causalcast.store.migration.sources import KeySelection, living
 from causalcast.store.migration.writes import difference
 from causalcast.store.rdb.model import RdbKey, RdbLibrary
 from causalcast.store.server.recovery.folders import DIFFERING, RecoveryFolder, fingerprint_of, folders_of, new_folder
-from causalcast.waiting import SLOW_POLL_S, block_until
-from causalcast.whole_files import PRIVATE, rename, replacing, sync_data, sync_folder
+from causalcast.support.waiting import SLOW_POLL_S, block_until
+from causalcast.support.whole_files import PRIVATE, rename, replacing, sync_data, sync_folder
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

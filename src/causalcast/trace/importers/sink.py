@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
+from causalcast.support.whole_files import put_in_place
 from causalcast.trace.importers.items import (
     CLOCKS_FILE,
     REJECTED_FILE,
@@ -20,7 +21,6 @@ from causalcast.trace.importers.items import (
 )
 from causalcast.trace.schema import TraceEvent
 from causalcast.trace.writer import TraceWriteError, saying_version
-from causalcast.whole_files import put_in_place
 
 if TYPE_CHECKING:
     from collections.abc import Iterable

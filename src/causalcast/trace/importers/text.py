@@ -11,8 +11,8 @@ import zlib
 from functools import partial
 from typing import IO, TYPE_CHECKING, Any, Final
 
-from causalcast.decoding import NOT_UTF8, UndecodableError, as_utf8, is_plain
-from causalcast.extras import require
+from causalcast.support.decoding import NOT_UTF8, UndecodableError, as_utf8, is_plain
+from causalcast.support.extras import require
 from causalcast.trace.compression import compression_of
 from causalcast.trace.importers.items import ImportUnusable
 

@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 
 from causalcast import JournalError, NoRoomError
 from causalcast.audit import assert_causal
-from causalcast.protocols.tcb_dynamic.state import backlog
+from causalcast.protocols.tcb.state import backlog
 from causalcast.runtime.journal.page_file import PageFile
 from tests.clock import until
 from tests.runtime.cluster import Application, members, proxies, run

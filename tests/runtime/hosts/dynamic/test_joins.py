@@ -12,7 +12,7 @@ import pytest
 
 import causalcast
 from causalcast import JoinError, Tls
-from causalcast.protocols.tcb_dynamic.joins import Joins
+from causalcast.protocols.tcb.joins import Joins
 from harness.ports import free_address
 from harness.proxy import Proxy
 from tests.clock import until
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from causalcast import Group
-    from causalcast.protocols.tcb_dynamic.wire.messages import Transfer
+    from causalcast.protocols.tcb.wire.messages import Transfer
 
 
 def test_one_joins_under_load_and_one_leaves(tmp_path: Path) -> None:

@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 import causalcast
-from causalcast.protocols.tcb_dynamic.delivery.repair import DotRepair
+from causalcast.protocols.tcb.delivery.repair import DotRepair
 from causalcast.runtime.hosts.dynamic.reachability.repair_pacing import RepairPacing
 from causalcast.runtime.transport.address import Address
 from causalcast.testing import Cluster

@@ -13,7 +13,7 @@ import msgspec
 import pytest
 
 from causalcast.protocols import stack
-from causalcast.protocols.tcb_dynamic.wire.messages import DottedMessage, EvictDot
+from causalcast.protocols.tcb.wire.messages import DottedMessage, EvictDot
 from causalcast.runtime.limits import WRITE_CHUNK
 from causalcast.runtime.links.link import DurableLink
 from causalcast.runtime.links.rpc import Rpc

@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 import causalcast
-from causalcast.protocols.tcb_dynamic.state import backlog
+from causalcast.protocols.tcb.state import backlog
 from causalcast.runtime.limits import ABSENT_S
 from causalcast.testing import Cluster
 

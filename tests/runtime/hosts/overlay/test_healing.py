@@ -6,7 +6,7 @@ from statistics import mean
 import pytest
 
 from causalcast import Gap, LastHolderError, NoRoomError, member_name
-from causalcast.protocols.dissemination.retention import DEFAULT_RETENTION
+from causalcast.protocols.overlay.history.retention import DEFAULT_RETENTION
 from tests.runtime.hosts.overlay.fleet import play
 
 both = pytest.mark.parametrize("stack", ["pc", "cptcast"])

@@ -4,8 +4,8 @@ from asyncio import gather, get_running_loop, sleep
 
 import pytest
 
-from causalcast.protocols.membership.arcs import Introduce
-from causalcast.protocols.membership.hyparview_messages import ForwardJoin
+from causalcast.protocols.overlay.membership.arcs import Introduce
+from causalcast.protocols.overlay.membership.hyparview_messages import ForwardJoin
 from causalcast.runtime.hosts.overlay.host import SessionHost
 from causalcast.runtime.hosts.overlay.rendezvous import MIXING_S, Rendezvous
 from causalcast.runtime.transport.dialling import NEXT_ADDRESS_S

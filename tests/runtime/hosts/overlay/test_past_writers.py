@@ -6,7 +6,7 @@ import msgspec
 import pytest
 
 from causalcast import Gap, JournalError
-from causalcast.protocols.dissemination.archive import CountArchive, StagedCounts
+from causalcast.protocols.overlay.history.archive import CountArchive, StagedCounts
 from causalcast.runtime.journal.database import JournalFile, owner_of
 from harness.past_writers import MESSAGES, plant_past_writers
 from tests.runtime.hosts.overlay.counters import counting, each_stack, lose_power, start, total

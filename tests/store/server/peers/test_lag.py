@@ -9,9 +9,9 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from causalcast import lag
 from causalcast.daemon.health import why_not_ready
 from causalcast.store.server.peers.catch_up import STANDSTILL_S, StartupCatchUp
+from causalcast.support import lag
 from tests import clock
 from tests.store.engine import internals
 from tests.store.server.nearby import run

@@ -7,7 +7,7 @@ import asyncio
 import pytest
 
 from causalcast.daemon.health import why_not_ready
-from causalcast.protocols.tcb_dynamic.state import backlog
+from causalcast.protocols.tcb.state import backlog
 from tests import clock
 from tests.store.server.nearby import run
 from tests.store.server.placed import THREE, placed

@@ -8,7 +8,7 @@ import pytest
 import redis
 
 from causalcast import NoRoomError
-from causalcast.protocols.tcb_dynamic.state import backlog
+from causalcast.protocols.tcb.state import backlog
 from causalcast.testing import Cluster
 
 VALUE = random.Random(1).randbytes(20_000)

@@ -3,7 +3,7 @@
 from types import SimpleNamespace
 
 from causalcast import Dot, Lost
-from causalcast.protocols.tcb_dynamic.wire.digests import Fate
+from causalcast.protocols.tcb.wire.digests import Fate
 from causalcast.runtime.hosts.dynamic import lost
 from causalcast.runtime.journal.lifecycle import RejoinState
 from tests.store.server.peers.support import ask, store

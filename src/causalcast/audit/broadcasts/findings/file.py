@@ -10,7 +10,7 @@ import pyarrow.parquet as pq
 
 from causalcast.audit.broadcasts.checks.violations import PROPERTY
 from causalcast.audit.broadcasts.findings.outputs import unfinished
-from causalcast.whole_files import put_in_place
+from causalcast.support.whole_files import put_in_place
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Sequence

@@ -30,8 +30,8 @@ from typing import TYPE_CHECKING, Any, Final
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from causalcast.version import __version__
-from causalcast.whole_files import put_in_place
+from causalcast.support.version import __version__
+from causalcast.support.whole_files import put_in_place
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -20,7 +20,7 @@ from causalcast.audit.reading.formats import HEAD, TRACE_NAME, File, head_of, sn
 from causalcast.audit.reading.json_rows import parsed
 from causalcast.audit.reading.sources import find_inputs, is_leftover
 from causalcast.audit.reading.values import FileRefused
-from causalcast.decoding import is_plain
+from causalcast.support.decoding import is_plain
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -36,7 +36,7 @@ from causalcast.audit.mapping.frames import KAFKA_FILE, has_kafka_lines
 from causalcast.audit.reading import rotation
 from causalcast.audit.reading.storage import canonical
 from causalcast.spark import jobs
-from causalcast.whole_files import rename
+from causalcast.support.whole_files import rename
 
 if TYPE_CHECKING:
     from pathlib import Path

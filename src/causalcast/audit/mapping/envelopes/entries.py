@@ -31,7 +31,7 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, Final
 
 from causalcast.audit.mapping.envelopes.entry import PID, CollectedEntry, first_text
-from causalcast.decoding import escaped
+from causalcast.support.decoding import escaped
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable

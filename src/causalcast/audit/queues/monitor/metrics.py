@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING, Any
 
 from causalcast.audit.errors import InputUnusable
 from causalcast.audit.queues.checks import MICROS
-from causalcast.extras import require
-from causalcast.http_server import BoundedHttpServer
+from causalcast.support.extras import require
+from causalcast.support.http_server import BoundedHttpServer
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -25,7 +25,7 @@ from causalcast.audit.queues.database import duck_database
 from causalcast.audit.queues.monitor.arrivals import LINES, notice, packed, unpacked
 from causalcast.audit.queues.monitor.progress import LogProgress
 from causalcast.audit.queues.runs import LOGGED_ID
-from causalcast.version import __version__
+from causalcast.support.version import __version__
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

@@ -8,7 +8,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Collection
 
     from causalcast.model import MembershipChanged, ProcessId
-    from causalcast.protocols.tcb_dynamic.protocol import DynamicProtocol
+    from causalcast.protocols.tcb.protocol import TCBProtocol
     from causalcast.runtime.hosts.settings import Settings
     from causalcast.runtime.journal.inputs import AnyInput
     from causalcast.runtime.links.dynamic_mesh import DynamicMesh
@@ -26,7 +26,7 @@ class MemberCore(Protocol):
         """The arguments with which the member was opened."""
 
     @property
-    def protocol(self) -> DynamicProtocol:
+    def protocol(self) -> TCBProtocol:
         """The protocol's process. A join or a recovery replaces it, so a part does not keep it."""
 
     @property

@@ -15,7 +15,7 @@ import itertools
 from typing import TYPE_CHECKING
 
 from causalcast.runtime.limits import HANDOVER_QUESTION_S
-from causalcast.waiting import SLOW_POLL_S
+from causalcast.support.waiting import SLOW_POLL_S
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection

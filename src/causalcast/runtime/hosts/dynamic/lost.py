@@ -23,14 +23,14 @@ from typing import TYPE_CHECKING, Final
 from msgspec.structs import replace
 
 from causalcast.model import Dot, Lost
-from causalcast.protocols.tcb_dynamic.wire.digests import Fate
+from causalcast.protocols.tcb.wire.digests import Fate
 from causalcast.runtime.transport.identity import member_name
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterator, Mapping
 
     from causalcast.model import ProcessId
-    from causalcast.protocols.tcb_dynamic.protocol import DynamicProtocol
+    from causalcast.protocols.tcb.protocol import TCBProtocol
     from causalcast.runtime.hosts.dynamic.fork_detector import HistoryComparison
     from causalcast.runtime.journal.lifecycle import RejoinState
 
@@ -40,7 +40,7 @@ REFUTED: Final = -1
 
 def with_unconfirmed(
     rejoin_state: RejoinState,
-    protocol: DynamicProtocol,
+    protocol: TCBProtocol,
     me: ProcessId,
     comparison: HistoryComparison | None,
     *,
@@ -81,13 +81,13 @@ def with_unconfirmed(
     return replace(rejoin_state, unconfirmed=unconfirmed, runs=tuple(run for _, run in earlier + listed), identity=me)
 
 
-def unconfirmed(protocol: DynamicProtocol, origins: Mapping[ProcessId, int]) -> tuple[Lost, ...]:
+def unconfirmed(protocol: TCBProtocol, origins: Mapping[ProcessId, int]) -> tuple[Lost, ...]:
     """Return the unstable messages of `origins` above the given counters, for a member without a journal."""
     return tuple(each for each, _ in _listed(protocol, origins, set(origins)))
 
 
 def _listed(
-    protocol: DynamicProtocol,
+    protocol: TCBProtocol,
     after: Mapping[ProcessId, int],
     uncertain: set[ProcessId],
     me: ProcessId = "",
@@ -114,7 +114,7 @@ def _runs(rejoin_state: RejoinState) -> tuple[int, ...]:
     return rejoin_state.runs or (0,) * len(rejoin_state.unconfirmed)
 
 
-def _fates(rejoin_state: RejoinState, protocol: DynamicProtocol) -> list[tuple[Lost, int, Fate]]:
+def _fates(rejoin_state: RejoinState, protocol: TCBProtocol) -> list[tuple[Lost, int, Fate]]:
     """Return the listed messages that are not known to be kept, each with its run and its fate.
 
     A matching digest proves the earlier messages of the same origin and run too.
@@ -141,7 +141,7 @@ def _is_own_multicast(each: Lost, rejoin_state: RejoinState) -> bool:
     return each.to is not None and member_name(each.dot.origin) == member_name(rejoin_state.identity)
 
 
-def narrowed(rejoin_state: RejoinState, protocol: DynamicProtocol) -> RejoinState:
+def narrowed(rejoin_state: RejoinState, protocol: TCBProtocol) -> RejoinState:
     """Return `rejoin_state` without the messages that the group has. Those that it contradicts become `REFUTED`."""
     counts = protocol.counts()
     fates = _fates(rejoin_state, protocol)
@@ -154,7 +154,7 @@ def narrowed(rejoin_state: RejoinState, protocol: DynamicProtocol) -> RejoinStat
     return replace(rejoin_state, unconfirmed=tuple(each for each, _, _ in fates), runs=tuple(runs))
 
 
-def is_decided(rejoin_state: RejoinState, protocol: DynamicProtocol) -> bool:
+def is_decided(rejoin_state: RejoinState, protocol: TCBProtocol) -> bool:
     """Return whether none of the listed messages can arrive any more."""
     if not rejoin_state.unconfirmed:
         return True
@@ -166,7 +166,7 @@ def is_decided(rejoin_state: RejoinState, protocol: DynamicProtocol) -> bool:
     )
 
 
-def losses(rejoin_state: RejoinState, protocol: DynamicProtocol) -> tuple[Lost, ...]:
+def losses(rejoin_state: RejoinState, protocol: TCBProtocol) -> tuple[Lost, ...]:
     """Return the `Lost` events for the application. Call this once the list `is_decided`."""
     return tuple(
         replace(each, certain=fate is Fate.LOST)

@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING, Final
 import msgspec
 
 from causalcast.model import ProtocolViolationError
-from causalcast.protocols.tcb_dynamic.wire.messages import DottedMessage
-from causalcast.protocols.tcb_dynamic.wire.spans import SPAN_LEAST, SPAN_MOST, MessageSpan
+from causalcast.protocols.tcb.wire.messages import DottedMessage
+from causalcast.protocols.tcb.wire.spans import SPAN_LEAST, SPAN_MOST, MessageSpan
 from causalcast.runtime.limits import SPAN_BYTES
 from causalcast.runtime.links.span_frames import CONTENT_START, SpanFrame, frames_in, span_body
 from causalcast.runtime.transport.frames import data_frame

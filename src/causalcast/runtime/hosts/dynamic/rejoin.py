@@ -25,7 +25,7 @@ from causalcast.runtime.links.rpc import PeerAnswer
 from causalcast.runtime.transport.address import Address
 from causalcast.runtime.transport.frames import LinkError
 from causalcast.runtime.transport.identity import member_name
-from causalcast.waiting import Backoff
+from causalcast.support.waiting import Backoff
 
 if TYPE_CHECKING:
     from causalcast.runtime.hosts.dynamic.bootstrap import Replies

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final
 from causalcast.runtime.journal.lifecycle import WAS_EVICTED
 
 if TYPE_CHECKING:
-    from causalcast.protocols.tcb_dynamic.protocol import DynamicProtocol
+    from causalcast.protocols.tcb.protocol import TCBProtocol
     from causalcast.runtime.journal.lifecycle import Lifecycle
 
 
@@ -38,7 +38,7 @@ ENDS: Final = (MemberStage.LEFT, MemberStage.EVICTED, MemberStage.STOPPED)
 """In these stages the protocol is given no frame."""
 
 
-def stage_of(lifecycle: Lifecycle, protocol: DynamicProtocol, *, is_stopped: bool) -> MemberStage:
+def stage_of(lifecycle: Lifecycle, protocol: TCBProtocol, *, is_stopped: bool) -> MemberStage:
     """Return the stage that follows from the journal's record and the protocol's state, unless the host has stopped."""
     if is_stopped:
         return MemberStage.STOPPED

@@ -20,19 +20,19 @@ import contextlib
 import logging
 from typing import TYPE_CHECKING, Final
 
-from causalcast.protocols.tree.shape import fork, is_within, on_way
+from causalcast.protocols.locamu.shape import fork, is_within, on_way
 from causalcast.runtime.hosts.locamu.questions import Locate, TunnelEnds
 from causalcast.runtime.hosts.locamu.tunnel import CHUNK, Chunk
 from causalcast.runtime.limits import RESTING_S
 from causalcast.runtime.transport.frames import EARLY, LinkError
 from causalcast.runtime.transport.identity import member_name
-from causalcast.waiting import Backoff
+from causalcast.support.waiting import Backoff
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable
 
     from causalcast.model import ProcessId
-    from causalcast.protocols.tree.neighbourhood import Neighbourhood
+    from causalcast.protocols.locamu.neighbourhood import Neighbourhood
     from causalcast.runtime.hosts.durable import DurableHost
     from causalcast.runtime.hosts.locamu.mesh import TreeMesh
     from causalcast.runtime.hosts.locamu.tunnel import TunnelConnection

@@ -37,7 +37,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from causalcast.model import ProcessId
-    from causalcast.protocols.dissemination.safelinks import SafeLinks
+    from causalcast.protocols.overlay.safelinks import SafeLinks
     from causalcast.runtime.hosts.overlay.session import Session
     from causalcast.runtime.hosts.overlay.sessions import Sessions
 

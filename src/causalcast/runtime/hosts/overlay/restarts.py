@@ -32,7 +32,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
 
     from causalcast.model import ProcessId
-    from causalcast.protocols.dissemination.safelinks import SafeLinks
+    from causalcast.protocols.overlay.safelinks import SafeLinks
     from causalcast.runtime.transport.address import Address
     from causalcast.runtime.transport.frames import Hello
 

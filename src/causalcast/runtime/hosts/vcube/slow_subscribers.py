@@ -10,7 +10,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
 
     from causalcast.model import ProcessId
-    from causalcast.protocols.pubsub.vcube_ps import VCubePS
+    from causalcast.protocols.vcube.vcube_ps import VCubePS
     from causalcast.runtime.links.link import DurableLink
 
 _BUSY_SHARE: Final = 1 / 4

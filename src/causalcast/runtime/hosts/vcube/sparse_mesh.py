@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 from causalcast.runtime.limits import ASK_S, REDIAL_FIRST_S, REDIAL_MOST_S, SUSPECT_S, UNUSED_S
 from causalcast.runtime.links.mesh import FixedLink, Mesh
 from causalcast.runtime.transport.frames import PARTED, POSTPONEMENTS, LinkError
-from causalcast.waiting import Backoff
+from causalcast.support.waiting import Backoff
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterator, Mapping, Sequence

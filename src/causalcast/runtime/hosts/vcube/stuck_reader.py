@@ -16,7 +16,7 @@ from collections import Counter
 from typing import TYPE_CHECKING
 
 from causalcast.model import Delivered, Gap, MembershipChanged
-from causalcast.protocols.pubsub.messages import BYTES_PER_PUBLICATION
+from causalcast.protocols.vcube.messages import BYTES_PER_PUBLICATION
 from causalcast.runtime.hosts.full_queue import as_gaps, joined
 from causalcast.runtime.journal.inputs import QueueShed
 from causalcast.runtime.limits import QUEUED_BYTES, STUCK_S

@@ -24,7 +24,7 @@ from causalcast.store.errors import ReplyError, shown, wrong_arity
 from causalcast.store.numbers import integer
 from causalcast.store.resp import Encoded
 from causalcast.store.table import NO_KEYS, command
-from causalcast.waiting import poll_until
+from causalcast.support.waiting import poll_until
 
 if TYPE_CHECKING:
     from causalcast.store.engine.engine import Engine

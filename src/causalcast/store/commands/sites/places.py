@@ -17,7 +17,7 @@ from causalcast.store.errors import ReplyError, shown
 from causalcast.store.numbers import natural
 from causalcast.store.patterns import matcher
 from causalcast.store.table import NO_KEYS, command
-from causalcast.waiting import poll_until
+from causalcast.support.waiting import poll_until
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator

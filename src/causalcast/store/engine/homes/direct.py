@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, Final
 from causalcast import CallError
 from causalcast.store.engine.group import patience
 from causalcast.store.engine.remote.requests import size_of
-from causalcast.waiting import poll_until
+from causalcast.support.waiting import poll_until
 
 if TYPE_CHECKING:
     from causalcast.store.data.operations import Forward

@@ -13,7 +13,7 @@ import time
 from typing import TYPE_CHECKING, Final
 
 from causalcast import CausalcastError
-from causalcast.waiting import QUICK_POLL_S, poll_until
+from causalcast.support.waiting import QUICK_POLL_S, poll_until
 
 if TYPE_CHECKING:
     from collections.abc import Callable

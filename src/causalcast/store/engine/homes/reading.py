@@ -42,7 +42,7 @@ from causalcast.store.engine.remote import calls
 from causalcast.store.errors import ReplyError, StaleReadError
 from causalcast.store.resp import NULL_ARRAY
 from causalcast.store.table import find
-from causalcast.waiting import POLL_S
+from causalcast.support.waiting import POLL_S
 
 if TYPE_CHECKING:
     from collections.abc import Callable

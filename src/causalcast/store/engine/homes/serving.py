@@ -24,7 +24,7 @@ from causalcast.store.errors import (
     TooLargeError,
 )
 from causalcast.store.resp import Arguments, Reply, encode
-from causalcast.waiting import QUICK_POLL_S, poll_until
+from causalcast.support.waiting import QUICK_POLL_S, poll_until
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

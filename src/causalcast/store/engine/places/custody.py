@@ -60,7 +60,7 @@ from causalcast.store.data.operations import Beginning, Name, Place, PlaceChange
 from causalcast.store.engine.places.claims import DEBTS_ROW, KeyClaim, Label, best_of, claim_on, load_debts
 from causalcast.store.engine.remote.calls import Confirm, Result, SiteCalls
 from causalcast.store.errors import ReplyError, StoreError, shown
-from causalcast.waiting import SLOW_POLL_S, poll_until
+from causalcast.support.waiting import SLOW_POLL_S, poll_until
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Iterable

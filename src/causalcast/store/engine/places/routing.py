@@ -16,7 +16,7 @@ from causalcast.store.engine.places.forwarding import PlaceForwarding, request_o
 from causalcast.store.engine.places.serving import Guest, PlaceServing, turn_away
 from causalcast.store.engine.places.session import PlacedWrite, note_write
 from causalcast.store.engine.remote.execution import RemoteClient
-from causalcast.waiting import QUICK_POLL_S, poll_until
+from causalcast.support.waiting import QUICK_POLL_S, poll_until
 
 if TYPE_CHECKING:
     from causalcast.store.engine.client import Client

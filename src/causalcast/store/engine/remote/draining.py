@@ -11,7 +11,7 @@ import math
 import time
 from typing import TYPE_CHECKING, Final
 
-from causalcast.waiting import QUICK_POLL_S, poll_until
+from causalcast.support.waiting import QUICK_POLL_S, poll_until
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping

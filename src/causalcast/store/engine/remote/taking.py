@@ -16,7 +16,7 @@ from causalcast.store.engine.client import Client, Wait
 from causalcast.store.engine.remote.pops import Popped, undoing
 from causalcast.store.errors import NotRunError, ReplyError, UnansweredError, shown
 from causalcast.store.resp import encode
-from causalcast.waiting import Backoff
+from causalcast.support.waiting import Backoff
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine

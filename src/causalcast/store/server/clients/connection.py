@@ -25,7 +25,7 @@ from causalcast.store.resp import Arguments, Reply, RequestParser, encode, encod
 from causalcast.store.server.clients import fast_path
 from causalcast.store.server.clients.listeners import addresses_of, keep_alive
 from causalcast.store.server.clients.loading import Loading
-from causalcast.waiting import QUICK_POLL_S, poll_until
+from causalcast.support.waiting import QUICK_POLL_S, poll_until
 
 if TYPE_CHECKING:
     from collections.abc import Callable

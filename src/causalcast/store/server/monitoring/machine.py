@@ -6,7 +6,7 @@ import contextlib
 import os
 from typing import TYPE_CHECKING
 
-from causalcast.certificates import CertificateFiles, CertificateWatch
+from causalcast.support.certificates import CertificateFiles, CertificateWatch
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

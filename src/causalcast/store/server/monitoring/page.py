@@ -6,10 +6,10 @@ import time
 from html import escape
 from typing import TYPE_CHECKING, Any, Final
 
-from causalcast.printable import printable
 from causalcast.store.engine.client import Client
 from causalcast.store.table import find
-from causalcast.version import __version__
+from causalcast.support.printable import printable
+from causalcast.support.version import __version__
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence

@@ -38,7 +38,7 @@ from causalcast.store.rdb.writing import HEADER_BYTES, SITE, SITE_HEADER_BYTES, 
 from causalcast.store.resp import Reply, Several
 from causalcast.store.server.recovery import group_memory
 from causalcast.store.server.recovery.restore_record import is_restored_file, publish_backup
-from causalcast.waiting import poll_until
+from causalcast.support.waiting import poll_until
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Iterable, Iterator

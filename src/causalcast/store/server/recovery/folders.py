@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from causalcast.store.errors import StoreError
-from causalcast.whole_files import rename, replacing, sync_folder
+from causalcast.support.whole_files import rename, replacing, sync_folder
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

@@ -44,7 +44,7 @@ from causalcast.store.errors import StoreError, shown
 from causalcast.store.migration.files import publish
 from causalcast.store.rdb import model, writing
 from causalcast.store.rdb.reading import read_fields, read_file
-from causalcast.whole_files import rename
+from causalcast.support.whole_files import rename
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator, Sequence

@@ -29,7 +29,7 @@ from causalcast.store.engine.coordination.replay import ENTRY, LostHeader
 from causalcast.store.errors import ReplyError, StoreError
 from causalcast.store.resp import Arguments, quoted, words
 from causalcast.store.server.recovery.lost_commands import commands_for
-from causalcast.whole_files import PRIVATE, replacing
+from causalcast.support.whole_files import PRIVATE, replacing
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Iterable, Iterator

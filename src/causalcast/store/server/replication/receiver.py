@@ -29,12 +29,12 @@ from causalcast.store.data.operations import (
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from causalcast.lag import Lag
     from causalcast.store.engine.engine import Engine
     from causalcast.store.server.peers.catch_up import StartupCatchUp
     from causalcast.store.server.peers.probes import Probes
     from causalcast.store.server.peers.readiness import Readiness
     from causalcast.store.server.replication.comparisons import Comparisons
+    from causalcast.support.lag import Lag
 
 logger = logging.getLogger("causalcast")
 

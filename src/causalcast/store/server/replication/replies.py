@@ -27,7 +27,7 @@ from causalcast import (
     Tag,
 )
 from causalcast.store.server.replication.linger import LINGER_S, Linger
-from causalcast.waiting import QUICK_POLL_S, poll_until
+from causalcast.support.waiting import QUICK_POLL_S, poll_until
 
 if TYPE_CHECKING:
     from causalcast.store.data.replication.replica import SiteReplica

@@ -10,7 +10,7 @@ from causalcast import (
     NoRoomError,
     Tag,
 )
-from causalcast.lag import Lag
+from causalcast.support.lag import Lag
 
 if TYPE_CHECKING:
     from collections.abc import Callable

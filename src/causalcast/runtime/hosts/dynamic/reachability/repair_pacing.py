@@ -18,9 +18,9 @@ from __future__ import annotations
 import time
 from typing import TYPE_CHECKING
 
-from causalcast.protocols.tcb_dynamic.wire.messages import member_of
+from causalcast.protocols.tcb.wire.messages import member_of
 from causalcast.runtime.limits import RELAY_BEGINS_S
-from causalcast.waiting import POLL_S, SLOW_POLL_S, poll_until
+from causalcast.support.waiting import POLL_S, SLOW_POLL_S, poll_until
 
 if TYPE_CHECKING:
     import asyncio

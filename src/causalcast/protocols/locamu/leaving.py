@@ -1,0 +1,64 @@
+"""The rule by which a node that leaves its tree takes no last copy of a message with it.
+
+A leaver sends each near node all that it may lack, and then its `Gone`. A node that gets this `Gone` before it has sent
+its own *stays*, as far as this leave is concerned. It has the leaver's messages from then on, and this rule binds it in
+turn when it leaves. Two nodes whose leaves have crossed do not stay for each other.
+
+A message is *owed* if all ancestors that stay may lack it, whoever has published it. Each owed message needs a node
+that stays, has the message, and has a *way up*: it is such an ancestor, or is near one, or is near a node above it that
+has a way up. Those nodes need not run now, since a node keeps a message for each near node that lacks it. A node
+without such ancestors owes messages only if its leave has crossed another. It then owes those that all the nodes that
+stay may lack, and any of them can take these over.
+
+So a leaver relies only on nodes that leave later, and no nodes confirm each other in a circle.
+
+For example, the root hq is down, and hq.a publishes. hq.a may leave once hq.b has the message, since hq.b is near hq.
+After that, hq.b may not leave until hq is back. If both leave at the same moment, neither leave is confirmed.
+
+Source: ours. Cost: O(kept rows x near nodes) at worst, and O(kept rows) while an ancestor has all messages.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from causalcast.protocols.locamu.shape import lineage
+
+if TYPE_CHECKING:
+    from collections.abc import Collection, Iterable
+
+    from causalcast.model import ProcessId
+    from causalcast.protocols.locamu.messages import Row
+    from causalcast.protocols.locamu.neighbourhood import Neighbourhood
+
+
+def _staying_ancestors(tree: Neighbourhood) -> list[ProcessId]:
+    return [peer for peer in tree.ancestors if peer not in tree.fellow_leavers]
+
+
+def owed_counts(tree: Neighbourhood) -> dict[Row, int]:
+    """Return the rows whose last kept message is owed, each with the number of that message."""
+    creditors = _staying_ancestors(tree)
+    if tree.fellow_leavers and not creditors:
+        # A node that has never reported may seem to lack everything for good, as a sibling behind NAT does.
+        links = tree.above.log.links
+        creditors = [peer for peer, link in links.items() if link.told is not None and peer not in tree.fellow_leavers]
+    return tree.above.counts_lacked_by(creditors) if creditors else {}
+
+
+def able_to_take_over(tree: Neighbourhood, peers: Iterable[ProcessId]) -> list[ProcessId]:
+    """Return those of the near nodes `peers` that stay, and have a way up if that is needed."""
+    staying = {peer: at.path for peer, at in tree.view.near.items() if peer not in tree.fellow_leavers}
+    ancestors = {staying[peer] for peer in _staying_ancestors(tree)}
+    with_way_up = set(ancestors)
+    for path in sorted(staying.values(), key=len):
+        if any(tree.is_near(path, above) for above in (*ancestors, *with_way_up.intersection(lineage(path)))):
+            with_way_up.add(path)
+    return [peer for peer in peers if peer in staying and (staying[peer] in with_way_up or not ancestors)]
+
+
+def is_handed_over(tree: Neighbourhood, confirmers: Collection[ProcessId]) -> bool:
+    """Return whether a node that has left owes nothing any more, now that `confirmers` have got its `Gone`."""
+    owed = owed_counts(tree)
+    heirs = able_to_take_over(tree, confirmers) if owed else []
+    return all(any(tree.above.takes(heir, row) for heir in heirs) for row in owed)

@@ -1,0 +1,958 @@
+"""LoCaMu's dissemination: reliable causal multicast by nodes that know only the nodes near them.
+
+Source: Santos 2019, section III, with one departure: a message keeps its identifier, and a node forgets a sender once
+no near node keeps a message of it. Safe paths and the dependency matrix are then not needed; `renaming` has them.
+
+Theory of operation. A node *takes* a message when it first has it, and *keeps* it while a near node may lack it. It
+*serves* a near node by sending it all kept messages that it may lack, in the order taken. So whoever hands over a
+message has handed over its causes before, on the same FIFO link, and order needs no metadata. A node serves the near
+nodes with no live node in between at once, and the others if they still lack a message after two timers. At each
+timer it reports its rows (`Heard`), drops the messages that no near node lacks, and forgets the rows that no near node
+keeps a message of, for then no duplicate can come.
+
+Four rules of ours keep a backlog from harming anybody. They apply in a lean tree, see `neighbourhood`.
+
+| Rule | What it says | Method |
+|---|---|---|
+| shed | Beyond `KEPT_BYTES` for absent nodes, a `Shed` replaces half of the largest rows | `_shed` |
+| patience | A node that returns gets its backlog from the nearest node alone, while it makes progress | `returned` |
+| relay | An ancestor that lags gets the messages of other subtrees from one node, not from each child | `_spare` |
+| vouch | For a node on another branch that was never reached, as behind NAT, their fork's word counts | `_voucher` |
+
+| Algorithm 1 | Here |
+|---|---|
+| PUBLISH | `broadcast` |
+| RECEIVE | `_copy`; a duplicate is known by its origin's counter, in `_is_new` |
+| UPDATENODESTATE, FORWARD | `_take` |
+| (RE)TRANSMIT | `_send`; after a suspicion, `reroute` and `serve` |
+| UNBUFFER, MERGEIDENTIFIERS, PATHISSAFE | not needed: nothing arrives before its causes |
+| activeConnections; sent | `_direct`; `TreeLog.kept` |
+| garbage collection, which is not printed | `timer`, `report`; `collect_by_volume` |
+
+Cost: origin, topic and number on each message. Taking a message costs O(near nodes that carry its row), and so does
+taking a whole run of them, see `runs`. A timer costs that for each active row, and O(near nodes) once.
+"""
+
+from __future__ import annotations
+
+import math
+from bisect import bisect_left, bisect_right
+from heapq import heapify, heappop, heappush
+from operator import attrgetter
+from typing import TYPE_CHECKING, ClassVar, Final, NamedTuple
+
+import msgspec
+
+from causalcast.model import ProtocolViolationError
+from causalcast.protocols.layers import Dissemination
+from causalcast.protocols.locamu.labels import carries_label
+from causalcast.protocols.locamu.messages import Copy, Heard, PathCopy, Refresh, Row, Shed, Vouch, Vouched
+from causalcast.protocols.locamu.shape import LABELLED, UP, between, fork, hops_to_scope, is_within, lineage, parent
+from causalcast.protocols.releases import CURRENT
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+
+    from causalcast.model import ProcessId
+    from causalcast.protocols.locamu.neighbourhood import Neighbourhood
+    from causalcast.protocols.locamu.runs import RunPort
+    from causalcast.protocols.port import BroadcastMessage, Port, Timer, WireMessage
+    from causalcast.protocols.releases import Release
+
+REPORT_NS: Final = 1_000_000_000
+KEPT_BYTES: Final = 256 * 2**20
+"""A node that keeps more than this for absent nodes sheds messages, down to three quarters of it."""
+COLLECT_BYTES: Final = 8 * 2**20
+"""A node that has taken so much since it last reported does not wait for its timer, see `collect_by_volume`."""
+COLLECT_BYTES_PER_ROW: Final = 2**10
+"""Each row adds this to `COLLECT_BYTES`, because a collection looks at all rows."""
+SLOW_LINE_BYTES: Final = 32 * 2**10
+"""What a slow line carries between two timers. A smaller backlog may cross it twice."""
+PATIENCE_TIMERS: Final = 8
+"""For so many timers without progress, a node that has returned is left to a nearer node, which may be dialling."""
+RELAY_TIMERS: Final = 60
+"""If patience with an ancestor was in vain, this node may be the only way to it, and serves it for so many timers."""
+BYTES_PER_COPY: Final = 256
+"""The memory of a kept message beside its payload, about."""
+CACHED_LABELS: Final = 4096
+"""For so many labels a node remembers which near nodes carry them."""
+UNKNOWN: Final = (0, False)
+EVERYTHING: Final = 2**62
+"""A position beyond every log. As `NearLink.served` it spares each message an update of all links."""
+_PAYLOAD: Final = attrgetter("payload")
+
+
+class NearLink(msgspec.Struct, array_like=True):
+    """The exchange with one near node. Rows are given as the highest number taken, and whether any is kept."""
+
+    told: dict[Row, tuple[int, bool]] | None = None
+    """The near node's rows; `None` before its first report, when it may keep and lack anything."""
+    shown: dict[Row, tuple[int, bool]] | None = None
+    """This node's rows as it knows them; `None` before it was sent the first report."""
+    served: int = 0
+    """The near node has, or was sent, every message at a position before this one.
+
+    It may be `EVERYTHING` for as long as the node is served at once.
+    """
+    patience: int = 0
+    """While the near node catches up after an absence: for how many more timers it is left to a nearer node."""
+    vouched: dict[Row, int] | None = None
+    """The numbers of its `Vouched`; `None` until it was asked for them."""
+    wants_vouched: bool = False
+    is_stale: bool = False
+    """Whether messages were dropped on a voucher's word, which the near node may keep without having reported them."""
+    relaying: int = 0
+    """What is left of `RELAY_TIMERS`."""
+    has_joined_below: bool = False
+    """Whether the near node has joined below this one, and so has known it from its start."""
+
+
+class TreeLog(msgspec.Struct, array_like=True):
+    """The state of this layer, all of which survives a crash."""
+
+    links: dict[str, NearLink] = {}
+    seen: dict[Row, int] = {}
+    kept: dict[int, Copy | PathCopy | Shed] = {}
+    """By position, which counts the messages taken."""
+    positions: dict[Row, list[int]] = {}
+    end: int = 0
+    ages: tuple[int, int] = (0, 0)
+    """`end` at the last timer and at the one before."""
+    own_bytes: int = 0
+    foreign_bytes: int = 0
+    timing: bool = False
+    spares: bool = False
+    """Whether the rule *relay* applies. A journal of release 0.5.0 replays without it, to give the same frames."""
+    old_peers: list[str] = []
+    """The nodes that may run a release up to 0.5.0. They would not deliver `UP`, so it is kept until their upgrade."""
+    interests: dict[str, str] = {}
+    """The interest of each near node or joiner that has told one, see `labels`."""
+
+
+class Recipients(dict[Row, list[tuple[str, NearLink, bool]]]):
+    """By row, the nodes that are served at once and carry it: each with its link, and whether that is unsure.
+
+    It spares each message of a burst the same decisions. Whatever changes the near nodes or a route must clear it, and
+    so does each timer, which bounds its size. It follows from the rest of the state, so it pickles as empty.
+    """
+
+    holders: dict[str, list[str]] | None = None
+    """By path, the near nodes there. A path has two if a successor is named before its predecessor is gone."""
+    unannounced: list[str] | None = None
+    """In a routed tree, the near nodes that may carry any topic."""
+
+    def clear(self) -> None:
+        super().clear()
+        self.holders = None
+        self.unannounced = None
+
+    def __reduce__(self) -> tuple[type[Recipients], tuple[()]]:
+        return Recipients, ()
+
+
+class Survey(NamedTuple):
+    """What a timer collects in one pass over the near nodes, so that no row needs a pass of its own."""
+
+    vouchers: dict[str, str]
+    """For each near node that is vouched for, its voucher."""
+    carriers: dict[Row, Collection[str]]
+    """For each row of this node, the near nodes that carry it."""
+    kept_rows: set[Row]
+    """The rows of which a near node may keep a message."""
+
+
+class LoCaMu(Dissemination):
+    """The dissemination layer of one node.
+
+    Invariants: `log.kept` is in causal order. A near node gets a kept message only after all earlier ones that it may
+    lack.
+    """
+
+    wire_types: ClassVar[tuple[type[WireMessage], ...]] = (Copy, Heard, Shed, Vouch, Vouched, Refresh)
+    timers: ClassVar[tuple[str, ...]] = ("report", "collect")
+
+    rules = CURRENT
+    """The release whose rules apply. It is an earlier one only during the replay of a journal."""
+    _collect_at = math.inf
+    """The kept bytes beyond which the timer "collect" is set."""
+    _collects_by_volume = False
+    sheds_own = False
+    """Whether own messages that no other node has are shed too. A bus sets it, which has no journal to replay."""
+
+    def __init__(self, port: Port, neighbourhood: Neighbourhood) -> None:
+        self._port = port
+        self._around = neighbourhood
+        self.log = TreeLog({peer: NearLink({}, {}) for peer in neighbourhood.view.near}, spares=True)
+        self._direct: dict[ProcessId, int] = {}
+        """The near nodes that are served at once, each with its rank in the order of sending."""
+        self._recipients = Recipients()
+        self._label_carriers: dict[str, list[ProcessId]] = {}
+        """By label, the near nodes that carry it. It spares a hub's timer a look at each of them for each row."""
+
+    def follow_rules_of(self, release: Release) -> None:
+        """See `StackProcess.follow_rules_of`."""
+        self.rules = release
+
+    def start(self) -> None:
+        self.reroute()
+
+    def restore(self, log: TreeLog) -> None:
+        """Go on from a snapshot, instead of `start`."""
+        self.log = log
+        self._choose_direct()
+        if log.timing:
+            self._port.set_timer(REPORT_NS, "report")
+
+    def broadcast(self, message: BroadcastMessage) -> None:
+        assert isinstance(message, Copy)
+        self._take(message)
+
+    def receive(self, sender: ProcessId, message: WireMessage) -> None:
+        if sender == self._around.view.contact and isinstance(message, Copy):
+            self._take(message)
+        elif self._around.hears(sender):
+            link = self.log.links[sender]
+            if isinstance(message, Copy):
+                self._copy(sender, link, message)
+            elif isinstance(message, Heard):
+                self._heard(link, message)
+            elif isinstance(message, Vouch):
+                link.wants_vouched = True
+            elif isinstance(message, Vouched) and link.vouched is not None:
+                link.vouched |= {(origin, topic): counter for origin, topic, counter in message.rows}
+            elif isinstance(message, Refresh):
+                self._refresh(sender, link, message)
+            self._wake()
+
+    def _copy(self, sender: ProcessId, link: NearLink, copy: Copy) -> None:
+        if link.told is None:
+            raise ProtocolViolationError(f"{sender!r} sent a message before its first report")
+        link.told[copy.row] = (copy.counter, True)
+        if self._is_new(copy):
+            if self.log.foreign_bytes > SLOW_LINE_BYTES and sender not in self._direct:
+                # The copy has taken a detour, perhaps around a slow parent.
+                for peer in self._direct_among(self._at_and_above(self._around.view.path)):
+                    self._spare(peer)
+            self.upward(self._take(copy))
+
+    def continue_run(self, sender: ProcessId, copies: Sequence[Copy], port: RunPort) -> bool:
+        """Do what `receive` does for each of `copies`, except to hand them upward, and return true; or change nothing.
+
+        The copies are the rest of a run whose first message has just come from `sender`. They are declined on a detour,
+        where each may begin the rule *relay*.
+        """
+        is_taken = sender in self._direct and self._around.hears(sender) and self._take_run(copies, port, sender)
+        if is_taken:
+            told = self.log.links[sender].told
+            assert told is not None
+            told[copies[0].row] = (copies[-1].counter, True)
+        return is_taken
+
+    def broadcast_run(self, copies: Sequence[Copy], port: RunPort) -> None:
+        """Do what `broadcast` does for each message of a run."""
+        if not self._take_run(copies, port, self._port.name):
+            for copy in copies:
+                self._take(copy)
+
+    def _take_run(self, copies: Sequence[Copy], port: RunPort, sender: ProcessId) -> bool:
+        """Do what `_take` does for each of `copies`, which `sender` has, and return true; or change nothing.
+
+        They must follow the message that was taken last in their row, whose `_recipients` are still known. Each of
+        those must lack all of them or none.
+        """
+        log = self.log
+        row = copies[0].row
+        before = copies[0].counter - 1
+        last = copies[-1].counter
+        recipients = self._recipients.get(row)
+        if recipients is None or log.seen.get(row) != before:
+            return False
+        lacking = []
+        for peer, _, is_unsure in recipients:
+            count = last if peer == sender else LoCaMu._has(self, peer, row)
+            if is_unsure or count <= before:
+                lacking.append(peer)
+            elif count < last:
+                return False
+        positions = [*range(log.end, log.end + len(copies))]
+        log.seen[row] = last
+        log.kept.update(zip(positions, copies, strict=True))
+        log.positions[row] += positions
+        log.end += len(copies)
+        self._count(copies[0].origin, _bytes_of(copies))
+        if lacking:
+            port.send_run(lacking, copies)
+            self._show(lacking, row, last)
+        return True
+
+    def _heard(self, link: NearLink, report: Heard) -> None:
+        first = link.told is None
+        told = link.told or {}
+        link.told = told
+        for origin, topic, counter, keeps in report.rows:
+            if counter:
+                told[origin, topic] = (counter, keeps)
+            else:
+                told.pop((origin, topic), None)
+            if keeps:
+                self._note((origin, topic))
+            elif link.vouched:
+                link.vouched.pop((origin, topic), None)
+        if first:
+            self._around.changed()
+
+    def _refresh(self, sender: ProcessId, link: NearLink, refresh: Refresh) -> None:
+        if refresh.is_answer:
+            link.is_stale = False
+        else:
+            self.report(sender)
+            self._port.send((sender,), Refresh(is_answer=True))
+
+    def _is_new(self, copy: Copy) -> bool:
+        return copy.counter > self.log.seen.get(copy.row, 0)
+
+    def _note(self, row: Row) -> None:
+        """Called when `row` may have entered a table."""
+
+    def _take(self, copy: Copy) -> Copy:
+        """Keep a new message, send it to the near nodes that are served at once, and return it.
+
+        A `Shed` is first cut down to the messages that this node lacks.
+        """
+        log = self.log
+        row = copy.row
+        if type(copy) is Shed:
+            copy = msgspec.structs.replace(copy, first=max(copy.first, log.seen.get(row, 0) + 1))
+        if row not in log.positions:
+            log.positions[row] = []
+            self._note(row)
+        counter = copy.counter
+        log.seen[row] = counter
+        log.kept[log.end] = copy
+        log.positions[row].append(log.end)
+        log.end += 1
+        self._count(copy.origin, BYTES_PER_COPY + len(copy.payload))
+        recipients = self._recipients.get(row)
+        if recipients is None:
+            if not self._recipients:
+                # This is the first message since a timer, or since `_direct` has changed.
+                for peer in self._direct:
+                    log.links[peer].served = EVERYTHING
+            recipients = self._find_recipients(row)
+            self._recipients[row] = recipients
+        lacking = []
+        for peer, link, is_unsure in recipients:
+            if is_unsure or not link.told or link.told.get(row, UNKNOWN)[0] < counter:
+                lacking.append(peer)
+        if lacking:
+            self._send(lacking, copy)
+        if not log.timing:
+            self._wake()
+        return copy
+
+    def _find_recipients(self, row: Row) -> list[tuple[ProcessId, NearLink, bool]]:
+        carriers = (peer for peer in self._direct_among(self._carriers(row)) if self.takes(peer, row))
+        return [(peer, self.log.links[peer], self._is_unsure(peer, row[1])) for peer in carriers]
+
+    def _direct_among(self, peers: Iterable[ProcessId]) -> list[ProcessId]:
+        return sorted([peer for peer in peers if peer in self._direct], key=self._direct.__getitem__)
+
+    def _count(self, origin: ProcessId, size: int) -> None:
+        log = self.log
+        if origin == self._port.name or (LABELLED in origin and self._is_own(origin)):
+            log.own_bytes += size
+        else:
+            log.foreign_bytes += size
+        if log.own_bytes + log.foreign_bytes > self._collect_at:
+            self._collect_at = math.inf
+            self._port.set_timer(0, "collect")
+
+    def _is_own(self, origin: ProcessId) -> bool:
+        return origin.partition(LABELLED)[0] == self._port.name
+
+    def _bytes_at(self, positions: Iterable[int]) -> int:
+        kept = self.log.kept
+        return sum(BYTES_PER_COPY + len(kept[position].payload) for position in positions)
+
+    def _count_up_to(self, row: Row, counter: int) -> int:
+        """How many of the kept messages of `row` have a number up to `counter`."""
+        kept = self.log.kept
+        return bisect_right(self.log.positions.get(row, ()), counter, key=lambda position: kept[position].counter)
+
+    def laggards(self) -> list[ProcessId]:
+        """The near nodes that may lack a kept message of this node. O(rows x near nodes)."""
+        latest = self._latest_own()
+        return [peer for peer in self.log.links if any(self._lacks(peer, copy) for copy in latest)]
+
+    def latest(self) -> list[Copy]:
+        """The last kept message of each row."""
+        return [self.log.kept[positions[-1]] for positions in self.log.positions.values()]
+
+    def _latest_own(self) -> list[Copy]:
+        """The last kept message of each of this node's own rows."""
+        return [copy for copy in self.latest() if self._is_own(copy.origin)]
+
+    def lacked_own_counts(self) -> dict[Row, int]:
+        """Those of `own_counts` whose last message a near node may lack. O(rows x near nodes)."""
+        lacked = (copy for copy in self._latest_own() if any(self._lacks(peer, copy) for peer in self.log.links))
+        return {copy.row: copy.counter for copy in lacked}
+
+    def own_counts(self) -> dict[Row, int]:
+        """For each of this node's own rows that has a kept message, the last number."""
+        return {copy.row: copy.counter for copy in self._latest_own()}
+
+    def is_in_past(self, copy: Copy) -> bool:
+        """Whether every later message of this node reaches the others behind `copy`.
+
+        That is so if this node has taken it, or if its origin has reported and keeps nothing of its row.
+        """
+        link = self.log.links.get(copy.origin)
+        is_dropped = link is not None and link.told is not None and not link.told.get(copy.row, UNKNOWN)[1]
+        return is_dropped or not self._is_new(copy)
+
+    def own_copies(self) -> list[Copy]:
+        """This node's own kept messages, in the order in which it has published them."""
+        return [copy for copy in self.log.kept.values() if type(copy) is not Shed and self._is_own(copy.origin)]
+
+    def counts_lacked_by(self, peers: Collection[ProcessId]) -> dict[Row, int]:
+        """For each row whose last kept message all of the near nodes `peers` may lack, the last number."""
+        latest = (self.log.kept[positions[-1]] for positions in self.log.positions.values())
+        return {copy.row: copy.counter for copy in latest if all(self._lacks(peer, copy) for peer in peers)}
+
+    def have_reported(self, peers: Collection[ProcessId], counts: Mapping[Row, int]) -> bool:
+        """Whether for each row, one of the near nodes `peers` has reported its count, unless nobody lacks that."""
+        kept = (row for row in counts if self._count_up_to(row, counts[row]))
+        return all(any(LoCaMu._has(self, peer, row) >= counts[row] for peer in peers) for row in kept)
+
+    @property
+    def served_at_once(self) -> list[ProcessId]:
+        """The near nodes that get each new message without a delay."""
+        return [*self._direct]
+
+    def may_leave(self) -> bool:
+        """Whether near nodes will have this node's messages once it has served them."""
+        return True
+
+    # serving
+
+    def _carries(self, peer: ProcessId, row: Row) -> bool:
+        origin, topic = row
+        if topic == UP:
+            return is_within(self._around.name_of(origin), self._around.view.near[peer].path)
+        if LABELLED in origin:
+            return carries_label(self.log.interests.get(peer, ""), origin.partition(LABELLED)[2])
+        # The margin around a scope keeps the order between topics where a detour leaves the scope.
+        return not topic or hops_to_scope(self._around.view.near[peer].path, topic) <= self._around.reach
+
+    def _carriers(self, row: Row) -> Collection[ProcessId]:
+        """Return the near nodes for which `_carries` holds. Only a topic with a scope needs a look at each."""
+        origin, topic = row
+        if topic == UP:
+            return self._at_and_above(self._around.name_of(origin))
+        links = self.log.links
+        if LABELLED in origin:
+            label = origin.partition(LABELLED)[2]
+            if label not in self._label_carriers:
+                if len(self._label_carriers) >= CACHED_LABELS:
+                    self._label_carriers.clear()
+                self._label_carriers[label] = [peer for peer in links if self._carries(peer, row)]
+            return self._label_carriers[label]
+        return [peer for peer in links if self._carries(peer, row)] if "@" in topic else links
+
+    def _at_and_above(self, path: str) -> list[ProcessId]:
+        """Return the near nodes between `path` and the root, both included."""
+        holders = self._recipients.holders
+        if holders is None:
+            holders = {}
+            for peer, position in self._around.view.near.items():
+                holders.setdefault(position.path, []).append(peer)
+            self._recipients.holders = holders
+        return [peer for each in lineage(path) for peer in holders.get(each, ())]
+
+    def takes(self, peer: ProcessId, row: Row) -> bool:
+        """Whether `peer` carries `row`, and can be sent it now."""
+        return self._carries(peer, row) and not (row[1] == UP and peer in self.log.old_peers)
+
+    def set_release(self, peer: ProcessId, *, is_old: bool) -> None:
+        """Enter `peer` in `old_peers`, or take it out. The next `reroute` sends it what was kept back."""
+        log = self.log
+        if peer in self.awaited_upgrades():
+            log.links[peer].served = 0
+        log.old_peers = [*log.old_peers, peer] if is_old else [each for each in log.old_peers if each != peer]
+
+    def set_interest(self, peer: ProcessId, interest: str) -> None:
+        """Note the interest that `peer` has told. The next `reroute` sends it the kept messages that it now carries."""
+        log = self.log
+        former = log.interests.pop(peer, "")
+        if interest:
+            log.interests[peer] = interest
+        if peer in log.links and not interest.startswith(former):
+            log.links[peer].served = 0
+        self._label_carriers.clear()
+        self._recipients.clear()
+
+    def awaited_upgrades(self) -> list[ProcessId]:
+        """The near nodes of old releases for which messages of `UP` are kept."""
+        log = self.log
+        old = [peer for peer in log.old_peers if peer in log.links]
+        return [peer for peer in old if any(row[1] == UP and self._carries(peer, row) for row in log.positions)]
+
+    def _is_unsure(self, peer: ProcessId, topic: str) -> bool:
+        """Whether the reports of `peer` say nothing about `topic`."""
+        return False
+
+    def _has(self, peer: ProcessId, row: Row) -> int:
+        told = self.log.links[peer].told
+        return told.get(row, UNKNOWN)[0] if told else 0
+
+    def _lacks(self, peer: ProcessId, copy: Copy) -> bool:
+        row = copy.row
+        return self._has(peer, row) < copy.counter and self.takes(peer, row)
+
+    def _send(self, peers: list[ProcessId], copy: Copy) -> None:
+        self._port.send(peers, copy)
+        self._show(peers, copy.row, copy.counter)
+
+    def _show(self, peers: list[ProcessId], row: Row, counter: int) -> None:
+        """Record what `peers` conclude from the copy with `counter`, so that no report repeats it."""
+        for peer in peers:
+            shown = self.log.links[peer].shown
+            assert shown is not None
+            shown[row] = (counter, True)
+
+    def _due(self, peer: ProcessId) -> list[int]:
+        """The positions of the messages that `peer` may lack and was not sent."""
+        kept = self.log.kept
+        span = range(self.log.links[peer].served, self.log.end)
+        positions = min(kept, span, key=len)
+        return [each for each in positions if each in span and each in kept and self._lacks(peer, kept[each])]
+
+    def _first_due(self, peer: ProcessId, rows: Iterable[Row]) -> int:
+        """The first position of `_due`, or the end of the log. `peer` carries `rows`. O(rows), whatever the backlog."""
+        log = self.log
+        served = log.links[peer].served
+        first = log.end
+        if served >= first:
+            return first
+        for row in rows:
+            positions = log.positions.get(row)
+            if positions and positions[-1] >= served and self._lacks(peer, log.kept[positions[-1]]):
+                index = max(self._count_up_to(row, self._has(peer, row)), bisect_left(positions, served))
+                first = min(first, positions[index])
+        return first
+
+    def serve(self, peer: ProcessId) -> None:
+        """Send a near node that has reported all that it may lack."""
+        for position in self._due(peer):
+            self._send([peer], self.log.kept[position])
+        link = self.log.links[peer]
+        link.served = max(link.served, self.log.end)
+
+    def _live(self) -> list[ProcessId]:
+        suspects = self._around.view.suspects
+        return [peer for peer, link in self.log.links.items() if link.told is not None and peer not in suspects]
+
+    def _first_live(self) -> list[ProcessId]:
+        """The live near nodes with no other live node on the way to them, and no suspect while there is patience."""
+        view = self._around.view
+        first = []
+        live = {view.near[peer].path: peer for peer in self._live()}
+        known = {position.path for position in view.near.values()}
+        for path, peer in live.items():
+            if self.log.links[peer].patience and self._is_spared_parent(peer):
+                # Its own parent serves it. The root has none, and is served by the first of its children.
+                has_sibling_ahead = any(parent(each) == path and each < view.path for each in live)
+                if parent(path) in live or has_sibling_ahead:
+                    continue
+            nearer = known if self.log.links[peer].patience else live.keys()
+            if nearer.isdisjoint(between(view.path, path)):
+                first.append(peer)
+        return first
+
+    def _choose_direct(self) -> None:
+        for link in self.log.links.values():
+            if link.served == EVERYTHING:
+                link.served = self.log.end
+        self._direct = {peer: rank for rank, peer in enumerate(self._first_live())}
+        self._recipients.clear()
+
+    def reroute(self) -> None:
+        """The near nodes or the suspects have changed: serve the nodes that have become this one's task."""
+        self._choose_direct()
+        for peer in self._direct:
+            self.serve(peer)
+        self._wake()
+
+    def returned(self, peer: ProcessId) -> None:
+        """Called when `peer` is trusted again. If it has a backlog, that is to cross its line only once."""
+        due = self._due(peer) if self._around.view.is_lean else []
+        self.log.links[peer].relaying = 0
+        if self._is_spared_parent(peer):
+            self._spare(peer)
+        elif self._bytes_at(due) > SLOW_LINE_BYTES:
+            self.log.links[peer].patience = self._patience_for(due[0])
+
+    def _is_spared_parent(self, peer: ProcessId) -> bool:
+        view = self._around.view
+        return self.log.spares and view.near[peer].path == parent(view.path)
+
+    def _spare(self, peer: ProcessId) -> None:
+        """Begin to have patience with `peer`, if it is an ancestor that lags.
+
+        Say a hub was down while the root sent 2 MB to its twenty sites. Each site is nearest to the hub, and has all
+        that it lacks. Without this rule they would upload 40 MB, although the root sends the same.
+        """
+        view = self._around.view
+        link = self.log.links[peer]
+        may_begin = self.log.spares and view.is_lean and not (link.patience or link.relaying or self._is_over_limit)
+        if may_begin and is_within(view.path, view.near[peer].path) and (position := self._lag(peer)) is not None:
+            link.patience = self._patience_for(position)
+            self._choose_direct()
+
+    def _lag(self, peer: ProcessId) -> int | None:
+        """A position that `peer` lacks, if it lacks over `SLOW_LINE_BYTES` from outside this subtree. O(rows)."""
+        log = self.log
+        size = 0
+        for row, positions in log.positions.items():
+            last = log.kept[positions[-1]]
+            is_below = is_within(self._around.name_of(last.origin), self._around.view.path)
+            if not self._is_own(last.origin) and not is_below and self._lacks(peer, last):
+                start = self._count_up_to(row, self._has(peer, row))
+                size += self._bytes_at(positions[start : start + SLOW_LINE_BYTES // BYTES_PER_COPY + 1])
+                if size > SLOW_LINE_BYTES:
+                    return positions[start]
+        return None
+
+    def _patience_for(self, position: int) -> int:
+        return PATIENCE_TIMERS + len(self.log.kept[position].payload) // SLOW_LINE_BYTES
+
+    # reporting and forgetting
+
+    def _wake(self) -> None:
+        log = self.log
+        if not log.timing and (log.seen or any(link.shown for link in log.links.values())):
+            log.timing = True
+            self._port.set_timer(REPORT_NS, "report")
+
+    def collect_by_volume(self) -> None:
+        """From now on, also report and drop after each `COLLECT_BYTES` taken. The host on sockets calls this.
+
+        With the timer alone, a node keeps two seconds of traffic, whatever the rate. Now it keeps what is on its way,
+        and about `COLLECT_BYTES` each for its own collection and for a near node's report. Such a collection counts
+        as no timer: it makes no node late, and uses up no patience.
+        """
+        self._collects_by_volume = True
+        self._plan_collection()
+
+    def _plan_collection(self) -> None:
+        if self._collects_by_volume:
+            log = self.log
+            self._collect_at = log.own_bytes + log.foreign_bytes + COLLECT_BYTES + COLLECT_BYTES_PER_ROW * len(log.seen)
+
+    def timer(self, timer: Timer) -> None:
+        log = self.log
+        is_periodic = timer != "collect"
+        if is_periodic:
+            log.timing = False
+        self._recipients.clear()
+        # A joiner learns only behind its parent's messages for whom it keeps them.
+        if not self._around.view.contact:
+            self._collect_and_report(serves_late=is_periodic)
+            if is_periodic:
+                log.ages = (log.end, log.ages[0]) if log.timing else (log.end, log.end)
+                self._bound_backlog()
+        self._plan_collection()
+
+    def _collect_and_report(self, *, serves_late: bool) -> None:
+        log = self.log
+        survey = self._survey()
+        dropped = self._collect_garbage(survey)
+        carried: dict[ProcessId, list[Row]] = {peer: [] for peer in log.links}
+        for row in log.seen:
+            for peer in survey.carriers[row]:
+                carried[peer].append(row)
+        for peer in self._live():
+            link = log.links[peer]
+            rows = carried[peer]
+            if serves_late and (rows or link.patience or link.relaying):
+                self._serve_if_late(peer, rows)
+            elif serves_late:
+                link.served = log.end
+            if rows or link.shown:
+                self._report_rows(peer, dict.fromkeys((*rows, *(link.shown or ()))))
+            if link.wants_vouched and (vouched := tuple((*row, dropped[row]) for row in rows if row in dropped)):
+                self._port.send((peer,), Vouched(vouched))
+
+    def _bound_backlog(self) -> None:
+        if not self._around.view.is_lean:
+            self._evict_for_backlog()
+        elif self._is_over_limit:
+            self._shed()
+
+    @property
+    def _is_over_limit(self) -> bool:
+        return self.log.own_bytes + self.log.foreign_bytes > KEPT_BYTES
+
+    def _serve_if_late(self, peer: ProcessId, rows: Iterable[Row]) -> None:
+        log = self.log
+        link = log.links[peer]
+        first = self._first_due(peer, rows)
+        is_late = first < log.ages[1]
+        has_progressed = first != min(link.served, log.end)
+        link.served = first
+        link.relaying = max(link.relaying - 1, 0)
+        if link.patience:
+            lags = (first < log.end and self._lag(peer) is not None) if self._is_spared_parent(peer) else is_late
+            # What a live node lacks is not shed, so patience must end at the limit.
+            if not lags or self._is_over_limit:
+                link.patience = 0
+            else:
+                link.patience = self._patience_for(first) if has_progressed else link.patience - 1
+            if not link.patience:
+                link.relaying = RELAY_TIMERS if lags else 0
+                self.reroute()
+        elif is_late:
+            self._spare(peer)
+        if is_late and not link.patience:
+            self.serve(peer)
+        elif first < log.end:
+            self._wake()
+
+    def _survey(self) -> Survey:
+        """Return who carries and keeps what, and ask the vouchers for their word where that is needed."""
+        log = self.log
+        unshown = [peer for peer, link in log.links.items() if link.shown is None]
+        vouchers = {peer: voucher for peer in unshown if (voucher := self._voucher(peer))}
+        for peer, voucher in vouchers.items():
+            log.links[peer].is_stale = True
+            if peer in self._around.view.suspects and log.links[voucher].vouched is None:
+                log.links[voucher].vouched = {}
+                self._port.send((voucher,), Vouch())
+        carriers = {row: self._carriers(row) for row in log.seen}
+        return Survey(vouchers, carriers, self._kept_rows(vouchers))
+
+    def _kept_rows(self, vouchers: Mapping[ProcessId, ProcessId]) -> set[Row]:
+        links = self.log.links
+        rows = {row for voucher in set(vouchers.values()) for row in links[voucher].told or ()}
+        for peer, link in links.items():
+            if peer in vouchers:
+                continue
+            if link.told is None or link.is_stale:
+                return set(self.log.seen)
+            if link.told:
+                rows.update([row for row, (_, keeps) in link.told.items() if keeps])
+        return rows
+
+    def _collect_garbage(self, survey: Survey) -> dict[Row, int]:
+        """Drop messages and forget rows. Return the rows that were dropped in part, each with its last number gone."""
+        log = self.log
+        dropped = {}
+        for row in [*log.seen]:
+            counter = self._confirmed(row, survey)
+            if self._drop_up_to(row, counter) and row in log.positions:
+                dropped[row] = counter
+            if row not in log.positions and self._nobody_keeps(row, survey):
+                del log.seen[row]
+        return dropped
+
+    def _voucher(self, peer: ProcessId) -> ProcessId:
+        """The fork between this node and `peer`, if the two lie on different branches and have never spoken.
+
+        The fork is near both. What it has dropped, `peer` has, and what it has forgotten, `peer` does not keep. No copy
+        can be on its way from `peer`, which sends none before this node's first report. Without this rule, two of the
+        root's children behind NAT would keep all messages for each other.
+        """
+        view = self._around.view
+        links = self.log.links
+        if links[peer].shown is not None or not view.is_lean:
+            return ""
+        top = fork(view.path, view.near[peer].path)
+        return next((each for each, at in view.near.items() if at.path == top and links[each].told is not None), "")
+
+    def _confirmed(self, row: Row, survey: Survey) -> int:
+        """The number up to which all near nodes that carry `row` have it."""
+        vouchers = survey.vouchers
+        counts = (
+            self._vouched(vouchers[peer], row) if peer in vouchers else LoCaMu._has(self, peer, row)
+            for peer in survey.carriers[row]
+        )
+        return min(counts, default=self.log.seen[row])
+
+    def _vouched(self, voucher: ProcessId, row: Row) -> int:
+        link = self.log.links[voucher]
+        count = self._has(voucher, row)
+        keeps = (link.told or {}).get(row, UNKNOWN)[1]
+        return min(count, (link.vouched or {}).get(row, 0)) if keeps else count
+
+    def _drop_up_to(self, row: Row, counter: int) -> int:
+        """Drop the kept messages of `row` up to `counter`, and return how many they were."""
+        log = self.log
+        positions = log.positions.get(row, [])
+        count = self._count_up_to(row, counter)
+        if count:
+            dropped = [*map(log.kept.pop, positions[:count])]
+            self._count(dropped[0].origin, -_bytes_of(dropped))
+        del positions[:count]
+        if not positions:
+            log.positions.pop(row, None)
+        return count
+
+    def _nobody_keeps(self, row: Row, survey: Survey) -> bool:
+        return row not in survey.kept_rows
+
+    def report(self, peer: ProcessId) -> None:
+        """Tell a near node the rows that changed since it was last told."""
+        self._report_rows(peer, [*self.log.seen | (self.log.links[peer].shown or {})])
+
+    def _report_rows(self, peer: ProcessId, rows: Iterable[Row], *, carries_all: bool = False) -> None:
+        """Report those of `rows` that have changed. `carries_all` says that `peer` is known to carry each of them."""
+        log = self.log
+        link = log.links[peer]
+        is_first = link.shown is None
+        shown = link.shown or {}
+        link.shown = shown
+        news = []
+        for row in rows:
+            is_told = row in log.seen and (carries_all or self._carries(peer, row))
+            state = (log.seen[row], row in log.positions) if is_told else UNKNOWN
+            if state != shown.get(row, UNKNOWN):
+                news.append((*row, *state))
+                shown[row] = state
+            if not is_told:
+                shown.pop(row, None)
+        if news or is_first:
+            self._port.send((peer,), Heard(tuple(news)))
+        if is_first and link.is_stale:
+            self._port.send((peer,), Refresh())
+
+    # the bound on a backlog
+
+    def _shed(self) -> None:
+        """Halve the largest backlog of a row, again and again. So a flood does not displace a quiet topic."""
+        live = self._live()
+        backlogs = {row: backlog for row in self.log.positions if (backlog := self._backlog(row, live))}
+        heap = [(-self._bytes_at(backlog), row) for row, backlog in backlogs.items()]
+        total = -sum(size for size, _ in heap)
+        if total <= KEPT_BYTES:
+            return
+        heapify(heap)
+        while total > KEPT_BYTES * 3 // 4:
+            size, row = heappop(heap)
+            backlog = backlogs[row]
+            half = (len(backlog) + 1) // 2
+            freed = self._bytes_at(backlog[:half])
+            self._replace_by_marker(row, backlog[half - 1])
+            del backlog[:half]
+            total -= freed
+            if backlog:
+                heappush(heap, (size + freed, row))
+
+    def _backlog(self, row: Row, live: list[ProcessId]) -> list[int]:
+        """The positions of the messages of `row` that only absent nodes lack, without a `Shed` at the head.
+
+        An own message that no other node has is shed only with `sheds_own`. Otherwise its publisher waits. But a
+        label may select one of the branches below this node, whose absence must not stop the messages for all live
+        nodes. A site's own label selects none of them, so its readings still wait for their way up.
+        """
+        log = self.log
+        positions = log.positions[row]
+        oldest = log.kept[positions[0]]
+        counts = (self._has(peer, row) for peer in live if self.takes(peer, row))
+        view = self._around.view
+        below = [peer for peer, at in view.near.items() if is_within(at.path, view.path)]
+        goes_down = LABELLED in oldest.origin and 0 < sum(self.takes(peer, row) for peer in below) < len(below)
+        is_spared = self._is_own(oldest.origin) and not (self.sheds_own or (goes_down and live))
+        counter = min(counts, default=0 if is_spared else log.seen[row])
+        return positions[type(oldest) is Shed : self._count_up_to(row, counter)]
+
+    def _replace_by_marker(self, row: Row, last: int) -> None:
+        """Replace the messages of `row` up to the position `last` by one `Shed`.
+
+        It takes the position of the first of them, so it reaches every node ahead of all their effects.
+        """
+        log = self.log
+        positions = log.positions[row]
+        head = positions[0]
+        oldest = log.kept[head]
+        first = oldest.first if type(oldest) is Shed else oldest.counter
+        marker = Shed(oldest.origin, oldest.topic, log.kept[last].counter, b"", first, row[0])
+        end = bisect_right(positions, last)
+        self._count(oldest.origin, BYTES_PER_COPY - self._bytes_at(positions[:end]))
+        for position in positions[1:end]:
+            del log.kept[position]
+        del positions[1:end]
+        log.kept[head] = marker
+        for link in log.links.values():
+            if head < link.served <= last:
+                link.served = head
+
+    def _evict_for_backlog(self) -> None:
+        """Bound the backlog as release 0.4.0 does, while the tree may have a node that cannot read a `Shed`."""
+        log = self.log
+        if log.foreign_bytes > KEPT_BYTES:
+            oldest = next(iter(log.kept.values()))
+            for peer in [each for each in self._around.view.suspects if self._lacks(each, oldest)]:
+                self._around.evict(peer)
+
+    # a tree that changes
+
+    def neighbour_up(self, peer: ProcessId) -> None:
+        self.log.links[peer] = NearLink()
+        self._label_carriers.clear()
+        self._recipients.clear()
+
+    def neighbour_down(self, peer: ProcessId) -> None:
+        del self.log.links[peer]
+        self.log.interests.pop(peer, None)
+        self._label_carriers.clear()
+        self.log.old_peers = [each for each in self.log.old_peers if each != peer]
+        self._recipients.clear()
+
+    def position_emptied(self, peer: ProcessId, path: str) -> None:
+        """Called after `neighbour_down`, with the path that `peer` had."""
+
+    def awaited_for(self, path: str) -> list[ProcessId]:
+        """Prepare to admit a node at `path`, and return whom that waits for."""
+        return []
+
+    def needed_for(self, path: str) -> list[ProcessId]:
+        """The near nodes that must answer before a node is admitted at `path`. This changes nothing."""
+        return []
+
+    def release(self, peer: ProcessId) -> tuple[tuple[str, str, int], ...]:
+        """Send `peer` all that it may lack before it meets a far node, and return the rows that it is to inherit."""
+        self.serve(peer)
+        return self.rows_for(peer)
+
+    def hand_down(self, child: ProcessId) -> tuple[tuple[str, str, int], ...]:
+        """Send a new child the kept messages, and return the rows with which it is this node's twin."""
+        is_needed = self._need_of(child)
+        for position in self._due(child):
+            if is_needed(copy := self.log.kept[position]):
+                self._port.send((child,), copy)
+        return self.rows_for(child)
+
+    def _need_of(self, twin: ProcessId) -> Callable[[Copy], bool]:
+        """Return a test of whether a near node of `twin` may lack a message. For all others the rows are enough."""
+        view = self._around.view
+        peers = [peer for peer, at in view.near.items() if self._around.is_near(view.near[twin].path, at.path)]
+        return lambda copy: not view.is_lean or any(self._lacks(peer, copy) for peer in peers)
+
+    def rows_for(self, peer: ProcessId) -> tuple[tuple[str, str, int], ...]:
+        """The highest number taken in each row that `peer` carries."""
+        return tuple((*row, counter) for row, counter in self.log.seen.items() if self._carries(peer, row))
+
+    def inherit(self, rows: Iterable[tuple[str, str, int]]) -> None:
+        """Take over the rows of a node that has sent all that it keeps of them."""
+        seen = self.log.seen
+        for origin, topic, counter in rows:
+            seen[origin, topic] = max(counter, seen.get((origin, topic), 0))
+            self._note((origin, topic))
+
+    def tables(self) -> dict[str, int]:
+        told = sum(len(self.log.links[peer].told or ()) for peer in self._live())
+        return {"kept": len(self.log.kept), "rows": len(self.log.seen), "reported rows": told}
+
+
+def _bytes_of(copies: Sequence[Copy]) -> int:
+    return BYTES_PER_COPY * len(copies) + sum(map(len, map(_PAYLOAD, copies)))

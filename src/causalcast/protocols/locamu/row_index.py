@@ -1,0 +1,46 @@
+"""`RowIndex` finds the rows of one topic, so that a subscription does not walk the rows of all the others."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from causalcast.protocols.locamu.locamu import TreeLog
+    from causalcast.protocols.locamu.messages import Row
+
+
+class RowIndex:
+    """By topic, the rows that a node has seen, has reported, or was told that a near node keeps.
+
+    It may have more rows than these, and is not stored. Its order is that of the origins, so a replay repeats it.
+    """
+
+    def __init__(self) -> None:
+        self._origins: dict[str, set[str]] = {}
+        self._size = 0
+
+    def add(self, row: Row) -> None:
+        """Enter `row`, unless it is there."""
+        origins = self._origins.setdefault(row[1], set())
+        self._size += row[0] not in origins
+        origins.add(row[0])
+
+    def of(self, topic: str) -> list[Row]:
+        """Return the rows of `topic`."""
+        return [(origin, topic) for origin in sorted(self._origins.get(topic, ()))]
+
+    def rebuild(self, log: TreeLog) -> None:
+        """Have just the rows of `log`. O(rows x near nodes)."""
+        rows = set(log.seen)
+        for link in log.links.values():
+            rows.update(link.shown or ())
+            rows.update(row for row, (_, keeps) in (link.told or {}).items() if keeps)
+        self._origins = {}
+        self._size = 0
+        for row in rows:
+            self.add(row)
+
+    def prune(self, log: TreeLog) -> None:
+        """Rebuild the index if more than half of its rows are forgotten."""
+        if self._size > 2 * len(log.seen):
+            self.rebuild(log)

@@ -1,0 +1,57 @@
+"""A *run* is a part of a burst: messages that differ only in their payloads, and in their numbers, which count up.
+
+A node makes the same decisions for all messages of a run. So its host hands it the first one as usual, and offers the
+rest to `LoCaMuProcess.continue_run`. That leads to the same deliveries, frames and state as handing them over singly,
+which is what a replay of the journal does. `broadcast_run` is the same for a publisher.
+Nothing on the wire marks a run.
+"""
+
+from __future__ import annotations
+
+from itertools import groupby
+from operator import attrgetter
+from typing import TYPE_CHECKING, Any, Final, Protocol
+
+from causalcast.protocols.locamu.messages import Copy, PathCopy
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable, Iterator, Sequence
+
+    from causalcast.model import Message, ProcessId
+    from causalcast.protocols.port import WireMessage
+
+LEAST_RUN: Final = 4
+"""Fewer messages cost less one by one."""
+
+_COUNTER: Final = attrgetter("counter")
+_SHARED_FIELDS: Final[dict[type, Callable[[Any], object]]] = {
+    Copy: attrgetter("origin", "topic", "suffix"),
+    PathCopy: attrgetter("origin", "topic", "suffix", "path"),
+}
+
+
+class RunPort(Protocol):
+    """What a host offers beside its `Port`, if it hands over runs."""
+
+    def send_run(self, destinations: Sequence[ProcessId], copies: Sequence[Copy]) -> None:
+        """Do what `Port.send` does for each of `copies`."""
+
+    def deliver_run(self, messages: Iterable[Message]) -> None:
+        """Do what `Port.deliver` does for each of `messages`."""
+
+
+def split_runs(messages: Iterable[WireMessage]) -> Iterator[tuple[Sequence[WireMessage], Sequence[Copy]]]:
+    """Yield all messages in order, in pairs: some to be received singly, and the rest of the last one's run, if any."""
+    singles: list[WireMessage] = []
+    for kind, alike in groupby(messages, type):
+        if kind not in _SHARED_FIELDS:
+            singles += alike
+            continue
+        for _, of_row in groupby(alike, _SHARED_FIELDS[kind]):
+            run: list[Any] = [*of_row]
+            if len(run) >= LEAST_RUN and [*map(_COUNTER, run)] == [*range(run[0].counter, run[0].counter + len(run))]:
+                yield [*singles, run[0]], run[1:]
+                singles = []
+            else:
+                singles += run
+    yield singles, ()

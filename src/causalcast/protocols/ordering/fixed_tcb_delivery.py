@@ -1,0 +1,59 @@
+"""TCB without stability: tagged causal delivery over the graph of dots, for comparison.
+
+Source: Younes 2023, algorithms 4 (client) and 5 (middleware). Keeps P1 to P4. Per message on the wire: one dot and the
+dots of its immediate predecessors. Per process: a node per message that waits or is awaited.
+
+| Printed | Here |
+|---|---|
+| algorithm 4, tcbcast; algorithm 5, dequeue of msg | `TCB.broadcast` |
+| algorithm 4, dequeue of dlv | `TCB.take` |
+| algorithm 5, receive | `TCB.receive` |
+| algorithm 5, deliver | `TCB._deliver` |
+
+Departures from the print: those of `tcb`; and tags compare exactly, for which the print has no means once a dot has
+left its graph. To make them, the vector of a delivered message is kept until all members were heard to have it. Nobody
+sends phantoms here, so a member that never broadcasts keeps these vectors from being dropped.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, ClassVar
+
+from causalcast.model import UnsupportedByStackError
+from causalcast.protocols.ordering.fixed_tcb import TCB
+from causalcast.protocols.ordering.fixed_tcb_graph import DELIVERED, TaggedMessage
+
+if TYPE_CHECKING:
+    from causalcast.protocols.ordering.fixed_tcb_graph import GraphNode
+    from causalcast.protocols.port import BroadcastMessage
+
+
+class TCBDelivery(TCB):
+    """Tagged causal delivery for one process."""
+
+    wire_types: ClassVar[tuple[type[BroadcastMessage], ...]] = (TaggedMessage,)
+    sends_phantoms: ClassVar[bool] = False
+
+    def _report(self, nodes: list[GraphNode]) -> None:
+        """No later message names what all are heard to have: its vector is not needed any more."""
+        for node in nodes:
+            del self._graph[self._roster.names[node.slot], node.counter]
+
+    def tables(self) -> dict[str, int]:
+        """The sizes of what must be empty at rest: the vectors kept for tags need not be."""
+        return {"waiting": sum(node.stage < DELIVERED for node in self._graph.values())}
+
+    @property
+    def unstable(self) -> int:
+        """No stability here."""
+        return 0
+
+    def printed_words(self) -> int:
+        """What algorithm 5, whose graph a dot leaves when it is delivered, would keep: 4 per node and per edge."""
+        here = {dot: node for dot, node in self._graph.items() if node.stage < DELIVERED}
+        contexts = [node.message.context for node in here.values() if node.message is not None]
+        return 4 * len(here) + 4 * sum(dot in here for context in contexts for dot in context)
+
+    def snapshot(self) -> bytes:
+        """Raises `UnsupportedByStackError`."""
+        raise UnsupportedByStackError(f"{type(self).__name__} writes nothing down: it cannot recover")

@@ -1,0 +1,227 @@
+"""What has been delivered here: a count per origin, and the latest messages to send again."""
+
+from __future__ import annotations
+
+from collections import deque
+from itertools import accumulate, chain, islice
+from operator import attrgetter
+from typing import TYPE_CHECKING, Final
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator
+
+    from causalcast.model import ProcessId
+    from causalcast.protocols.overlay.history.identity import MessageId
+    from causalcast.protocols.overlay.history.retention import Retention
+    from causalcast.protocols.overlay.path import PathMessage
+
+_payload_of: Final = attrgetter("payload")
+
+
+def payload_bytes(messages: Iterable[PathMessage]) -> int:
+    """Return the total size of the payloads."""
+    return sum(map(len, map(_payload_of, messages)))
+
+
+class Ledger:
+    """Deliveries of one process, of each origin in order of number.
+
+    A count is enough where messages of an origin come in order (Nédelec 2018, section 3.4). Origins silent for long
+    become dormant, later than their messages are dropped: what may be sent again is always known to whoever has had
+    it. The messages kept of one origin are consecutive and end at its count.
+
+    Own messages that nobody else is known to have do not expire, if the host asks for that: see `hold_beyond`.
+    """
+
+    __slots__ = (
+        "_aged", "_bytes", "_confirmed", "_dormant", "_held", "_kept", "_old", "_owner", "_periods", "_retention",
+        "_skipped", "exposed", "position", "recent",
+    )  # fmt: skip
+
+    def __init__(self, retention: Retention) -> None:
+        self._retention = retention
+        self._kept: deque[PathMessage] = deque()
+        self._bytes = 0
+        self._aged = 0
+        """How many of the kept messages, the first ones, came before this period."""
+        self.recent: dict[ProcessId, int] = {}
+        """Counts of the origins heard of most recently. Others change it only as `keep_all` says."""
+        self._old: dict[ProcessId, int] = {}
+        self._dormant: dict[ProcessId, int] = {}
+        self._skipped: dict[ProcessId, int] = {}
+        """By origin, the end of its last gap."""
+        self._periods = 0
+        self._owner: ProcessId | None = None
+        self._confirmed = 0
+        self._held: deque[PathMessage] = deque()
+        """The unconfirmed messages of `_owner` that have left `_kept`."""
+        self.exposed = 0
+        """The latest own message that may have reached another process."""
+        self.position = 0
+        """How many messages were added. A gap counts as more than are ever kept, so `counts_at` cannot look past it."""
+
+    def count(self, origin: ProcessId) -> int:
+        """The number of the latest message of `origin`; 0 if none is known."""
+        return self.recent.get(origin) or self._old.get(origin) or self._dormant.get(origin, 0)
+
+    def is_late(self, origin: ProcessId, counter: int) -> bool:
+        """Whether a message that no link is expected to bring is counted already, as one from inside a gap is."""
+        return counter <= self._skipped.get(origin, 0)
+
+    def add(self, message: PathMessage) -> None:
+        """Count a delivered message, and keep it to be sent again."""
+        if message.origin in self.recent:
+            self.recent[message.origin] = message.counter
+        else:
+            self.jump(message.origin, message.counter)
+        kept = self._kept
+        most = self._retention
+        kept.append(message)
+        self.position += 1
+        self._bytes += len(message.payload)
+        while len(kept) > 2 * most.messages or (self._bytes > most.payload_bytes and len(kept) > 1):
+            self._drop()
+
+    def keep_all(self, messages: list[PathMessage]) -> None:
+        """Do the rest of `add` for each of `messages`, for which the caller has raised the counts in `recent`."""
+        kept = self._kept
+        most = self._retention
+        kept.extend(messages)
+        self.position += len(messages)
+        dropped = [kept.popleft() for _ in range(len(kept) - 2 * most.messages)]
+        self._bytes += payload_bytes(messages) - payload_bytes(dropped)
+        self._aged = max(self._aged - len(dropped), 0)
+        self._held.extend([each for each in dropped if each.counter > self._confirmed and each.origin == self._owner])
+        while self._bytes > most.payload_bytes and len(kept) > 1:
+            self._drop()
+
+    def inherit(self, past: list[PathMessage]) -> None:
+        """Keep what a contact had kept, before all that was delivered here, as far as there is room."""
+        firsts = {message.origin: message.counter for message in reversed(self._kept)}
+        for message in reversed(past):
+            size = self._bytes + len(message.payload)
+            if len(self._kept) >= 2 * self._retention.messages or size > self._retention.payload_bytes:
+                return
+            if message.counter + 1 == firsts.get(message.origin, self.count(message.origin) + 1):
+                firsts[message.origin] = message.counter
+                self._kept.appendleft(message)
+                self._bytes = size
+
+    def hold_beyond(self, owner: ProcessId, confirmed: int) -> None:
+        """Keep the messages of `owner` beyond the count `confirmed`, however old they get."""
+        self._owner = owner
+        self._confirmed = confirmed
+        while self._held and self._held[0].counter <= confirmed:
+            self._held.popleft()
+
+    def _drop(self) -> None:
+        message = self._kept.popleft()
+        self._bytes -= len(message.payload)
+        if message.origin == self._owner and message.counter > self._confirmed:
+            self._held.append(message)
+        if self._aged:
+            self._aged -= 1
+
+    def jump(self, origin: ProcessId, counter: int) -> None:
+        """Count all messages of `origin` up to `counter` as delivered."""
+        self._old.pop(origin, None)
+        self._dormant.pop(origin, None)
+        self.recent[origin] = counter
+
+    @property
+    def origins(self) -> int:
+        """How many origins are known and not dormant."""
+        return len(self._old) + len(self.recent)
+
+    @property
+    def mean_bytes(self) -> int:
+        """The mean size of the kept payloads."""
+        return self._bytes // max(len(self._kept), 1)
+
+    def counts(self) -> tuple[MessageId, ...]:
+        """The count of every origin that is not dormant."""
+        return (*self._old.items(), *self.recent.items())
+
+    def counts_at(self, position: int) -> tuple[MessageId, ...]:
+        """All counts at an earlier `position`, or nothing if the later messages are not all kept. O(messages kept)."""
+        later = self.position - position
+        if later > len(self._kept):
+            return ()
+        counts = dict(self.dormant() + self.counts())
+        counts.update((message.origin, message.counter - 1) for message in islice(reversed(self._kept), later))
+        return tuple(each for each in counts.items() if each[1])
+
+    def dormant(self) -> tuple[MessageId, ...]:
+        """The counts of the dormant origins, the longest silent first."""
+        return tuple(self._dormant.items())
+
+    def take_over(self, counts: Iterable[MessageId], dormant: Iterable[MessageId] = ()) -> None:
+        """Begin with the counts of another process."""
+        self._dormant.update((origin, counter) for origin, counter in dormant if not self.count(origin))
+        for origin, counter in counts:
+            if counter > self.count(origin):
+                self.jump(origin, counter)
+
+    def skip(self, ends: dict[ProcessId, int]) -> None:
+        """Count the messages up to `ends` as delivered, although they never come. O(messages kept)."""
+        self._count_skipped(ends)
+        self.position += 2 * self._retention.messages + 1
+        self._aged = sum(message.origin not in ends for message in islice(self._kept, self._aged))
+        self._kept = deque(message for message in self._kept if message.origin not in ends)
+        self._bytes = sum(len(message.payload) for message in self._kept)
+
+    def _count_skipped(self, ends: dict[ProcessId, int]) -> None:
+        self.take_over(ends.items())
+        self._skipped.update(ends)
+
+    def lacking(self, counts: Iterable[MessageId]) -> tuple[list[PathMessage], list[MessageId]]:
+        """What a process with those counts, dormant ones included, has not got, in order of delivery; and the counts up
+        to which more is missing than is kept here.
+        """
+        theirs = dict(counts)
+        # A process that knows so many origins may have forgotten a dormant one.
+        complete = len(theirs) < self._retention.dormant
+        # It may then have had old messages of this process already. A gap is better than a second delivery.
+        doubtful = 0 if complete or self._owner in theirs else self.exposed
+        kept = chain((message for message in self._held if message.counter > doubtful), self._kept)
+        messages = [message for message in kept if message.counter > theirs.get(message.origin, 0)]
+        before = {message.origin: message.counter - 1 for message in reversed(messages)}
+        dormant = self._dormant_to_compare(theirs)
+        ends = ((origin, before.get(origin, counter)) for origin, counter in (*self.counts(), *dormant))
+        return messages, [(origin, end) for origin, end in ends if end > theirs.get(origin, 0)]
+
+    def _dormant_to_compare(self, theirs: dict[ProcessId, int]) -> Iterable[MessageId]:
+        """The dormant counts, without those that a process with the counts `theirs` may have forgotten."""
+        complete = len(theirs) < self._retention.dormant
+        held = {message.origin for message in islice(self._held, 1)}
+        return (each for each in self._dormant.items() if complete or each[0] in theirs or each[0] in held)
+
+    def _make_dormant(self, counts: dict[ProcessId, int]) -> None:
+        silent = [*self._dormant.items(), *counts.items()]
+        self._dormant = dict(silent[max(len(silent) - self._retention.dormant, 0) :])
+
+    def age(self) -> bool:
+        """End a period, and return whether anything is left that ages."""
+        self._periods += 1
+        while self._aged:
+            self._drop()
+        self._aged = len(self._kept)
+        if self._periods % self._retention.forget_after == 0:
+            self._make_dormant(self._old)
+            self._old = self.recent
+            self.recent = {}
+            self._skipped = {origin: end for origin, end in self._skipped.items() if origin in self._old}
+        return bool(self._kept or self._old or self.recent)
+
+    def latest(self) -> list[PathMessage]:
+        """The messages for a joiner to keep: the latest that have `Retention.past_bytes`, oldest first."""
+        sizes = accumulate(len(message.payload) for message in reversed(self._kept))
+        return list(islice(self._kept, sum(total > self._retention.past_bytes for total in sizes), None))
+
+    def messages(self) -> Iterator[PathMessage]:
+        """The messages kept, oldest first."""
+        return iter(self._kept)
+
+    def tables(self) -> dict[str, int]:
+        """Sizes of its tables."""
+        return {"origins": self.origins, "kept": len(self._kept) + len(self._held), "dormant": len(self._dormant)}

@@ -1,0 +1,503 @@
+"""HyParView: a small active view of mutual neighbours, and a larger passive view to replace them from.
+
+Source: Dias 2020, sections 2.2.1 and 4.2.1, after Leitao, Pereira and Rodrigues, "HyParView: a membership protocol
+for reliable gossip-based broadcast" (DSN 2007). Active view log10(n) + 1, passive view 6 times that, for n = 10,000,
+since no member knows n; JOIN walks at random for 6 steps and leaves its name in a passive view after 3; NEIGHBOR with
+high priority from who has no neighbour left; SHUFFLE of 3 active and 4 passive names. Per process: both views, and as
+many lost peers as passive ones.
+
+Dias 2020 describes the two views and prints no handlers, so this table goes by HyParView's messages.
+
+| Message or step | Here |
+|---|---|
+| JOIN | `join`, and `_join` at the contact |
+| FORWARDJOIN | `_walk` |
+| NEIGHBOR, and its answer | `_neighbour`, `_answer` |
+| DISCONNECT | `_parted` |
+| SHUFFLE, SHUFFLEREPLY | `_shuffle`, `_shuffled`, `_learn` |
+| a peer enters the active view; the passive view | `_add`; `_remember` |
+| a failed neighbour is replaced from the passive view | `link_down`, `_fill` |
+
+Departures from the paper, each for an overlay that stays or becomes one:
+
+* A contact answers a JOIN, so the joiner knows when it is in; one that is not in itself refuses, and is asked again.
+* Who ends a walk, and whoever asks to be a neighbour, counts as one only when the other has agreed.
+* Peers whose link failed are remembered, as many as fit the passive view, and one is asked again now and then with high
+  priority: two halves of a broken network have nobody else to find each other by.
+* Who is parted with for the sake of another is told of one who has room: the joiner, or whom the other side parts with.
+  So making room does not partition the overlay.
+* Every `mix_every`-th round asks a passive peer with high priority: where all joined at once through one contact,
+  views can be full and closed, and nothing else would open them.
+* A process around which nothing changes for `quiet_rounds` stops shuffling until something does, and only looks for
+  lost peers: an idle overlay costs next to nothing.
+* A process without neighbours and passive peers asks its lost peers at once, and those that its contact named.
+"""
+
+from __future__ import annotations
+
+import math
+from dataclasses import dataclass, replace
+from typing import TYPE_CHECKING, ClassVar, Final
+
+from causalcast.protocols.overlay.membership.hyparview_messages import (
+    Answer,
+    Disconnect,
+    ForwardJoin,
+    Join,
+    Neighbour,
+    Shuffle,
+    ShuffleReply,
+)
+from causalcast.protocols.overlay.membership.partial_view import DEFAULT_SIZE, Overlay, SeekingSchedule
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable, Sequence
+
+    from causalcast.model import ProcessId, Roster
+    from causalcast.protocols.port import Port, Timer, WireMessage
+
+ROUND_TIMER: Final = "hyparview.round"
+JOIN_TIMER: Final = "hyparview.join"
+
+JOIN_AGAIN_NS: Final = 500_000_000
+"""How long a joiner waits before it asks again, after a refusal or a broken link."""
+
+SEEKING_ROUNDS: Final = 30
+"""For so many rounds after a loss, lost peers are tried in every round; then as `SeekingSchedule` says."""
+
+
+@dataclass(frozen=True, slots=True)
+class HyParViewParameters:
+    """Sizes of the views, lengths of the walks in hops, and the time between rounds in nanoseconds."""
+
+    active: int
+    passive: int
+    walk: int = 6
+    """ARWL of the paper."""
+    passive_walk: int = 3
+    """PRWL: with so many hops left the joiner's name goes into the passive view."""
+    shuffle_active: int = 3
+    """ka."""
+    shuffle_passive: int = 4
+    """kp."""
+    round_ns: int = 10_000_000_000
+    quiet_rounds: int = 6
+    mix_every: int = 3
+
+    @classmethod
+    def of(cls, size: int) -> HyParViewParameters:
+        """For a group of about `size` members: 5 and 30 for 10,000 (Dias 2020, section 4.2.1); never below 3."""
+        active = max(3, round(math.log10(max(size, 1))) + 1)
+        return cls(active, 6 * active)
+
+
+class HyParView(Overlay):
+    """One process's views. `_neighbours` is the active view.
+
+    Invariants: neither view exceeds its size in `of`, no peer is in both, and this process is in neither.
+    """
+
+    __slots__ = (
+        "_asked",
+        "_awake",
+        "_contact",
+        "_given_up",
+        "_lost",
+        "_passive",
+        "_quiet",
+        "_refused",
+        "_round",
+        "_seeking",
+        "_sent",
+        "of",
+    )
+
+    wire_types: ClassVar[tuple[type[WireMessage], ...]] = (
+        Join,
+        ForwardJoin,
+        Neighbour,
+        Answer,
+        Disconnect,
+        Shuffle,
+        ShuffleReply,
+    )
+    timers: ClassVar[tuple[str, ...]] = (ROUND_TIMER, JOIN_TIMER)
+
+    def __init__(
+        self,
+        port: Port,
+        roster: Roster,
+        parameters: HyParViewParameters | None = None,
+        *,
+        active: int = 0,
+        passive: int = 0,
+    ) -> None:
+        """`active` and `passive` are the sizes of the views; 0 leaves them at 5 and 30, whatever the roster says."""
+        super().__init__(port, roster.group)
+        self.of = parameters or HyParViewParameters.of(DEFAULT_SIZE)
+        if active or passive:
+            self.of = replace(self.of, active=active or self.of.active, passive=passive or self.of.passive)
+            if self.of.active < 2 or self.of.passive < 1:
+                raise ValueError(f"views need at least 2 active peers and 1 passive one, not {active} and {passive}")
+        self._passive: dict[ProcessId, None] = {}
+        self._lost: dict[ProcessId, None] = {}
+        self._asked: dict[ProcessId, None] = {}
+        """The peers that were asked to become neighbours, and have not answered."""
+        self._refused: dict[ProcessId, None] = {}
+        """The peers that have refused since the last round."""
+        self._sent: tuple[ProcessId, ...] = ()
+        """Names in the last SHUFFLE of this process: the first to make room for those that come back."""
+        self._contact: ProcessId | None = None
+        """The member through which this process joins, until it has."""
+        self._given_up: ProcessId = ""
+        """The neighbour to part with if the peer that was asked last agrees and the active view is full."""
+        self._round = 0
+        self._quiet = 0
+        """Rounds since a member came or went nearby."""
+        self._awake = True
+        """Whether another round is due."""
+        self._seeking = SeekingSchedule()
+
+    def start(self) -> None:
+        """Rounds begin at random, so that those of a group are spread over time."""
+        if self._awake:
+            self._port.set_timer(1 + int(self._port.random.random() * self.of.round_ns), ROUND_TIMER)
+
+    def rest(self) -> None:
+        self._awake = False
+
+    def adopt(
+        self, view: Sequence[ProcessId], incoming: Sequence[ProcessId], anybody: Callable[[int], list[ProcessId]]
+    ) -> None:
+        super().adopt(view, incoming, anybody)
+        self._learn(anybody(self.of.passive))
+
+    def join(self, contact: ProcessId) -> None:
+        self.member = False
+        self._contact = contact
+        self._port.connect(contact)
+        self._port.send((contact,), Join())
+
+    def leave(self) -> None:
+        peers = tuple(self._neighbours)
+        self._port.send(peers, Disconnect(True))
+        for peer in peers:
+            self._down(peer)
+            self._port.disconnect(peer)
+        for peer in self._asked:
+            self._port.disconnect(peer)
+        self._asked.clear()
+        self._contact = None
+        self._port.cancel_timer(ROUND_TIMER)
+        self._port.cancel_timer(JOIN_TIMER)
+        self._retire()
+
+    def suspect(self, peer: ProcessId) -> None:
+        if peer in self._neighbours or peer in self._asked or peer == self._contact:
+            self._port.disconnect(peer)
+            self.link_down(peer)
+
+    def switch_neighbour(self, peer: ProcessId) -> None:
+        if peer in self._neighbours:
+            self._part(peer, Disconnect(False))
+            self._refused[peer] = None
+            self._fill()
+
+    def meet(self, peer: ProcessId) -> None:
+        if self.member and peer not in self._neighbours and peer not in self._asked:
+            self._stir()
+            self._swap(peer)
+
+    # ------------------------------------------------------------------ messages
+
+    def receive(self, sender: ProcessId, message: WireMessage) -> None:
+        """Handle a message of the membership."""
+        if isinstance(message, ForwardJoin | Shuffle) and sender not in self._neighbours:
+            # Walks go from neighbour to neighbour: the sender takes this process for one.
+            self._port.send((sender,), Disconnect(False))
+        match message:
+            case Join():
+                self._join(sender)
+            case ForwardJoin():
+                self._walk(sender, message)
+            case Neighbour():
+                self._neighbour(sender, message)
+            case Answer(accepted, reserve):
+                self._keep_in_reserve(reserve)
+                self._answer(sender, accepted=accepted)
+            case Disconnect():
+                self._parted(sender, message)
+            case Shuffle():
+                self._shuffled(sender, message)
+            case ShuffleReply(names):
+                self._learn(names)
+            case _:
+                super().receive(sender, message)
+
+    def _join(self, joiner: ProcessId) -> None:
+        if not self.member:
+            self._port.send((joiner,), Answer(False))
+            return
+        if joiner in self._neighbours:
+            # It has lost its state, or comes back before the end of its old link is known here.
+            self._down(joiner)
+        # Asked to be a neighbour before it was a member, it refuses; that must not end the link of its join.
+        self._asked.pop(joiner, None)
+        self._port.connect(joiner)
+        self._port.send((joiner,), Answer(True, self._introductions(joiner)))
+        others = [peer for peer in self._neighbours if peer != joiner]
+        self._stir()
+        self._add(joiner, joining=True)
+        if others:
+            self._port.send(others, ForwardJoin(joiner, self.of.walk, (self.name,)))
+
+    def _walk(self, sender: ProcessId, message: ForwardJoin) -> None:
+        """Pass a FORWARDJOIN on at random, or at the end of its walk ask the joiner to be a neighbour."""
+        joiner = message.joiner
+        hops = message.hops
+        if joiner == self.name:
+            return
+        nexts = [peer for peer in self._neighbours if peer not in (sender, joiner)]
+        if hops <= 0 or not nexts or len(message.path) > self.of.walk:
+            if joiner not in self._neighbours and joiner not in self._asked:
+                self._ask(joiner, high=True, route=(joiner, *message.path, self.name))
+            return
+        if hops == self.of.passive_walk:
+            self._remember(joiner)
+        self._port.send((self._one_of(nexts),), ForwardJoin(joiner, hops - 1, (*message.path, self.name)))
+
+    def _neighbour(self, sender: ProcessId, message: Neighbour) -> None:
+        """Accept a request to be neighbours if it has high priority or there is room."""
+        if sender in self._neighbours:
+            self._port.send((sender,), Answer(True))
+        elif self.member and (message.high or len(self._neighbours) < self.of.active):
+            self._port.connect(sender)
+            self._port.send((sender,), Answer(True))
+            self._asked.pop(sender, None)
+            self._add(sender, route=message.route, instead=message.instead)
+        else:
+            self._port.send((sender,), Answer(False))
+
+    def _answer(self, sender: ProcessId, *, accepted: bool) -> None:
+        """Handle the answer to this process's JOIN or NEIGHBOR."""
+        if sender == self._contact:
+            if not accepted:
+                self._port.set_timer(JOIN_AGAIN_NS, JOIN_TIMER)
+                return
+            self._contact = None
+            self._add(sender, joining=True)
+            if not getattr(self.above, "transfers_state", False):
+                self.settle()
+            return
+        wanted = sender in self._asked
+        self._asked.pop(sender, None)
+        if accepted:
+            self._port.connect(sender)
+            self._add(sender)
+        elif wanted:
+            self._port.disconnect(sender)
+            self._refused[sender] = None
+            self._fill()
+
+    def _parted(self, sender: ProcessId, message: Disconnect) -> None:
+        """Drop the neighbour `sender`, and look for another."""
+        if message.gone:
+            self._reserve = tuple(name for name in self._reserve if name != sender)
+            self._passive.pop(sender, None)
+            self._lost.pop(sender, None)
+        if sender not in self._neighbours:
+            return
+        self._down(sender)
+        if message.gone:
+            self._stir()
+        else:
+            self._remember(sender)
+            self._refused[sender] = None
+        instead = message.instead
+        is_new_peer = instead not in ("", self.name) and instead not in self._neighbours and instead not in self._asked
+        if is_new_peer:
+            self._ask(instead, high=not self._neighbours)
+        elif not message.wait or not self._neighbours:
+            self._fill()
+
+    def _shuffled(self, sender: ProcessId, message: Shuffle) -> None:
+        """Pass a SHUFFLE on at random, or at the end of its walk exchange names with its origin."""
+        hops = message.hops - 1
+        nexts = [peer for peer in self._neighbours if peer not in (sender, message.origin)]
+        if hops > 0 and nexts:
+            self._port.send((self._one_of(nexts),), Shuffle(message.origin, hops, message.names))
+        elif message.origin != self.name:
+            passive = list(self._passive)
+            back = self._port.random.sample(passive, min(len(message.names), len(passive)))
+            if back:
+                self._port.send((message.origin,), ShuffleReply(tuple(back)))
+            self._learn(message.names, back)
+
+    # ------------------------------------------------------------------ links and time
+
+    def link_down(self, peer: ProcessId) -> None:
+        if peer == self._contact:
+            self._port.set_timer(JOIN_AGAIN_NS, JOIN_TIMER)
+            return
+        known = peer in self._neighbours or peer in self._asked
+        self._asked.pop(peer, None)
+        self._passive.pop(peer, None)
+        if known:
+            if peer not in self._lost:
+                self._stir()
+            self._lost.pop(peer, None)
+            if len(self._lost) >= self.of.passive:
+                del self._lost[next(iter(self._lost))]
+            self._lost[peer] = None
+            if self._quiet < SEEKING_ROUNDS:
+                self._seeking.restart()
+        if peer in self._neighbours:
+            self._down(peer)
+            # Should it be there, and have taken this process for a neighbour meanwhile: it is none.
+            self._port.send((peer,), Disconnect(False))
+        self._fill()
+
+    def timer(self, timer: Timer) -> None:
+        """A round, or a joiner's next attempt."""
+        if timer == JOIN_TIMER:
+            self._join_again()
+            return
+        self._round += 1
+        self._refused.clear()
+        if self.member:
+            self._seek_lost()
+        if self.member and (self._quiet < self.of.quiet_rounds or not self._neighbours):
+            self._fill()
+            self._shuffle()
+            if self._round % self.of.mix_every == 0:
+                self._mix()
+        self._quiet += 1
+        self._awake = bool(self._lost) or self._quiet < self.of.quiet_rounds
+        if self._awake:
+            self._port.set_timer(self.of.round_ns, ROUND_TIMER)
+
+    def _stir(self) -> None:
+        """Let rounds go on or begin again, because members came or went nearby."""
+        self._quiet = 0
+        if not self._awake:
+            self._awake = True
+            self._port.set_timer(self.of.round_ns, ROUND_TIMER)
+
+    def _join_again(self) -> None:
+        """Through somebody who took this process for a neighbour meanwhile, else through the contact."""
+        if self._contact is not None:
+            known = [peer for peer in (*self._neighbours, *self._passive) if peer != self._contact]
+            if known:
+                peer = self._one_of(known)
+                if peer in self._neighbours:
+                    self._down(peer)
+                self._contact = peer
+            self.join(self._contact)
+
+    def _shuffle(self) -> None:
+        if not self._neighbours:
+            return
+        random = self._port.random
+        of = self.of
+        active = list(self._neighbours)
+        passive = list(self._passive)
+        self._sent = tuple(random.sample(passive, min(of.shuffle_passive, len(passive))))
+        names = (self.name, *random.sample(active, min(of.shuffle_active, len(active))), *self._sent)
+        self._port.send((self._one_of(active),), Shuffle(self.name, of.walk, names))
+
+    def _mix(self) -> None:
+        candidates = [peer for peer in self._passive if peer not in self._asked]
+        if candidates and not self._asked and self._quiet < self.of.quiet_rounds:
+            self._swap(self._one_of(candidates))
+
+    def _swap(self, peer: ProcessId) -> None:
+        """Ask `peer` to be a neighbour, instead of a present one if there is no room."""
+        full = len(self._neighbours) >= self.of.active
+        self._given_up = self._dispensable() if full else ""
+        self._ask(peer, high=True, instead=self._given_up)
+
+    def _seek_lost(self) -> None:
+        candidates = [peer for peer in self._lost if peer not in self._asked]
+        if self._seeking.is_due(self._port, has_lost_peers=bool(candidates)):
+            self._swap(self._one_of(candidates))
+
+    # ------------------------------------------------------------------ views
+
+    def _add(
+        self, peer: ProcessId, *, joining: bool = False, route: tuple[ProcessId, ...] = (), instead: ProcessId = ""
+    ) -> None:
+        """Make `peer` a neighbour, and room for it; its link stands. `instead` has room for who makes it."""
+        self._passive.pop(peer, None)
+        if peer in self._lost:
+            # Parts that were partitioned have met, and must mix.
+            del self._lost[peer]
+            self._stir()
+        if peer in self._neighbours:
+            return
+        if len(self._neighbours) >= self.of.active:
+            given_up = self._given_up
+            if given_up in self._neighbours and not self.is_pinned(given_up):
+                self._part(given_up, Disconnect(False, "", True))
+            else:
+                self._part(self._dispensable(), Disconnect(False, instead or peer))
+        self._given_up = ""
+        self._up(peer, joining=joining, route=route)
+
+    def _dispensable(self) -> ProcessId:
+        """A random neighbour to part with. It is a pinned one only if all are."""
+        return self._one_of([peer for peer in self._neighbours if not self.is_pinned(peer)] or self._neighbours)
+
+    def _part(self, peer: ProcessId, farewell: Disconnect) -> None:
+        self._port.send((peer,), farewell)
+        self._down(peer)
+        self._port.disconnect(peer)
+        self._remember(peer)
+
+    def _fill(self) -> None:
+        """Ask passive peers until there will be enough neighbours, or none is left to ask in this round."""
+        if not self.member:
+            return
+        while len(self._neighbours) + len(self._asked) < self.of.active:
+            candidates = [peer for peer in self._passive if peer not in self._refused and peer not in self._asked]
+            if not candidates:
+                break
+            self._ask(self._one_of(candidates), high=not self._neighbours)
+        if not self._neighbours and not self._asked:
+            untried = [peer for peer in dict.fromkeys((*self._reserve, *self._lost)) if peer not in self._refused]
+            for peer in untried[: self.of.active]:
+                self._refused[peer] = None
+                self._ask(peer, high=True)
+
+    def _ask(self, peer: ProcessId, *, high: bool, route: tuple[ProcessId, ...] = (), instead: ProcessId = "") -> None:
+        self._asked[peer] = None
+        self._port.connect(peer)
+        self._port.send((peer,), Neighbour(high, route, instead))
+
+    def _remember(self, peer: ProcessId, sent: Iterable[ProcessId] = ()) -> None:
+        """Put `peer` into the passive view. If that is full, a name just `sent` goes, or else a random one."""
+        passive = self._passive
+        if peer == self.name or peer in self._neighbours or peer in passive:
+            return
+        if len(passive) >= self.of.passive:
+            first = next((name for name in sent if name in passive), None)
+            del passive[self._one_of(passive) if first is None else first]
+        passive[peer] = None
+
+    def _learn(self, names: Iterable[ProcessId], sent: Iterable[ProcessId] | None = None) -> None:
+        sent = self._sent if sent is None else sent
+        for name in names:
+            self._remember(name, sent)
+
+    def _one_of(self, names: Iterable[ProcessId]) -> ProcessId:
+        choices = list(names)
+        return choices[int(self._port.random.random() * len(choices))]
+
+    standing = Overlay.standing | {"passive"}
+
+    def tables(self) -> dict[str, int]:
+        return {
+            **super().tables(),
+            "passive": len(self._passive),
+            "lost": len(self._lost),
+            "asked": len(self._asked),
+        }

@@ -1,0 +1,139 @@
+"""Order by path: a message is delivered the moment its dissemination hands it over, which does so in causal order.
+
+Source: Nédelec 2018, section 3.2 (Definition 6 and Lemma 4): where every message takes only safe links, the order of
+first arrival is causal. The print has no handler for this layer, which only numbers messages and passes them on; `pc`
+maps the handlers. Keeps what the dissemination keeps. Per message on the wire: one dot. Per process: one counter.
+
+A tag says who and which number; it cannot be compared, for nothing travels that would tell before from concurrent
+(Nédelec 2018, section 5). A broadcast follows everything that this process has handed to its application's queue, taken
+or not: more than the application has seen may count as its cause, which no receiver can tell from the right order.
+"""
+
+from __future__ import annotations
+
+from itertools import count, repeat
+from typing import TYPE_CHECKING, ClassVar
+
+from causalcast.model import Delivered, Message, ProtocolViolationError, Roster, Subscribed, Tag, Unsubscribed
+from causalcast.protocols.ordering import Ordering
+from causalcast.protocols.port import BroadcastMessage, CarriedMessage
+from causalcast.protocols.topics import check_topic
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+    from causalcast.model import Event, ProcessId
+    from causalcast.protocols.layers import Dissemination
+    from causalcast.protocols.overlay.membership.partial_view import Overlay
+    from causalcast.protocols.port import Port, Timer
+
+
+class PathMessage(BroadcastMessage, frozen=True, array_like=True, gc=False, tag=110):
+    """A message with its dot."""
+
+    counter: int
+    payload: bytes
+
+    def carries(self, roster: Roster) -> list[CarriedMessage]:
+        return [CarriedMessage(self.origin, self.counter, len(self.payload))]
+
+
+class LabelledMessage(PathMessage, frozen=True, array_like=True, gc=False, tag=217):
+    """A message with a topic, which changes neither its route nor its order."""
+
+    topic: str
+
+
+class Path(Ordering):
+    """Numbers what is broadcast, delivers what arrives."""
+
+    __slots__ = ("_dissemination", "_membership", "_port", "_roster", "_sent", "rosters")
+
+    wire_types: ClassVar[tuple[type[BroadcastMessage], ...]] = (PathMessage, LabelledMessage)
+
+    def __init__(self, port: Port, membership: Overlay, dissemination: Dissemination) -> None:
+        self._port = port
+        self._membership = membership
+        self._dissemination = dissemination
+        self._sent = 0
+        self._roster = Roster((), group=membership.group)
+        self.rosters: Mapping[ProcessId, Roster] = {}
+        """By origin, the `RunRoster` for its tags. A host sets this if two processes can have the same name."""
+
+    def start(self) -> None:
+        """Nothing to do."""
+
+    def subscribe(self, topic: str) -> None:
+        """Complete the subscription at once, since every member gets every topic. Raises `TopicError`."""
+        check_topic(topic)
+        self._port.announce(Subscribed(topic))
+
+    def unsubscribe(self, topic: str) -> None:
+        """Mark where the host begins to skip the topic, whose messages keep coming. Raises `TopicError`."""
+        check_topic(topic)
+        self._port.announce(Unsubscribed(topic))
+
+    def broadcast(self, payload: bytes, topic: str = "") -> Tag:
+        """Send `payload`; raises `TopicError`, and `NotAMemberError` before the join is complete."""
+        self._membership.check_member()
+        if topic:
+            check_topic(topic)
+        self._sent += 1
+        name = self._port.name
+        message = LabelledMessage(name, self._sent, payload, topic) if topic else PathMessage(name, self._sent, payload)
+        self._dissemination.broadcast(message)
+        return Tag(message.origin, message.counter, (), (), self.rosters.get(message.origin, self._roster))
+
+    def next_tags(self, most: int) -> list[Tag]:
+        """Return the tags of the next `most` own messages."""
+        name = self._port.name
+        counters = range(self._sent + 1, self._sent + 1 + most)
+        return [*map(Tag, repeat(name), counters, repeat(()), repeat(()), repeat(self.rosters.get(name, self._roster)))]
+
+    def next_run(self, payloads: list[bytes], topic: str) -> list[PathMessage]:
+        """Number `payloads` as `broadcast` would, which has just accepted `topic`. The caller must send the result."""
+        fields = (repeat(self._port.name), count(self._sent + 1), payloads)
+        self._sent += len(payloads)
+        return [*map(LabelledMessage, *fields, repeat(topic))] if topic else [*map(PathMessage, *fields)]
+
+    def deliveries(self, run: list[PathMessage]) -> list[Delivered]:
+        """Return the events that `receive` would cause for each message of `run`."""
+        rosters = self.rosters
+        plain = self._roster
+        return [
+            Delivered(
+                Message(
+                    each.payload,
+                    Tag(each.origin, each.counter, (), (), rosters.get(each.origin, plain)),
+                    each.topic if type(each) is LabelledMessage else "",
+                )
+            )
+            for each in run
+        ]
+
+    def receive(self, message: BroadcastMessage) -> None:
+        """Deliver: what is new and in order is the dissemination's to know."""
+        if not isinstance(message, PathMessage) or message.counter < 1:
+            raise ProtocolViolationError(f"{message} is no message of this ordering")
+        roster = self.rosters.get(message.origin, self._roster)
+        tag = Tag(message.origin, message.counter, (), (), roster)
+        self._port.deliver(Message(message.payload, tag, message.topic if type(message) is LabelledMessage else ""))
+
+    def take(self, event: Event) -> None:
+        """Nothing depends on what was taken."""
+
+    def timer(self, timer: Timer) -> None:
+        """No timers here."""
+
+    def pending(self, origin: ProcessId) -> int:
+        """Nothing waits."""
+        return 0
+
+    def entries(self, message: BroadcastMessage) -> int:
+        """None: a message says nothing of others."""
+        return 0
+
+    @property
+    def unstable(self) -> int:
+        """No stability here."""
+        return 0

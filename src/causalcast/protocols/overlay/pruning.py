@@ -1,0 +1,86 @@
+"""Pruning chooses the messages whose duplicates take links out of a broadcast tree, for Plumtree and CPTCast.
+
+In print every duplicate prunes (Dias 2020, section 3.4.2). The links over which one message comes second can all go,
+since those over which it came first span the group. That is false of two messages at once: each prunes another link of
+the same cycle, which splits the tree. Those who are severed wait for a timer and all graft, which makes new cycles.
+
+Here every message has a rank, a hash of its identity, and so the same at all processes. A message *leads* if none that
+came in this period or the last has a lower rank. Only duplicates of the latest leader prune. Of concurrent leaders the
+lowest therefore has the last word everywhere, as in an election by waves with extinction: a link over which it comes
+first is part of the tree again, whatever another has pruned. No origin has a role, so none can fail in it. However many
+messages there are, a few lead in each second or two.
+
+Only copies and delays depend on this, never what is delivered. Nothing is added to the wire. Per process: two ranks,
+and a timer while messages come.
+
+| Printed | Here |
+|---|---|
+| algorithm 11, line 6: every first copy calls elongate | only a message for which `Pruning.leads` is true |
+| algorithm 11, line 10: every duplicate calls prune | only a duplicate of `Pruning.leader` |
+
+The price of ranks is that a new link carries duplicates for a second or two.
+"""
+
+from __future__ import annotations
+
+from hashlib import blake2b
+from typing import TYPE_CHECKING, Final
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from causalcast.protocols.overlay.history.identity import MessageId
+    from causalcast.protocols.port import Port
+
+PRUNING_TIMER: Final = "pruning.period"
+
+PERIOD_NS: Final = 500_000_000
+"""Messages that come further apart than this may both lead. A new cycle costs copies for a few times as long."""
+
+_ABOVE_ALL: Final = 1 << 64
+
+
+def rank(name: MessageId) -> int:
+    """The rank of a message: the same at all processes, and unrelated to any pattern of names or numbers."""
+    return int.from_bytes(blake2b(f"{name[0]}:{name[1]}".encode(), digest_size=8).digest())
+
+
+class Pruning:
+    """The leader at one process. Its owner passes `PRUNING_TIMER` on to `age`."""
+
+    __slots__ = ("_lowest", "_lowest_now", "_port", "leader")
+
+    def __init__(self, port: Port) -> None:
+        self._port = port
+        self.leader: MessageId | None = None
+        """The message whose duplicates prune."""
+        self._lowest = _ABOVE_ALL
+        """The lowest rank of this period and the last."""
+        self._lowest_now = _ABOVE_ALL
+        """The lowest rank of this period alone."""
+
+    def leads(self, name: MessageId) -> bool:
+        """Record a new message, and return whether it is the leader from now on."""
+        own = rank(name)
+        if own >= self._lowest_now:
+            return False
+        self._lowest_now = own
+        if own >= self._lowest:
+            return False
+        if self._lowest == _ABOVE_ALL:
+            self._port.set_timer(PERIOD_NS, PRUNING_TIMER)
+        self._lowest = own
+        self.leader = name
+        return True
+
+    def any_leads(self, names: Sequence[MessageId]) -> bool:
+        """Do what `leads` does for each of `names`, and return whether one has led. Only the lowest rank matters."""
+        digests = [blake2b(f"{origin}:{counter}".encode(), digest_size=8).digest() for origin, counter in names]
+        return self.leads(names[digests.index(min(digests))])
+
+    def age(self) -> None:
+        """End a period, so that the ranks of the one before count no longer."""
+        self._lowest = self._lowest_now
+        self._lowest_now = _ABOVE_ALL
+        if self._lowest != _ABOVE_ALL:
+            self._port.set_timer(PERIOD_NS, PRUNING_TIMER)

@@ -1,1 +1,0 @@
-"""Topic-based publish/subscribe (de Araujo 2019, chapter 5)."""

@@ -1,0 +1,155 @@
+"""The events of a member's application, in order. A joiner's events are deferred until its own join is complete."""
+
+from __future__ import annotations
+
+from itertools import repeat
+from typing import TYPE_CHECKING, Protocol, TypeAlias
+
+from causalcast.model import Delivered, Dropped, Held, MembershipChanged, Message, Stable
+from causalcast.protocols.tcb.state.membership_snapshot import KeptHolding, KeptMembership, KeptMessage
+from causalcast.protocols.tcb.wire.messages import DottedMessage
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable
+
+    from causalcast.model import Tag
+    from causalcast.protocols.tcb.state.graph import DotGraph
+    from causalcast.protocols.tcb.state.membership_snapshot import KeptEvent, KeptEvents
+
+AnyEvent: TypeAlias = Delivered | Stable | MembershipChanged | Held | Dropped
+
+
+class Sink(Protocol):
+    """The part of `Port` that takes events."""
+
+    def deliver(self, message: Message) -> None: ...
+
+    def stable(self, tag: Tag, topic: str = "") -> None: ...
+
+    def announce(self, event: AnyEvent) -> None: ...
+
+
+class EventOutbox:
+    """Passes events on to the host, or keeps them for later. Either way their order stays.
+
+    `deliver` and `stable` are attributes that name the host's own methods while nothing is kept, which saves a call for
+    each message.
+    """
+
+    __slots__ = ("_is_diverted", "_kept", "_port", "deliver", "enqueue", "stable")
+
+    def __init__(self, port: Sink) -> None:
+        self._port = port
+        self._kept: list[AnyEvent] | None = None
+        """The deferred events; `None` while events are passed on at once."""
+        self.enqueue: Callable[[Iterable[AnyEvent]], None] | None = None
+        """Set by a host that takes many events in one call, with the effect of `deliver` and `stable` for each."""
+        self._is_diverted = False
+        self._pass_on()
+
+    def deliver_span(self, messages: Iterable[Message]) -> None:
+        """`deliver` each of `messages`."""
+        if self.enqueue is None or self._kept is not None or self._is_diverted:
+            for message in messages:
+                self.deliver(message)
+        else:
+            self.enqueue(map(Delivered, messages))
+
+    def stable_span(self, tags: Iterable[Tag], topic: str) -> None:
+        """Call `stable` for each of `tags`."""
+        if self.enqueue is None or self._kept is not None or self._is_diverted:
+            for tag in tags:
+                self.stable(tag, topic)
+        else:
+            self.enqueue(map(Stable, tags, repeat(topic)))
+
+    def _pass_on(self) -> None:
+        self._kept = None
+        self.deliver: Callable[[Message], None] = self._port.deliver
+        """Called with a message of another member."""
+        self.stable: Callable[[Tag, str], None] = self._port.stable
+        """Called with the tag and topic of a message that is stable."""
+
+    def _keep(self, kept: list[AnyEvent]) -> None:
+        self._kept = kept
+        self.deliver = self._keep_message
+        self.stable = self._keep_stable
+
+    def _keep_message(self, message: Message) -> None:
+        assert self._kept is not None
+        self._kept.append(Delivered(message))
+
+    def _keep_stable(self, tag: Tag, topic: str) -> None:
+        assert self._kept is not None
+        self._kept.append(Stable(tag, topic))
+
+    def divert(self, sink: Sink) -> None:
+        """Pass events on to `sink` from now on."""
+        self._port = sink
+        self._is_diverted = True
+        if self._kept is None:
+            self._pass_on()
+
+    def defer(self) -> None:
+        """Keep all events from now on, until `release` or `drop`."""
+        self._keep([])
+
+    def release(self) -> None:
+        """Pass on the deferred events, and all further ones at once."""
+        kept = self._kept
+        self._pass_on()
+        for event in kept or ():
+            match event:
+                case Delivered(message):
+                    self._port.deliver(message)
+                case Stable(tag, topic):
+                    self._port.stable(tag, topic)
+                case _:
+                    self._port.announce(event)
+
+    def drop(self) -> None:
+        """Discard the deferred events, and pass all further ones on at once."""
+        self._pass_on()
+
+    def announce(self, event: MembershipChanged) -> None:
+        """Tell the application who has joined or gone."""
+        if self._kept is None:
+            self._port.announce(event)
+        else:
+            self._kept.append(event)
+
+    def snapshot(self) -> KeptEvents | None:
+        """The deferred events to write down."""
+        return None if self._kept is None else tuple(map(kept_of, self._kept))
+
+    def restore(self, state: KeptEvents | None, graph: DotGraph) -> None:
+        """Continue from a snapshot; the messages of the events are in `graph`."""
+        if state is not None:
+            self._keep([event_of(kept, graph) for kept in state])
+
+
+def kept_of(event: AnyEvent) -> KeptEvent:
+    """The form in which a snapshot stores `event`."""
+    match event:
+        case Delivered(message):
+            return KeptMessage((message.tag.origin, message.tag.counter), stable=False)
+        case Stable(tag):
+            return KeptMessage((tag.origin, tag.counter), stable=True)
+        case MembershipChanged(joined, left, evicted):
+            return KeptMembership(joined, left, evicted)
+        case Held(topic) | Dropped(topic):
+            return KeptHolding(topic, begins=type(event) is Held)
+
+
+def event_of(kept: KeptEvent, graph: DotGraph) -> AnyEvent:
+    """The event that `kept_of` has stored; its message is in `graph`."""
+    if isinstance(kept, KeptHolding):
+        return Held(kept.topic) if kept.begins else Dropped(kept.topic)
+    if isinstance(kept, KeptMembership):
+        return MembershipChanged(kept.joined, kept.left, kept.evicted)
+    node = graph.nodes[kept.dot]
+    assert node.tag is not None
+    assert isinstance(node.message, DottedMessage)
+    return (
+        Stable(node.tag, node.topic) if kept.stable else Delivered(Message(node.message.payload, node.tag, node.topic))
+    )

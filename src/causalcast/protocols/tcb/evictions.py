@@ -1,0 +1,316 @@
+"""Evictions: members agree on what a crashed member has sent, and go on without it.
+
+Each member *reports* once, by an `EvictDot`: it accepts nothing more from the evicted member x, and carries what it has
+of x. The carried dots count as received when the report arrives. The report itself counts when it is delivered, since
+then all that its sender knew, joins included, is known here. The eviction is *decided* when all have reported.
+
+All members decide the same. Whatever a member delivers of x, it either had when it reported or got by another report,
+and all those reports are delivered wherever x is decided. A member that is being evicted itself must report too,
+unless it is decided together with x. Its own dots are then carried like those of x, as far as anybody got them.
+
+A report leaves out what an earlier report has carried, but only if it follows the join of that report's sender. For
+example, x admits j during a split, and j evicts x. After the split, a gets j's report first, and reports in turn. If a
+left out the join, b would decide on x without ever hearing of j, and would drop all that a has delivered.
+
+Cost: evicting k members at once among n takes k * n reports, which every member keeps until they are stable. Two rules
+keep them small, as a restart of all members without journals needs:
+
+1. A report carries no report that is in its own past. Whoever lacks that one fetches it. Otherwise the reports of a
+   member that dies next would travel inside the reports on it, and their size would multiply with each death.
+2. While several evictions are open, a member answers goodbyes and the reports of others only every `REPORT_NS`, one
+   after another. Only the first of such a series has a context of up to n dots. A single eviction is answered at once.
+
+Rule 1 alone is not enough. A report that still waits for a cause is not in that past, so it is carried, with all that
+it carries. When a group gives way, its members say goodbye about one message delay apart. If each goodbye were reported
+at once, many reports would wait, and their size would multiply with each such delay. By rule 2 most members have ended
+before they report anything.
+
+Source: ours; `docs/internals/tcb-dynamic.md` is the specification. Younes 2023 has no evictions, so there nothing
+becomes stable once a member has crashed.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from causalcast.model import MembershipChanged
+from causalcast.protocols.tcb.delivery.repair import batch_of
+from causalcast.protocols.tcb.state.members import EVICTED, PRESENT, OpenEviction
+from causalcast.protocols.tcb.state.membership_snapshot import EvictionsState
+from causalcast.protocols.tcb.wire.messages import (
+    Carried,
+    EvictDot,
+    JoinDot,
+    TransferredEviction,
+    column_of,
+    member_of,
+)
+
+if TYPE_CHECKING:
+    from collections.abc import Collection, Iterable, Sequence
+
+    from causalcast.model import ProcessId, RawDot
+    from causalcast.protocols.tcb.membership import DotMembership
+    from causalcast.protocols.tcb.wire.messages import Dotted, Transfer
+
+REPORT_TIMER: Final = "tcb-dynamic.report"
+REPORT_NS: Final = 1_000_000_000
+"""While several evictions are open, a member answers goodbyes and the reports of others at most once in this time."""
+
+FINAL_COUNTS: Final = 1024
+"""How many evicted members' final counts are remembered."""
+
+
+class Evictions:
+    """The evictions under way, as one process sees them. It writes `MemberTable.evicting` and
+    `MemberTable.final_counts`.
+
+    Invariant: this process has reported on each member in `evicting` or will do so at `REPORT_TIMER`, unless it is
+    leaving and makes no more dots, or took the eviction over from its contact.
+    """
+
+    __slots__ = ("_carried", "_ledger", "_members", "_membership", "_unreported", "began_while_leaving")
+
+    def __init__(self, membership: DotMembership) -> None:
+        self._membership = membership
+        self._members = membership.members
+        self._ledger = membership.ledger
+        self._carried: set[RawDot] = set()
+        """The dots that a report here carries. This process's own reports leave them out."""
+        self._unreported: list[ProcessId] = []
+        """The evictions whose reports wait for `REPORT_TIMER`."""
+        self.began_while_leaving = False
+        """Whether an eviction has begun here while this process was leaving."""
+
+    def begin(self, name: ProcessId, *, may_wait: bool = False) -> None:
+        """Accept nothing more from `name`, and report what is here of it. A second call does nothing.
+
+        `may_wait` says that the other members hear of this eviction anyway, from another report or from the goodbye of
+        `name`. While several evictions are open, the own report then waits for `REPORT_TIMER`.
+        """
+        membership = self._membership
+        members = self._members
+        if name in members.evicting:
+            return
+        members.evicting[name] = OpenEviction(set(), set())
+        members.is_steady = False
+        membership.joins.awaited.discard(name)
+        membership.stop_listening(name)
+        membership.joins.introduce()
+        if members.is_leaving:
+            self.began_while_leaving = True
+            self.carry(members.neighbours)
+        elif may_wait and len(members.evicting) > 1 and members.rules >= (0, 9):
+            if not self._unreported:
+                membership.port.set_timer(REPORT_NS, REPORT_TIMER)
+            self._unreported.append(name)
+        else:
+            self.report_all()
+            self._report(name)
+        if name in members.others:
+            members.close(name)
+
+    def report_all(self) -> None:
+        """Make the reports that wait. They must precede an own join, leave or decision."""
+        if self._unreported:
+            self._membership.port.cancel_timer(REPORT_TIMER)
+        while self._unreported and not self._members.is_out:
+            self._report(self._unreported.pop(0))
+
+    def _report(self, name: ProcessId) -> None:
+        """Broadcast the `EvictDot` for `name`, with the dots of all evicted members that no report has carried."""
+        members = self._members
+        dots = self._ledger.graph.dots_of(members.evicting.keys() | members.evicted(), self._carried)
+        _, are_too_many = batch_of(dots)
+        if are_too_many and members.rules >= (0, 1, 1):
+            # What is taken is in the past of the report, so a member that lacks it fetches it.
+            dots = tuple(dot for dot in dots if dot.counter > self._ledger.taken.get(column_of(dot), 0))
+        elif members.rules >= (0, 9):
+            # The same holds for every report, which may be large however few they are.
+            taken = self._ledger.taken
+            dots = tuple(dot for dot in dots if type(dot) is not EvictDot or dot.counter > taken.get(column_of(dot), 0))
+        self._record_carried(dots)
+        node = self._membership.ordering.emit(
+            lambda counter, context: EvictDot(members.name, counter, context, name, dots)
+        )
+        leavers = [other for other in members.left_and_taken() if other != name]
+        if leavers and node.message is not None:
+            # Leavers still deliver the dots before their farewells, which may depend on carried dots.
+            self._membership.port.send(leavers, node.message)
+
+    def carry(self, names: Sequence[ProcessId]) -> None:
+        """Send `names` the dots of members under eviction that precede this process's leave.
+
+        A leaver cannot report, but the others must be able to deliver its leave.
+        """
+        ledger = self._ledger
+        leave = ledger.graph.nodes.get(ledger.last_own_change)
+        if leave is None:
+            return  # the leave is stable, so all have its past
+        known = ledger.graph.dots_of(self._members.evicting.keys(), ())
+        dots = tuple(dot for dot in known if ledger.is_in(leave.past, (column_of(dot), dot.counter)))
+        if dots:
+            self._membership.port.send(names, Carried(dots))
+
+    def hear(self, message: EvictDot) -> None:
+        """Handle a report on its arrival, which may be long before its delivery: join in, and enter what it carries."""
+        members = self._members
+        name = message.member
+        if name == members.name:
+            if members.accepts(message.origin):
+                self._membership.put_out()
+            return
+        if members.rules < (0, 6) or self._has_taken_join_of(message.origin):
+            self._record_carried(message.carried)
+        if not members.is_evicted(name):
+            # Before anything else: what is carried may let `message` itself be delivered.
+            self.begin(name, may_wait=True)
+        for dot in message.carried:
+            if dot.origin != members.name:
+                self._membership.ordering.accept(dot)
+
+    def _has_taken_join_of(self, name: ProcessId) -> bool:
+        """Whether all that deliver this process's next report will know `name`, and so will wait for its report."""
+        untaken = (node.message for node in self._ledger.untaken_changes)
+        return name in self._members.others and not any(type(dot) is JoinDot and dot.member == name for dot in untaken)
+
+    def _record_carried(self, dots: Iterable[Dotted]) -> None:
+        self._carried.update((column_of(dot), dot.counter) for dot in dots)
+
+    def delivered(self, message: EvictDot) -> None:
+        """Count a delivered report: all that its sender knew when it reported is known here."""
+        eviction = self._members.evicting.get(message.member)
+        if eviction is not None:
+            eviction.reporters.add(message.origin)
+
+    def joined(self, name: ProcessId, contact: ProcessId) -> None:
+        """Excuse the joiner `name` from the evictions on which `contact` had reported: it has what `contact` had."""
+        for eviction in self._members.evicting.values():
+            if contact in eviction.reporters or contact in eviction.excused:
+                eviction.excused.add(name)
+
+    def advance(self) -> None:
+        """Decide every eviction that can be decided."""
+        while self._members.evicting and self._decide_next():
+            pass
+
+    def _decide_next(self) -> bool:
+        """Decide the first eviction that can be decided, with those that belong to it; return whether there was one.
+
+        Every report leads here, and a lost zone causes thousands. So the members that stay are looked at only once.
+        """
+        evicting = self._members.evicting
+        present = self._members.present()
+        staying = set(present) - evicting.keys()
+        going = [name for name in present if name in evicting]
+        reported = {name for name, each in evicting.items() if each.awaits_none_of(staying)}
+        if not reported.isdisjoint(self._unreported):
+            self.report_all()
+        return any(self._decide(self._together(name, going)) for name in self._unblocked(reported, set(going)))
+
+    def _unblocked(self, reported: set[ProcessId], going: set[ProcessId]) -> list[ProcessId]:
+        """Return those of `reported` that await, directly or through others, only members of `reported`.
+
+        `going` has the present members under eviction. `reported` has the evictions that await no other member.
+        Each pair of evictions is compared at most once.
+        """
+        evicting = self._members.evicting
+        candidates = [name for name in evicting if name in reported]
+        blocked = going - reported
+        while blocked and candidates:
+            rest = [name for name in candidates if evicting[name].awaits_none_of(blocked)]
+            blocked = going.intersection(candidates).difference(rest)
+            candidates = rest
+        return candidates
+
+    def _together(self, name: ProcessId, going: list[ProcessId]) -> list[ProcessId]:
+        """`name` and those of `going` that must be decided together with it; empty while a report is still awaited."""
+        members = self._members
+        found = [name]
+        rest = [other for other in going if other != name]
+        for each in found:
+            eviction = members.evicting[each]
+            further = [other for other in rest if other not in eviction.reporters and other not in eviction.excused]
+            if not further:
+                continue
+            # If the join of `each` is not delivered here, only the reports of all show that the join is lost.
+            if each not in members.others:
+                return []
+            found += further
+            rest = [other for other in rest if other in eviction.reporters or other in eviction.excused]
+        return found
+
+    def _decide(self, names: list[ProcessId]) -> bool:
+        """Decide the evictions of `names`, unless one of their dots may still be delivered; return whether it did."""
+        members = self._members
+        graph = self._ledger.graph
+        if not names or names[0] not in members.evicting:
+            return False
+        undeliverable = graph.undeliverable(names, members.evicting)
+        lost = set(map(id, undeliverable))
+        if any(id(node) not in lost for node in graph.waiting(names)):
+            return False
+        graph.drop(undeliverable)
+        evicted = []
+        for name in names:
+            del members.evicting[name]
+            if name not in members.others:
+                self.forget([name])
+            elif members.others[name].status == PRESENT:
+                members.depart(name, EVICTED)
+                evicted.append(name)
+                self._record_final_count(name)
+        if evicted:
+            self._membership.outbox.announce(MembershipChanged(evicted=tuple(sorted(evicted))))
+        self._membership.recount()
+        self._membership.votes.withdraw()
+        return True
+
+    def _record_final_count(self, name: ProcessId) -> None:
+        final_counts = self._members.final_counts
+        final_counts[name] = self._ledger.delivered[name]
+        if len(final_counts) > FINAL_COUNTS:
+            del final_counts[next(iter(final_counts))]
+
+    def forget(self, names: Collection[ProcessId]) -> None:
+        """Drop the record of carried dots of `names`, which no context names any more."""
+        self._carried = {dot for dot in self._carried if member_of(dot[0]) not in names}
+
+    # ------------------------------------------------------------------ joins and recovery
+
+    def transfer(self) -> tuple[tuple[TransferredEviction, ...], tuple[RawDot, ...]]:
+        """The fields `evictions` and `carried` of a `Transfer`."""
+        evictions = tuple(
+            TransferredEviction(name, tuple(sorted(each.reporters)), tuple(sorted(each.excused)))
+            for name, each in self._members.evicting.items()
+        )
+        return evictions, tuple(sorted(self._carried))
+
+    def install(self, state: Transfer) -> None:
+        """Take over the evictions of a contact."""
+        self._take_up(state.evictions, state.carried)
+        self._members.final_counts = dict(state.final_counts)
+
+    def _take_up(self, evictions: Iterable[TransferredEviction], carried: Iterable[RawDot]) -> None:
+        self._members.evicting = {
+            each.member: OpenEviction(set(each.reporters), set(each.excused)) for each in evictions
+        }
+        self._carried = set(carried)
+
+    def snapshot(self) -> EvictionsState:
+        """The state to write down."""
+        unreported = tuple(self._unreported)
+        return EvictionsState(*self.transfer(), self.began_while_leaving, self._members.final_counts, unreported)
+
+    def restore(self, state: EvictionsState) -> None:
+        """Continue from a snapshot."""
+        self._take_up(state.evictions, state.carried)
+        self.began_while_leaving = state.began_while_leaving
+        self._members.final_counts = state.final_counts
+        self._unreported = list(state.unreported)
+        if self._unreported:
+            self._membership.port.set_timer(REPORT_NS, REPORT_TIMER)
+
+    def tables(self) -> dict[str, int]:
+        """See `Membership.tables`."""
+        return {"evictions": len(self._members.evicting), "carried": len(self._carried)}

@@ -1,0 +1,559 @@
+"""Membership by dots in the graph: leaves and forgettings, and the dispatch to `joins`, `evictions` and the rest.
+
+There is no agreement on views. A join, leave, eviction or forgetting is a *change*: a dot that is delivered in causal
+order and becomes stable like a message. `docs/internals/tcb-dynamic.md` is the specification. What waits here is
+bounded by the links of its senders: requests to join, what arrives before a joiner has the state, and farewells.
+
+Source: Younes 2023, sections 6.1 and 6.2. `ordering` maps the handlers of messages, and `joins` those of a join.
+
+| Printed | Here |
+|---|---|
+| algorithm 12, init | `__init__` for an active process, then `join` for an inactive one |
+| algorithm 12, sendstatus | `MemberTable.state` |
+| algorithm 12, leave; algorithm 13, dequeue of leave | `leave` |
+| algorithm 12, lines 30 to 32: the leaver exits | `advance` |
+| algorithm 13, updatemembership for a join | `_joined`, `DotLedger.add_member` |
+| algorithm 13, updatemembership for a leave | `delivered`, and later `_forget` |
+
+Departures from the print; `docs/research/errata.md` has the reasons:
+
+* A leaver waits for a `Farewell` from each member, not for the stability of its leave. The others stop sending to the
+  leaver, so that stability would never come.
+* Stability stops waiting for a leaver when its leave is delivered. Its columns are dropped only when a later
+  `ForgetDot` is stable, because the context of an idle member may still name the leave.
+* Evictions, votes and repair are ours.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, ClassVar
+
+from causalcast.model import MembershipChanged, NotAMemberError, Roster
+from causalcast.protocols.layers import Membership
+from causalcast.protocols.tcb.delivery.outbox import EventOutbox
+from causalcast.protocols.tcb.delivery.repair import REPAIR_TIMER, DotRepair
+from causalcast.protocols.tcb.evictions import REPORT_TIMER, Evictions
+from causalcast.protocols.tcb.joins import Joins
+from causalcast.protocols.tcb.state.ledger import DotLedger
+from causalcast.protocols.tcb.state.members import (
+    INSTALLED,
+    JOINING,
+    LEAVING,
+    LEFT,
+    MEMBER,
+    OUT,
+    PRESENT,
+    MemberTable,
+    Other,
+)
+from causalcast.protocols.tcb.state.membership_snapshot import MembershipState
+from causalcast.protocols.tcb.votes import Votes
+from causalcast.protocols.tcb.wire.messages import (
+    Carried,
+    DotNode,
+    Dotted,
+    EvictDot,
+    Farewell,
+    ForgetDot,
+    Have,
+    HoldDot,
+    JoinDot,
+    JoinRequest,
+    Lacking,
+    LeaveDot,
+    Pages,
+    PagesStored,
+    Parked,
+    Payload,
+    Refusal,
+    SpareRequest,
+    Supply,
+    Transfer,
+    TransferAhead,
+    TransferWithRoles,
+    Vote,
+    Want,
+    Welcome,
+    columns_of,
+)
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Sequence
+
+    from causalcast.model import ProcessId
+    from causalcast.protocols.port import Port, Timer, WireMessage
+    from causalcast.protocols.releases import Release
+    from causalcast.protocols.tcb.multicast.layer import Multicast
+    from causalcast.protocols.tcb.ordering import TCBOrdering
+
+
+class DotMembership(Membership):
+    """The membership layer of one process: it keeps `members` in step with the changes that are delivered.
+
+    A founder begins as `MEMBER`, and a joiner passes through `JOINING` and `INSTALLED`. `LEAVING` leads to `OUT`, which
+    an eviction reaches from any state. Only `revive` leads out of `OUT`.
+
+    Invariant: stability waits for exactly `members.present()`, so whoever changes that calls `recount`.
+    """
+
+    __slots__ = (
+        "epoch",
+        "evictions",
+        "farewells",
+        "forgettable",
+        "joins",
+        "ledger",
+        "members",
+        "multicast",
+        "name",
+        "ordering",
+        "outbox",
+        "port",
+        "repair",
+        "roster",
+        "stable_epoch",
+        "taken_by_leavers",
+        "votes",
+    )
+
+    wire_types: ClassVar[tuple[type[WireMessage], ...]] = (
+        JoinRequest,
+        Transfer,
+        Welcome,
+        Farewell,
+        Carried,
+        Refusal,
+        Lacking,
+        Supply,
+        Parked,
+        Vote,
+        Pages,
+        PagesStored,
+        Payload,
+        Want,
+        Have,
+        TransferWithRoles,
+        SpareRequest,
+        TransferAhead,
+    )
+    timers: ClassVar[tuple[str, ...]] = (REPAIR_TIMER, REPORT_TIMER)
+
+    ordering: TCBOrdering
+    multicast: Multicast
+    """Both are set by the ordering, which a stack makes after the membership."""
+
+    def __init__(self, port: Port, roster: Roster) -> None:
+        self.port = port
+        self.name = port.name
+        self.roster = roster
+        """The founders; in a joiner, only the joiner itself."""
+        self.members = MemberTable(port.name, roster.others(port.name))
+        self.ledger = DotLedger(port, roster)
+        self.outbox = EventOutbox(port)
+        self.repair = DotRepair(port, self.members, self.ledger)
+        self.votes = Votes(port, self.members, self.ledger)
+        self.joins = Joins(self)
+        self.evictions = Evictions(self)
+        self.farewells: dict[ProcessId, Farewell] = {}
+        """While this process leaves, the farewell of each member that has sent one."""
+        self.forgettable: set[ProcessId] = set()
+        """Former members whose `ForgetDot` is stable, so that no new context can name them."""
+        self.epoch = 0
+        """The epoch of the latest forgetting that is delivered: see `View`."""
+        self.taken_by_leavers = 0
+        """How many own messages some member had taken when it left. It is a lower bound, and in no snapshot."""
+        self.stable_epoch = 0
+        """The epoch of the latest forgetting that is stable."""
+
+    def follow_rules_of(self, release: Release) -> None:
+        """See `StackProcess.follow_rules_of`."""
+        self.members.rules = release
+
+    @property
+    def neighbours(self) -> Sequence[ProcessId]:
+        """The members that are sent what this process broadcasts."""
+        return self.members.neighbours
+
+    @property
+    def state(self) -> str:
+        """The state of this process, from `JOINING` to `OUT`."""
+        return self.members.state
+
+    def stop_listening(self, name: ProcessId) -> None:
+        """Drop the vote and the fetches of `name`, which has left or is being evicted."""
+        self.ledger.phantoms.stop_sparing(name)
+        self.repair.forget(name)
+        self.votes.latest.pop(name, None)
+
+    def recount(self) -> None:
+        """Tell routing, stability, votes and multicasts that the set of present members has changed."""
+        self.members.route()
+        self.ordering.wait_for(self.members.present())
+        self.votes.count_again()
+        if self.multicast.is_on:
+            self.multicast.members_changed()
+
+    # ------------------------------------------------------------------ what the host asks
+
+    def join(self, contact: ProcessId) -> None:
+        """See `Process.join`."""
+        self.members.state = JOINING
+        self.members.is_steady = False
+        self.joins.ask(contact)
+
+    def leave(self, absent: Sequence[ProcessId] = ()) -> None:
+        """See `Process.leave` and `LeaveDot.absent`. Raises `NotAMemberError` if this process leaves or is out."""
+        members = self.members
+        if members.state in {LEAVING, OUT}:
+            raise NotAMemberError(f"{self.name!r} is {members.state}: it cannot leave once more")
+        if members.state == JOINING:
+            self._end(MembershipChanged(left=(self.name,)))
+            return
+        self.evictions.report_all()
+        self.ordering.take_all()
+        self.multicast.stop()
+        members.state = LEAVING
+        members.is_steady = False
+        self.ledger.phantoms.stop_acknowledging()
+        self.ordering.emit(lambda counter, context: LeaveDot(self.name, counter, context, tuple(absent)))
+        self.joins.pass_on()
+        self.ordering.finish_step()
+
+    def suspect(self, peer: ProcessId, *, may_wait: bool = False) -> None:
+        """Begin to evict `peer`; see `Process.suspect` and `Evictions.begin`.
+
+        A joiner without state gives up if `peer` is its contact.
+        """
+        members = self.members
+        if members.state == OUT:
+            return
+        if members.state == JOINING:
+            if peer == self.joins.contact:
+                self._end(MembershipChanged(evicted=(self.name,)))
+            return
+        if self.joins.waits(peer):
+            self.joins.refuse(peer, f"{self.name} took it for crashed while it waited")
+        if peer in members.others and members.others[peer].status == PRESENT:
+            if members.state == INSTALLED and peer == self.joins.contact:
+                self.joins.send_own_join()
+            self.evictions.begin(peer, may_wait=may_wait)
+            self.ordering.finish_step()
+
+    def vote(self, against: Iterable[ProcessId]) -> None:
+        """Vote for the eviction of exactly the members `against`, and evict those that now have a majority."""
+        if self.votes.cast(against):
+            self.ordering.finish_step()
+
+    def timer(self, timer: Timer) -> None:
+        """See `Layer.timer`."""
+        if timer == REPORT_TIMER:
+            self.evictions.report_all()
+            self.ordering.finish_step()
+        else:
+            self.repair.timer()
+
+    def expelled(self, by: ProcessId) -> None:
+        """Handle a link's notice that `by` has evicted this process.
+
+        Like an `EvictDot`, the notice counts only if this process still accepts messages from `by`.
+        """
+        if self.members.state == JOINING:
+            if by == self.joins.contact:
+                self._end(MembershipChanged(evicted=(self.name,)))
+        elif self.members.state != OUT and self.members.accepts(by):
+            self.put_out()
+
+    def put_out(self) -> None:
+        """End this process because the others evict it. If it was leaving anyway, it has left."""
+        own = (self.name,)
+        self._end(MembershipChanged(left=own) if self.members.is_leaving else MembershipChanged(evicted=own))
+
+    def revive(self) -> None:
+        """Go on as the only member after `put_out`, because no other member has the group's state any more."""
+        self.members.state = MEMBER
+        for name in self.members.present():
+            self.evictions.begin(name)
+        self.multicast.members_changed()
+        self.ordering.finish_step()
+
+    def _end(self, event: MembershipChanged) -> None:
+        """Become `OUT`, with `event` as the application's last one."""
+        self.members.state = OUT
+        self.members.is_steady = False
+        self.joins.drop()
+        self.repair.stop()
+        self.outbox.drop()
+        self.ledger.phantoms.stop_acknowledging()
+        self.port.announce(event)
+        self.port.retire()
+
+    # ------------------------------------------------------------------ what arrives
+
+    def receive(self, sender: ProcessId, message: WireMessage) -> None:
+        """Handle a message that is neither a dot nor a phantom. Raises `ProtocolViolationError`."""
+        state = self.members.state
+        if state == OUT:
+            return
+        if state == JOINING:
+            self._receive_while_joining(sender, message)
+        elif isinstance(message, Payload | Want | Have):
+            self.multicast.receive(sender, message)
+        else:
+            self._receive(sender, message)
+            self.ordering.finish_step()
+
+    def _receive_while_joining(self, sender: ProcessId, message: WireMessage) -> None:
+        if isinstance(message, Transfer):
+            self.joins.install(sender, message)
+        elif isinstance(message, Pages):
+            self.ledger.backlog.receive(message.pages)
+            self.port.send([sender], PagesStored(max(message.pages, default=0)))
+        elif isinstance(message, Refusal):
+            self._refused(message.reason)
+        else:
+            self.joins.keep(sender, message)
+
+    def _receive(self, sender: ProcessId, message: WireMessage) -> None:
+        members = self.members
+        match message:
+            case JoinRequest(member, address):
+                self.joins.request(member, address)
+            case Welcome():
+                self.joins.welcomed(sender, message)
+            case Farewell() if members.state == LEAVING:
+                self.farewells[sender] = message
+            case Carried(dots) if members.listens_to(sender):
+                for dot in dots:
+                    if dot.origin != self.name:
+                        self.ordering.accept(dot)
+            case Carried((JoinDot(origin=contact, member=member) as join,)) if sender == member not in members.others:
+                # An unknown joiner brings its own join: see `Joins.send_own_join`.
+                if members.accepts(contact):
+                    self.ordering.accept(join)
+                else:
+                    self.port.send([sender], Refusal(f"its contact {contact} was evicted before the join was known"))
+            case Refusal(reason) if self._is_refusable():
+                self._refused(reason)
+            case PagesStored(number):
+                self.joins.copy(sender, number)
+            case _:
+                self._receive_of_member(sender, message)
+
+    def _is_refusable(self) -> bool:
+        """Whether the others may never get this process's join."""
+        if self.members.state == INSTALLED:
+            return not self.members.accepts(self.joins.contact)
+        return self.members.state == MEMBER and self.joins.is_orphaned
+
+    def _refused(self, reason: str) -> None:
+        self.joins.refusal = reason
+        self._end(MembershipChanged(evicted=(self.name,)))
+
+    def _receive_of_member(self, sender: ProcessId, message: WireMessage) -> None:
+        # After an absence, a member that joined meanwhile may be the only one left to fetch from.
+        members = self.members
+        is_repair = isinstance(message, Parked | Supply) or (isinstance(message, Lacking) and members.rules >= (0, 6))
+        if not (members.listens_to(sender) or (is_repair and members.is_stranger(sender))):
+            return
+        match message:
+            case Lacking():
+                self.repair.answer(sender, message)
+            case Supply():
+                self.repair.supplied(sender, message, self.ordering.catch_up)
+            case Parked():
+                self.repair.fetch(sender)
+            case SpareRequest(on):
+                self.ledger.phantoms.spare(sender, on=on, is_neighbour=sender in self.members.neighbours)
+            case Vote():
+                self.votes.receive(sender, message)
+
+    # ------------------------------------------------------------------ what the ordering reports of changes
+
+    def delivered(self, message: Dotted, node: DotNode) -> None:
+        """Act on a change that is delivered here, be it this process's own or another's."""
+        members = self.members
+        match message:
+            case JoinDot(member=member):
+                self._joined(member, message, node)
+            case LeaveDot(origin=origin) if origin != self.name:
+                # The leave follows all dots of its origin, so stability need not wait for the origin any longer.
+                members.depart(origin, LEFT)
+                self.taken_by_leavers = max(self.taken_by_leavers, self.ledger.vectors.count(node.past, self.name))
+                self.ordering.drop_beyond_leave(origin)
+                self.joins.awaited.discard(origin)
+                self.stop_listening(origin)
+                self.joins.introduce()
+                self.outbox.announce(MembershipChanged(left=(origin,)))
+                self.recount()
+            case EvictDot():
+                self.evictions.delivered(message)
+            case HoldDot():
+                self.multicast.delivered(message)
+            case ForgetDot(members=names):
+                self.epoch = max(self.epoch, message.epoch)
+                for name in names:
+                    if name in members.others:
+                        members.others[name].forgetting = True
+
+    def taken(self, message: Dotted) -> None:
+        """Act on a change that is now in the past of this process's next dot: a leaver gets its farewell."""
+        if isinstance(message, LeaveDot) and message.origin != self.name:
+            leaver = message.origin
+            self.members.others[leaver].left_taken = True
+            self.members.close(leaver)
+            if leaver not in self.members.evicting:
+                sent = [self.ledger.taken[column] for column in self.ledger.own_columns]
+                self.port.send([leaver], Farewell(*sent))
+
+    def _joined(self, name: ProcessId, join: JoinDot, node: DotNode) -> None:
+        """Count `name` among the members, and welcome it unless this process is its contact."""
+        members = self.members
+        if name == self.name or name in members.others:
+            return
+        self.joins.learn_address(name, join.address)
+        # A joiner begins with all that its contact has delivered. Only the contact knows how much that is.
+        has = self.ledger.vectors.packed(self.ledger.delivered) if join.origin == self.name else node.past
+        self.ledger.add_member(name, has, join.epoch)
+        members.others[name] = Other(by=join.origin)
+        self.evictions.joined(name, join.origin)
+        self.outbox.announce(MembershipChanged(joined=(name,)))
+        self.recount()
+        if join.origin == self.name or name in members.evicting:
+            return
+        join_follows_own_leave = members.is_leaving and self.ledger.is_in(node.past, self.ledger.last_own_change)
+        if join_follows_own_leave:
+            # The joiner's state says that this process has left, so no farewell will come.
+            self.farewells[name] = Farewell(0, 0)
+            return
+        self.joins.welcome(name, node)
+
+    def may_forget(self, forgetting: ForgetDot) -> None:
+        """Record that `forgetting` is stable: no dot that is delivered from now on names one of its members."""
+        self.forgettable.update(forgetting.members)
+        self.stable_epoch = max(self.stable_epoch, forgetting.epoch)
+
+    # ------------------------------------------------------------------ what becomes possible
+
+    def advance(self) -> None:
+        """Take the steps whose conditions are now met: evict, complete a join or leave, forget, and admit joiners."""
+        members = self.members
+        if members.is_steady or members.state == OUT:
+            return
+        self._evict_outvoted()
+        self.evictions.advance()
+        if members.state == INSTALLED and self.joins.is_welcome:
+            self.enter()
+        if members.state == LEAVING:
+            if all(map(self._has_let_go, members.present())):
+                self._end(MembershipChanged(left=(self.name,)))
+            return
+        self._forget()
+        if members.state == MEMBER:
+            self.joins.admit()
+            self._evict_outvoted()
+            members.is_steady = not (members.gone or members.evicting or members.joiners)
+
+    def _evict_outvoted(self) -> None:
+        if self.votes.is_due:
+            for name in self.votes.outvoted():
+                self.evictions.begin(name)
+
+    def enter(self) -> None:
+        """Complete the join of this process, and introduce it if the members that know of it may not be heard."""
+        members = self.members
+        members.state = MEMBER
+        self.port.announce(MembershipChanged(joined=(self.name,)))
+        self.outbox.release()
+        self.ledger.phantoms.acknowledge_soon()
+        self.ordering.paging.release()
+        if members.gone or members.evicting or not self.joins.is_welcome:
+            self.joins.introduce()
+
+    def _has_let_go(self, name: ProcessId) -> bool:
+        """Whether this process, which leaves, need not wait for the member `name` any longer.
+
+        A leaver delivers all that came before a farewell, so that it welcomes every joiner that will wait for it.
+        """
+        if name in self.members.evicting:
+            return True
+        farewell = self.farewells.get(name)
+        if farewell is None:
+            return False
+        if self.evictions.began_while_leaving or self.repair.fetches_from(name):
+            # The dots before the farewell may depend on dots that nobody sends to this process any more.
+            return True
+        messages, changes = columns_of(name)
+        delivered = self.ledger.delivered
+        return delivered[messages] >= farewell.messages and delivered[changes] >= farewell.others
+
+    def _forget(self) -> None:
+        """Propose to forget former members whose dots are all stable and taken, and forget the `forgettable` ones."""
+        members = self.members
+        if not members.gone or self.ledger.backlog.pages or self.ledger.untaken_changes:
+            return
+        due = [name for name in sorted(members.gone) if not members.others[name].forgetting]
+        # The present member with the lowest name proposes.
+        proposes = due and all(self.name < name for name in members.present() if members.accepts(name))
+        # `_has_no_dots` is asked last: to say yes it walks the graph, which must not happen for each message.
+        if proposes and (names := tuple(filter(self._has_no_dots, due))):
+            self.ordering.emit(lambda counter, context: ForgetDot(self.name, counter, context, names, self.epoch + 1))
+        forgotten = set(filter(self._has_no_dots, self.forgettable & members.gone))
+        if forgotten:
+            for name in forgotten:
+                del members.others[name]
+            members.gone -= forgotten
+            self.evictions.forget(forgotten)
+            self.ordering.forget(forgotten, self.stable_epoch)
+        self.forgettable &= members.gone
+
+    def _has_no_dots(self, name: ProcessId) -> bool:
+        """Whether no dot of the former member `name` is in the graph, or may still be delivered."""
+        return name not in self.members.evicting and not self.ledger.graph.has_of(name)
+
+    # ------------------------------------------------------------------ recovery
+
+    def snapshot(self) -> MembershipState:
+        """The state to write down."""
+        return MembershipState(
+            self.members.state,
+            self.members.others,
+            tuple(sorted(self.members.gone)),
+            tuple(sorted(self.forgettable)),
+            self.farewells,
+            self.joins.snapshot(),
+            self.evictions.snapshot(),
+            self.outbox.snapshot(),
+            self.epoch,
+            self.stable_epoch,
+            self.repair.snapshot(),
+            self.votes.latest,
+        )
+
+    def restore(self, state: MembershipState) -> None:
+        """Continue from a snapshot. The graph must be restored first, because deferred events refer to its nodes."""
+        members = self.members
+        members.state = state.state
+        members.is_steady = False
+        members.others = state.others
+        members.gone = set(state.gone)
+        self.forgettable = set(state.forgettable)
+        self.farewells = state.farewells
+        self.joins.restore(state.joins)
+        self.evictions.restore(state.evictions)
+        self.outbox.restore(state.outbox, self.ledger.graph)
+        self.epoch = state.epoch
+        self.stable_epoch = state.stable_epoch
+        self.votes.latest = state.votes
+        if state.repair is not None:
+            self.repair.restore(state.repair)
+        members.route()
+
+    def tables(self) -> dict[str, int]:
+        """See `Membership.tables`."""
+        return {
+            "departed": len(self.members.gone),
+            "joiners": self.joins.waiting,
+            "forgettings": len(self.forgettable),
+            **self.evictions.tables(),
+            **(self.multicast.tables() if self.multicast.is_on else {}),
+        }

@@ -1,0 +1,110 @@
+"""Which member holds which topic, as the `HoldDot`s say that are delivered at one process.
+
+Each member writes only its own *role* in a topic, so the table needs no agreement. A topic stays in the table when its
+last holder has gone: only a topic that nobody has ever held may be begun without asking anybody. Source: ours.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from causalcast.model import TopicError
+from causalcast.protocols.tcb.wire.messages import HoldDot
+from causalcast.protocols.topics import MAX_TOPIC_BYTES, TOPICS
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from causalcast.model import ProcessId
+    from causalcast.protocols.tcb.state.ledger import DotLedger
+    from causalcast.protocols.tcb.state.members import MemberTable
+    from causalcast.protocols.tcb.wire.messages import DotNode, MakeChange
+
+NONE, COMING, HOLDING, GOING = range(4)
+"""Payloads are sent to all roles but the first. The last two have the topic's state."""
+
+
+class Holders:
+    """The roles of the present members, and the rules for changing this process's own. `NONE` is never stored."""
+
+    __slots__ = ("_emit", "_ledger", "_members", "_said", "roles")
+
+    def __init__(self, members: MemberTable, ledger: DotLedger, emit: Callable[[MakeChange], DotNode]) -> None:
+        self._members = members
+        self._ledger = ledger
+        self._emit = emit
+        self.roles: dict[str, dict[ProcessId, int]] = {}
+        """The role by topic and member. The empty topic has no holders, and says that the group multicasts."""
+        self._said: dict[str, int] = {}
+        """By topic in which this process is `GOING`, the counter of the dot that says so."""
+
+    def check(self, topic: str) -> None:
+        """Raises `TopicError` unless `topic` can be held."""
+        if not topic.isprintable() or not 0 < len(topic.encode()) < MAX_TOPIC_BYTES:
+            raise TopicError(f"{topic!r} cannot be held: use 1 to {MAX_TOPIC_BYTES - 1} bytes of printable UTF-8")
+        if topic not in self.roles and len(self.roles) > TOPICS:
+            raise TopicError(f"{topic!r} would be held topic number {TOPICS + 1:,}: a group has at most {TOPICS:,}")
+
+    def say(self, topic: str, role: int) -> None:
+        """Tell the group that this process has `role` from now on."""
+        name = self._members.name
+        node = self._emit(lambda counter, context: HoldDot(name, counter, context, topic, role))
+        self._said.pop(topic, None)
+        if role == GOING:
+            self._said[topic] = node.counter
+
+    def delivered(self, dot: HoldDot) -> None:
+        """Record the role that a member has announced."""
+        roles = self.roles.setdefault(dot.topic, {})
+        roles.pop(dot.origin, None)
+        if dot.role != NONE:
+            roles[dot.origin] = dot.role
+
+    def drop_gone(self) -> None:
+        """Drop the roles of the members that have left or are evicted."""
+        for name in self._members.gone:
+            for roles in self.roles.values():
+                roles.pop(name, None)
+
+    def role(self, topic: str, name: ProcessId = "") -> int:
+        """The role of `name`, by default of this process."""
+        return self.roles.get(topic, {}).get(name or self._members.name, NONE)
+
+    def of(self, topic: str) -> list[ProcessId]:
+        """The members that have the state of `topic`, in order of name."""
+        return sorted(name for name, role in self.roles.get(topic, {}).items() if role >= HOLDING)
+
+    def heirs(self, topic: str, role: int = HOLDING) -> list[ProcessId]:
+        """The other members that have `role` in `topic`, and are not being evicted."""
+        listens_to = self._members.listens_to
+        return [name for name, its in self.roles.get(topic, {}).items() if its == role and listens_to(name)]
+
+    def is_handed_over(self, topic: str) -> bool:
+        """Whether another holder has taken the dot by which this process gives up `topic`.
+
+        That holder has all that this process had, and knows of the dot if it wants to give up the topic itself.
+        """
+        ledger = self._ledger
+        counter = self._said.get(topic)
+        return counter is not None and any(ledger.has_taken_change(name, counter) for name in self.heirs(topic))
+
+    def is_orphaned(self, topic: str) -> bool:
+        """Whether all know that nobody has the state of `topic`, and this process has the least name of those who wait.
+
+        A member that has copied the state from the last holder says so before it learns that this holder has gone. So
+        once all changes are stable, no such copy can be unknown here.
+        """
+        members = self._members
+        is_first_in_line = self.role(topic) == COMING and min(self.roles[topic]) == members.name
+        if not is_first_in_line or self.of(topic):
+            return False
+        return not members.evicting and not self._ledger.unstable_changes()
+
+    def snapshot(self) -> tuple[dict[str, dict[ProcessId, int]], dict[str, int]]:
+        """The state to write down."""
+        return self.roles, self._said
+
+    def restore(self, roles: dict[str, dict[ProcessId, int]], said: dict[str, int]) -> None:
+        """Continue from a snapshot, or from a contact's table."""
+        self.roles = {topic: dict(each) for topic, each in roles.items()}
+        self._said = said

@@ -1,0 +1,143 @@
+"""The payloads of multicasts that one process has sent or got. Each is kept until its `Stable` event is taken.
+
+While a member is absent, stability takes long, so the oldest payloads move to pages in the store of the `backlog`.
+These pages have negative numbers, and no joiner gets them. Memory per page: the range of its counters for each origin.
+Source: ours.
+"""
+
+from __future__ import annotations
+
+from collections import OrderedDict
+from typing import TYPE_CHECKING, Final
+from zlib import crc32
+
+import msgspec
+
+from causalcast.protocols.tcb.state.backlog import PAGE_WEIGHT
+from causalcast.protocols.tcb.wire.messages import PayloadId
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from causalcast.model import ProcessId
+    from causalcast.protocols.tcb.state.backlog import DotBacklog
+
+PAYLOAD_WEIGHT: Final = 256
+"""Bytes that a payload is taken to need in memory, beyond its own."""
+
+PAYLOAD_PAGES: Final = 16
+"""The weight of the payloads that stay in memory, counted in pages."""
+
+
+class PayloadPage(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """What stays in memory of a page."""
+
+    number: int
+    ranges: dict[str, tuple[int, int]]
+    """By origin, the least and the greatest counter."""
+    size: int
+
+
+class PayloadsState(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """`Payloads` in a snapshot."""
+
+    recent: dict[PayloadId, bytes]
+    pages: list[PayloadPage]
+    made: int
+
+
+_encode: Final = msgspec.msgpack.Encoder().encode
+_decode: Final = msgspec.msgpack.Decoder(dict[PayloadId, bytes]).decode
+
+
+class Payloads:
+    """The payloads, in order of arrival. The weight of the `recent` ones stays within `PAYLOAD_PAGES` pages."""
+
+    __slots__ = ("_backlog", "_made", "_read", "_weight", "pages", "recent", "size")
+
+    def __init__(self, backlog: DotBacklog) -> None:
+        self._backlog = backlog
+        self.recent: OrderedDict[PayloadId, bytes] = OrderedDict()
+        self.pages: list[PayloadPage] = []
+        self.size = 0
+        """Bytes of all pages."""
+        self._weight = 0
+        self._made = 0
+        self._read: tuple[int, dict[PayloadId, bytes]] = (0, {})
+        """The number and the contents of the page that was read last."""
+
+    def put(self, origin: ProcessId, counter: int, payload: bytes) -> PayloadId:
+        """Keep `payload`, and return the key by which `get` finds it."""
+        key = origin, counter, crc32(payload)
+        if key not in self.recent:
+            self.recent[key] = payload
+            self._weight += PAYLOAD_WEIGHT + len(payload)
+            while self._weight > PAYLOAD_PAGES * PAGE_WEIGHT:
+                self._make_page()
+        return key
+
+    def _pop(self, key: PayloadId) -> bytes:
+        payload = self.recent.pop(key)
+        self._weight -= PAYLOAD_WEIGHT + len(payload)
+        return payload
+
+    def _make_page(self) -> None:
+        contents = {}
+        ranges = dict[str, tuple[int, int]]()
+        rest = self._weight - PAGE_WEIGHT
+        while self._weight > rest and self.recent:
+            key = next(iter(self.recent))
+            origin, counter, _ = key
+            contents[key] = self._pop(key)
+            first, last = ranges.get(origin, (counter, counter))
+            ranges[origin] = min(first, counter), max(last, counter)
+        self._made -= 1
+        data = _encode(contents)
+        self._backlog.store[self._made] = data
+        self.pages.append(PayloadPage(self._made, ranges, len(data)))
+        self.size += len(data)
+
+    def get(self, key: PayloadId) -> bytes | None:
+        """The payload of `key`, if it is here. O(pages) if it is not in memory."""
+        payload = self.recent.get(key)
+        if payload is not None:
+            return payload
+        origin, counter, _ = key
+        for page in reversed(self.pages):
+            first, last = page.ranges.get(origin, (0, 0))
+            if first <= counter <= last and key in (contents := self._contents(page)):
+                return contents[key]
+        return None
+
+    def _contents(self, page: PayloadPage) -> dict[PayloadId, bytes]:
+        if self._read[0] != page.number:
+            self._read = page.number, _decode(self._backlog.store[page.number])
+        return self._read[1]
+
+    def sweep(self, is_over: Callable[[ProcessId, int], bool]) -> None:
+        """Drop the oldest payloads, for as long as nobody can need them any more."""
+        pages = self.pages
+        recent = self.recent
+        while pages and all(is_over(origin, last) for origin, (_, last) in pages[0].ranges.items()):
+            page = pages.pop(0)
+            self.size -= page.size
+            self._read = 0, {}
+            del self._backlog.store[page.number]
+        while recent:
+            key = next(iter(recent))
+            origin, counter, _ = key
+            if not is_over(origin, counter):
+                break
+            self._pop(key)
+
+    def snapshot(self) -> PayloadsState:
+        """The state to write down."""
+        return PayloadsState(dict(self.recent), self.pages, self._made)
+
+    def restore(self, state: PayloadsState) -> None:
+        """Continue from a snapshot."""
+        self.recent.update(state.recent)
+        self._weight = sum(PAYLOAD_WEIGHT + len(payload) for payload in self.recent.values())
+        self.pages = state.pages
+        self._made = state.made
+        self.size = sum(page.size for page in state.pages)

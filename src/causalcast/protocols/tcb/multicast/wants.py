@@ -1,0 +1,164 @@
+"""A recipient that has a header without its payload asks the others for the payload, or learns that it is *void*.
+
+The recipient sends every member a `Want` with the payloads that it lacks. All members answer the first payload, and one
+member the rest too. A member keeps the latest `Want` of each other one, and answers again when that payload comes or
+the members change, so no timer is needed.
+
+A member *denies* a payload only once its origin has gone and no eviction is under way, and names the members that it
+knows then. A payload is void when all other members have denied it and named the asker's own members: none of these had
+the payload, and none accepts it from anybody else. Source: ours; van der Linde et al. 2020 show the loss.
+
+Two members behind NAT have no link, and never get each other's denials. But a message is void for all its recipients or
+for none. So a recipient that has found it void says so, which counts as a denial by every member.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+import msgspec
+
+from causalcast.protocols.tcb.delivery.repair import SUPPLY_WEIGHT
+from causalcast.protocols.tcb.wire.messages import Have, PayloadId, Want
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator
+
+    from causalcast.model import ProcessId, RawDot
+    from causalcast.protocols.port import Port
+    from causalcast.protocols.tcb.multicast.payloads import Payloads
+    from causalcast.protocols.tcb.state.members import MemberTable
+    from causalcast.protocols.tcb.wire.messages import Copied
+
+WANTED_AT_ONCE: Final = 4096
+"""How many of the events that wait are looked at for one `Want`."""
+
+
+class WantsState(msgspec.Struct, array_like=True):
+    """The state of `Wants`, which a snapshot stores as it is."""
+
+    standing: dict[str, Want] = {}
+    """By member, its latest `Want` whose first payload it was not sent."""
+    number: int = 0
+    """The number of this process's latest `Want`."""
+    first: PayloadId | None = None
+    """The payload that this process waits for."""
+    asked: list[str] = []
+    """The members that were told of `first`."""
+    source: str = ""
+    """The member that has last ended a wait. It is asked for more than the first payload."""
+    denials: dict[PayloadId, dict[str, list[tuple[str, ...]]]] = {}
+    """By payload and by member that has denied it, the members that the denier knew each time."""
+
+
+class Wants:
+    """Both sides of asking for payloads, at one process."""
+
+    __slots__ = ("_members", "_payloads", "_port", "_was_voided", "state")
+
+    def __init__(
+        self, port: Port, members: MemberTable, payloads: Payloads, was_voided: Callable[[RawDot], bool]
+    ) -> None:
+        self._port = port
+        self._members = members
+        self._payloads = payloads
+        self._was_voided = was_voided
+        self.state = WantsState()
+
+    def _present(self) -> tuple[ProcessId, ...]:
+        """The members, this one included; none while an eviction is under way."""
+        members = self._members
+        return () if members.evicting else tuple(sorted((members.name, *members.present())))
+
+    # ------------------------------------------------------------------ the member that lacks a payload
+
+    def ask(self, wanted: PayloadId, lacking: Callable[[], tuple[PayloadId, ...]]) -> None:
+        """Tell every member that has not been told that this one waits for `wanted`, the first of `lacking()`."""
+        members = self._members
+        state = self.state
+        if state.first != wanted:
+            state.first = wanted
+            state.asked = []
+        names = [name for name in members.present() if members.listens_to(name) and name not in state.asked]
+        if names:
+            state.number += 1
+            state.asked += names
+            missing = lacking()
+            source = state.source if members.listens_to(state.source) else wanted[0]
+            for name in names:
+                self._port.send([name], Want(state.number, missing, name == source))
+
+    def denied(self, name: ProcessId, wanted: PayloadId, members: tuple[ProcessId, ...]) -> None:
+        """Record that `name` lacks `wanted`, and knows these `members`."""
+        known = self.state.denials.setdefault(wanted, {}).setdefault(name, [])
+        if members not in known:
+            known.append(members)
+
+    def is_void(self, wanted: PayloadId) -> bool:
+        """Whether no member has `wanted`, or can get it."""
+        return not self._members.evicting and not any(self.yet_to_deny(wanted))
+
+    def yet_to_deny(self, wanted: PayloadId) -> Iterator[ProcessId]:
+        """The other members that have not denied `wanted`; none while an eviction is under way."""
+        present = self._present()
+        denials = self.state.denials.get(wanted, {})
+        me = self._members.name
+        return (name for name in present if name != me and present not in denials.get(name, ()))
+
+    def forget(self, wanted: PayloadId) -> None:
+        """Stop waiting for `wanted`, which has come or is void."""
+        self.state.denials.pop(wanted, None)
+        if self.state.first == wanted:
+            self.state.first = None
+            self.state.asked = []
+
+    # ------------------------------------------------------------------ the members that may have it
+
+    def receive(self, name: ProcessId, want: Want) -> None:
+        """Keep and answer the `Want` of `name`, whose join may not be delivered here yet."""
+        standing = self.state.standing
+        if want.payloads and (name not in standing or standing[name].number < want.number):
+            standing[name] = want
+            self._answer(name, want)
+
+    def came(self, wanted: PayloadId) -> None:
+        """Answer the members that wait for `wanted`, which has just arrived or been found void."""
+        for name, want in list(self.state.standing.items()):
+            if want.payloads[0] == wanted:
+                self._answer(name, want)
+
+    def voided(self, wanted: PayloadId) -> None:
+        """Answer the members that wait for `wanted`, which this process has just found void."""
+        if self._members.rules >= (0, 6):
+            self.came(wanted)
+
+    def members_changed(self) -> None:
+        """Answer every standing `Want` again, because a denial counts only for the members that it names."""
+        for name, want in list(self.state.standing.items()):
+            if name in self._members.gone:
+                del self.state.standing[name]
+            else:
+                self._answer(name, want)
+
+    def _answer(self, name: ProcessId, want: Want) -> None:
+        members = self._members
+        present = self._present()
+        if not members.listens_to(name):
+            return
+        found: list[Copied] = []
+        denied: list[PayloadId] = []
+        room = SUPPLY_WEIGHT
+        for wanted in want.payloads:
+            may_send = room > 0 and (want.all or wanted == want.payloads[0])
+            may_deny = present and wanted[0] not in present
+            payload = self._payloads.get(wanted) if may_send or may_deny else None
+            if payload is None and may_deny:
+                denied.append(wanted)
+            elif payload is not None and may_send:
+                found.append((*wanted[:2], payload))
+                room -= len(payload)
+        if found and found[0][:2] == want.payloads[0][:2]:
+            del self.state.standing[name]
+        if found or denied:
+            void = tuple(wanted for wanted in denied if self._was_voided(wanted[:2]))
+            self._port.send([name], Have(tuple(found), tuple(denied), present, void))

@@ -1,0 +1,228 @@
+"""The snapshot of a process of `tcb-dynamic`: its format, and how the ledger is written down and restored.
+
+A snapshot has the graph, the vectors, and each tag with the view of its time. What follows from these is computed anew:
+the counts of pending dots, and the minimum of the vectors. The order of fields must stay; a new field goes last and has
+a default.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+import msgspec
+from msgspec.structs import astuple
+
+from causalcast.model import RawDot, Tag
+from causalcast.model.view import View
+from causalcast.protocols.ordering.fixed_tcb_graph import RECEIVED
+from causalcast.protocols.ordering.lanes import Lanes
+from causalcast.protocols.tcb.multicast.layer import MulticastState
+from causalcast.protocols.tcb.state.membership_snapshot import MembershipState
+from causalcast.protocols.tcb.state.phantoms import PhantomsState
+from causalcast.protocols.tcb.wire.messages import (
+    BacklogState,
+    DotNode,
+    Dotted,
+    DottedMessage,
+    HistoryState,
+    member_of,
+)
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Mapping
+
+    from causalcast.protocols.tcb.state.graph import DotGraph
+    from causalcast.protocols.tcb.state.ledger import DotLedger
+    from causalcast.protocols.tcb.state.vectors import Vectors
+
+
+class TagState(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """What a tag has beyond its message."""
+
+    counts: tuple[int, ...]
+    version: int
+    """The version of the tag's view."""
+
+
+class DotNodeState(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """A `DotNode` in a snapshot."""
+
+    column: str
+    counter: int
+    stage: int
+    waits: int
+    index: int
+    past: tuple[int, ...]
+    """Empty until the dot is delivered."""
+    tag: TagState | None
+    message: Dotted | None
+    succ: tuple[RawDot, ...] | None
+    taken: bool
+
+
+class VectorsState(msgspec.Struct, frozen=True, array_like=True, gc=False, omit_defaults=True):
+    """`Vectors` in a snapshot."""
+
+    views: dict[int, tuple[str, ...]]
+    """Names by version: the present view, and those of tags."""
+    version: int
+    width: int
+    heard: dict[str, tuple[int, ...]]
+    stable: tuple[int, ...]
+    epochs: dict[int, tuple[int, dict[str, int]]] = {}
+    """By version, `epoch` and `born` of each view."""
+    suffixes: dict[int, dict[str, int]] = {}
+    """By version, `suffixes` of each view that has any."""
+
+
+class TCBOrderingState(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """The whole snapshot: see `DotLedger`."""
+
+    context: tuple[RawDot, ...]
+    seen: tuple[RawDot, ...] | None
+    """The context of the next tag; `None` if that equals `context`."""
+    taken: dict[str, int]
+    delivered: dict[str, int]
+    deliveries: int
+    untaken_changes: tuple[RawDot, ...]
+    phantoms: PhantomsState
+    vectors: VectorsState
+    nodes: list[DotNodeState]
+    membership: MembershipState
+    backlog: BacklogState | None = None
+    payloadless: tuple[RawDot, ...] = ()
+    history: HistoryState | None = None
+    multicast: MulticastState | None = None
+
+
+def state_of(ledger: DotLedger, membership: MembershipState, multicast: MulticastState | None) -> TCBOrderingState:
+    """The state of a process. It shares containers with the process, so encode it before the process goes on."""
+    nodes = ledger.graph.read_nodes()
+    lanes = ledger.vectors.lanes
+    return TCBOrderingState(
+        context=ledger.contexts.of_dot(),
+        seen=ledger.contexts.of_tag(),
+        taken=ledger.taken,
+        delivered=ledger.delivered,
+        deliveries=ledger.deliveries,
+        untaken_changes=tuple((node.column, node.counter) for node in ledger.untaken_changes),
+        phantoms=ledger.phantoms.snapshot(),
+        vectors=_vectors_state(ledger.vectors, nodes),
+        nodes=_nodes_state(nodes, lanes),
+        membership=membership,
+        backlog=ledger.backlog.snapshot(),
+        payloadless=tuple(ledger.graph.payloadless.items()),
+        history=ledger.history.snapshot(lanes),
+        multicast=multicast,
+    )
+
+
+def restore_ledger(ledger: DotLedger, state: TCBOrderingState) -> None:
+    """Fill a new `ledger` from `state`. The caller restores the phantoms, which sets a timer."""
+    vectors = ledger.vectors
+    graph = ledger.graph
+    ledger.contexts.restore(state.context, state.seen)
+    ledger.set_counts(state.taken, state.delivered)
+    ledger.deliveries = state.deliveries
+    views = _restore_vectors(vectors, state.vectors)
+    _restore_nodes(graph, state.nodes, vectors.lanes, views)
+    graph.payloadless = dict(state.payloadless)
+    ledger.history.restore(state.history, vectors.lanes, vectors.view.columns)
+    ledger.untaken_changes.extend(graph.of(state.untaken_changes))
+    for dot, node in graph.nodes.items():
+        is_untaken_message = node.tag is not None and node.counter > ledger.taken[node.column]
+        if is_untaken_message and isinstance(node.kept, DottedMessage) and node.kept.seen is not None:
+            ledger.dot_contexts[dot] = node.kept.context
+    if state.backlog is not None:
+        ledger.backlog.restore(state.backlog)
+
+
+def _vectors_state(vectors: Vectors, nodes: Iterable[DotNode]) -> VectorsState:
+    """The vectors, and the views of the tags of `nodes`."""
+    unpack = vectors.lanes.unpack
+    views = {_view(node.tag).version: _view(node.tag) for node in nodes if node.tag is not None}
+    views[vectors.view.version] = vectors.view
+    ordered = sorted(views.items())
+    return VectorsState(
+        {version: view.names for version, view in ordered},
+        vectors.view.version,
+        vectors.lanes.width,
+        {name: unpack(past) for name, past in vectors.heard.items()},
+        vectors.stable,
+        {version: (view.epoch, view.born) for version, view in ordered},
+        {version: dict(sorted(view.suffixes.items())) for version, view in ordered if view.suffixes},
+    )
+
+
+def _restore_vectors(vectors: Vectors, state: VectorsState) -> dict[int, View]:
+    """Fill `vectors` from `state`, and return the views by version."""
+    group = vectors.view.group
+    views = {
+        version: View(names, "", version, group, *state.epochs.get(version, (0, {})), state.suffixes.get(version))
+        for version, names in state.views.items()
+    }
+    vectors.view = views[state.version]
+    lanes = Lanes(2 * len(vectors.view), state.width)
+    vectors.lanes = lanes
+    vectors.heard = {name: lanes.pack(counts) for name, counts in state.heard.items()}
+    vectors.stable = state.stable
+    vectors.recount()
+    return views
+
+
+def _nodes_state(nodes: Iterable[DotNode], lanes: Lanes) -> list[DotNodeState]:
+    """The nodes, in the order in which they are kept."""
+    return [
+        DotNodeState(
+            node.column,
+            node.counter,
+            node.stage,
+            node.waits,
+            node.index,
+            lanes.unpack(node.past) if node.past else (),
+            None if node.tag is None else TagState(node.tag.counts, _view(node.tag).version),
+            node.message,
+            None if node.succ is None else tuple((after.column, after.counter) for after in node.succ),
+            node.taken,
+        )
+        for node in nodes
+    ]
+
+
+def _restore_nodes(graph: DotGraph, states: Iterable[DotNodeState], lanes: Lanes, views: Mapping[int, View]) -> None:
+    """Put the nodes into `graph`, which is empty."""
+    states = list(states)
+    for state in states:
+        node = DotNode(state.column, state.counter, state.stage, state.waits, state.index)
+        node.past = lanes.pack(state.past) if state.past else 0
+        node.kept = state.message
+        node.taken = state.taken
+        node.digest = state.message.digest if state.message is not None and state.past else 0
+        if state.tag is not None:
+            assert isinstance(state.message, DottedMessage)
+            node.tagged(state.message, tag_of(state.message, state.tag.counts, views[state.tag.version]))
+        graph.enter(node)
+        if node.stage == RECEIVED:
+            graph.received_one_more(member_of(state.column))
+    for state in states:
+        if state.succ is not None:
+            graph.nodes[state.column, state.counter].succ = [graph.nodes[dot] for dot in state.succ]
+
+
+def tag_of(message: DottedMessage, counts: tuple[int, ...], view: View) -> Tag:
+    """The tag of `message`, whose past has these `counts` of messages."""
+    seen = message.context if message.seen is None else message.seen
+    return Tag(message.origin, message.counter, seen, counts, view)
+
+
+def _view(tag: Tag) -> View:
+    assert isinstance(tag.roster, View)
+    return tag.roster
+
+
+def encode_state(state: TCBOrderingState) -> bytes:
+    """The bytes of a snapshot. Until a group multicasts they lack the last field, as in earlier releases."""
+    return msgspec.msgpack.encode(state if state.multicast else astuple(state)[:-1])
+
+
+decode_state: Final = msgspec.msgpack.Decoder(TCBOrderingState).decode

@@ -1,0 +1,213 @@
+"""The backlog of `tcb-dynamic`: old unstable dots, moved out of memory in pages.
+
+Nothing becomes stable while a member is absent. Each time the application has taken or sent `PAGE_WEIGHT`, a *mark*
+records what is taken. When too many marks are unstable, the dots up to the oldest one become a *page* in a store that
+the host provides. Marks are causally closed and grow, so pages are in causal order and bisection finds a dot.
+
+This one copy serves every absent member, the pasts of late messages that name old dots, and the `Stable` events.
+Memory per page: its mark. Source: ours.
+
+A page has about 1,900 small messages or 2 MiB. The latest 48 pages stay in the graph, or 4 while a member is parked.
+If the store's disk is full, senders wait and the messages of others stay in memory. If its file is damaged, the
+member stops with `JournalError`. A member that is evicted itself loads the unstable messages that the group may lack
+into memory, to report them.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from functools import cached_property
+from typing import TYPE_CHECKING, Final
+
+import msgspec
+
+from causalcast.model import ProtocolViolationError
+from causalcast.protocols.tcb.wire.messages import BacklogState, Dotted, DottedMessage, Page, column_of
+from causalcast.protocols.wire import UNDECODABLE
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Mapping, MutableMapping
+
+    from causalcast.model import RawDot
+
+DOT_WEIGHT: Final = 1024
+"""Bytes that a message is taken to need in memory, beyond its payload."""
+
+PAGE_WEIGHT: Final = 2 * 2**20
+"""Weight of the messages between two marks."""
+
+MARKS: Final = 48
+"""Unstable marks that stay in memory: enough for the bursts of a healthy group."""
+
+MARKS_WHILE_ABSENT: Final = 4
+"""Unstable marks that stay in memory while a member is known to be far behind."""
+
+CACHED_PAGES: Final = 12
+"""Pages that are kept decoded: from being supplied to a member until it has taken them."""
+
+
+class PageContents(msgspec.Struct, array_like=True, dict=True):
+    """The dots of a page in order of delivery, and the past of each by `columns`."""
+
+    columns: tuple[str, ...]
+    dots: list[Dotted]
+    pasts: list[tuple[int, ...]]
+
+    @cached_property
+    def positions(self) -> dict[RawDot, int]:
+        """The index of each dot in `dots`."""
+        return {(column_of(dot), dot.counter): position for position, dot in enumerate(self.dots)}
+
+
+_encode: Final = msgspec.msgpack.Encoder().encode
+_decode: Final = msgspec.msgpack.Decoder(PageContents).decode
+
+
+def is_within(mark: Mapping[str, int], counts: Mapping[str, int]) -> bool:
+    """Whether `counts` cover `mark`. A column that `counts` lack is of a forgotten member, and is covered."""
+    return all(counts.get(column, count) >= count for column, count in mark.items())
+
+
+class DotBacklog:
+    """The marks and pages of one process. `paging` fills and empties them.
+
+    Invariants: the marks of `pages`, followed by `marks`, never fall in any column. The numbers of pages are positive
+    and grow, and `size` is the sum of their sizes.
+    """
+
+    __slots__ = ("_cache", "_made", "last_told", "marks", "pages", "room", "size", "store", "unseen")
+
+    def __init__(self) -> None:
+        self.store: MutableMapping[int, bytes] = {}
+        """The pages by number. A dict goes into snapshots; a host that sets another store keeps it across restarts."""
+        self.room = PAGE_WEIGHT
+        """The weight left until the next mark."""
+        self.marks: list[dict[str, int]] = []
+        """The taken counts at each mark whose dots are still in memory, the oldest first."""
+        self.pages: list[Page] = []
+        self.size = 0
+        """Bytes of all pages."""
+        self.last_told: RawDot | None = None
+        """The last dot of the page whose `Stable` events are queued. The next page waits until that event is taken."""
+        self.unseen: dict[str, int] = {}
+        """In a joiner that got no state, the counts that preceded its join. Its application gets no events of those."""
+        self._made = 0
+        self._cache: dict[int, PageContents] = {}
+
+    def mark(self, taken: Mapping[str, int], stable: Mapping[str, int], *, absence: bool) -> list[dict[str, int]]:
+        """Add a mark at `taken`. Return the marks that must become pages now: two at most, so no step takes long."""
+        self.room = PAGE_WEIGHT
+        marks = self.marks
+        marks.append(dict(taken))
+        while marks and not self.pages and is_within(marks[0], stable):
+            del marks[0]
+        due = marks[: -(MARKS_WHILE_ABSENT if absence else MARKS)][:2]
+        del marks[: len(due)]
+        return due
+
+    def append(self, mark: dict[str, int], contents: PageContents) -> None:
+        """Store the dots between the last page and `mark`."""
+        self._made += 1
+        data = _encode(contents)
+        self.store[self._made] = data
+        self.pages.append(Page(self._made, mark, len(data)))
+        self.size += len(data)
+
+    def drop_oldest(self) -> None:
+        """Forget the first page."""
+        page = self.pages.pop(0)
+        self.size -= page.size
+        self._cache.pop(page.number, None)
+        del self.store[page.number]
+
+    def read(self, page: Page) -> PageContents:
+        """The decoded contents of `page`."""
+        cache = self._cache
+        contents = cache.pop(page.number) if page.number in cache else _decode(self.store[page.number])
+        cache[page.number] = contents
+        if len(cache) > CACHED_PAGES:
+            del cache[next(iter(cache))]
+        return contents
+
+    def find(self, dot: RawDot) -> tuple[int, dict[str, int]] | None:
+        """The digest of `dot`, and its past by column; `None` if no page has it."""
+        if (found := self._locate(dot)) is None:
+            return None
+        contents, position = found
+        return contents.dots[position].digest, dict(zip(contents.columns, contents.pasts[position], strict=True))
+
+    def message(self, dot: RawDot) -> Dotted | None:
+        """The message or change that `dot` names; `None` if no page has it."""
+        found = self._locate(dot)
+        return None if found is None else found[0].dots[found[1]]
+
+    def _locate(self, dot: RawDot) -> tuple[PageContents, int] | None:
+        index = bisect_left(self.pages, dot[1], key=lambda page: page.mark.get(dot[0], 0))
+        if index == len(self.pages):
+            return None
+        contents = self.read(self.pages[index])
+        return (contents, contents.positions[dot]) if dot in contents.positions else None
+
+    def beyond(self, have: Mapping[str, int]) -> Iterator[list[Dotted]]:
+        """For each page, its dots that `have`, which names every column, does not cover; in causal order."""
+        for page in self.lacking(have):
+            dots = self.read(page).dots
+            yield [
+                dot for dot in dots if dot.counter > have[dot.origin if type(dot) is DottedMessage else column_of(dot)]
+            ]
+
+    def lacking(self, have: Mapping[str, int]) -> list[Page]:
+        """The pages that `have` does not cover."""
+        return self.pages[bisect_left(self.pages, 1, key=lambda page: not is_within(page.mark, have)) :]
+
+    def numbers_after(self, number: int) -> list[int]:
+        """The numbers of the pages after page `number`."""
+        return [page.number for page in self.pages if page.number > number]
+
+    def receive(self, pages: Mapping[int, bytes]) -> None:
+        """Store pages of a contact. Raises `ProtocolViolationError`."""
+        for number, data in pages.items():
+            try:
+                contents = _decode(data)
+            except UNDECODABLE as error:
+                raise ProtocolViolationError(f"page {number} of the backlog cannot be read: {error}") from None
+            if list(map(len, contents.pasts)) != [len(contents.columns)] * len(contents.dots):
+                raise ProtocolViolationError(f"page {number} of the backlog lacks the past of a dot")
+            self.store[number] = data
+
+    def transfer(self, copied: int) -> BacklogState:
+        """The state for a joiner that has the pages up to number `copied`."""
+        rest = {number: self.store[number] for number in self.numbers_after(copied)}
+        return BacklogState(self.room, tuple(self.marks), tuple(self.pages), self._made, rest, None, {})
+
+    def install(self, state: BacklogState) -> None:
+        """Take over a contact's backlog. Raises `ProtocolViolationError`."""
+        self.receive(state.stored)
+        needed = {page.number for page in state.pages}
+        here = set(self.store)
+        if not needed <= here:
+            raise ProtocolViolationError(f"page {min(needed - here)} of the backlog was never sent")
+        for number in here - needed:
+            del self.store[number]
+        self._take_up(state)
+
+    def snapshot(self) -> BacklogState:
+        """The state to write down."""
+        stored = self.store if isinstance(self.store, dict) else {}
+        marks = tuple(self.marks)
+        pages = tuple(self.pages)
+        return BacklogState(self.room, marks, pages, self._made, stored, self.last_told, self.unseen)
+
+    def restore(self, state: BacklogState) -> None:
+        """Continue from a snapshot."""
+        self.store.update(state.stored)
+        self.last_told = state.last_told
+        self.unseen = state.unseen
+        self._take_up(state)
+
+    def _take_up(self, state: BacklogState) -> None:
+        self.room = state.room
+        self.marks = list(state.marks)
+        self.pages = list(state.pages)
+        self._made = state.made
+        self.size = sum(page.size for page in self.pages)

@@ -1,0 +1,142 @@
+"""The format in which the membership of `tcb-dynamic` is written down. Tags and the order of fields must stay."""
+
+from __future__ import annotations
+
+from typing import TypeAlias
+
+import msgspec
+
+from causalcast.model import RawDot
+from causalcast.protocols.tcb.state.members import Other
+from causalcast.protocols.tcb.wire.messages import (
+    Carried,
+    DottedMessage,
+    EvictDot,
+    Farewell,
+    ForgetDot,
+    Have,
+    HoldDot,
+    JoinDot,
+    JoinRequest,
+    Lacking,
+    LeaveDot,
+    PagesStored,
+    Parked,
+    Payload,
+    Refusal,
+    SpareRequest,
+    Spoken,
+    Supply,
+    Transfer,
+    TransferAhead,
+    TransferredEviction,
+    TransferWithRoles,
+    Vote,
+    Want,
+    Welcome,
+)
+
+AnyMessage: TypeAlias = (
+    DottedMessage
+    | JoinDot
+    | LeaveDot
+    | EvictDot
+    | ForgetDot
+    | Spoken
+    | JoinRequest
+    | Welcome
+    | Farewell
+    | Carried
+    | Refusal
+    | Transfer
+    | Lacking
+    | Supply
+    | Parked
+    | Vote
+    | PagesStored
+    | HoldDot
+    | Payload
+    | Want
+    | Have
+    | TransferWithRoles
+    | SpareRequest
+    | TransferAhead
+)
+
+
+class KeptMessage(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=1):
+    """A `Delivered` or `Stable` event that waits. The message itself is in the graph."""
+
+    dot: RawDot
+    stable: bool
+    """Whether the event is `Stable`, and not `Delivered`."""
+
+
+class KeptMembership(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=2):
+    """A `MembershipChanged` event that waits."""
+
+    joined: tuple[str, ...]
+    left: tuple[str, ...]
+    evicted: tuple[str, ...]
+
+
+class KeptHolding(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=3):
+    """A `Held` event that waits if `begins` is set, and otherwise a `Dropped` event."""
+
+    topic: str
+    begins: bool
+
+
+KeptEvent: TypeAlias = KeptMessage | KeptMembership | KeptHolding
+KeptEvents: TypeAlias = tuple[KeptEvent, ...]
+
+
+class JoinsState(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """`Joins` in a snapshot."""
+
+    contact: str
+    dot: RawDot | None
+    early: tuple[tuple[str, AnyMessage], ...]
+    awaited: tuple[str, ...]
+    requests: dict[str, str]
+    copying: dict[str, str] = {}
+    copied: dict[str, int] = {}
+
+
+class EvictionsState(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """`Evictions` in a snapshot."""
+
+    evictions: tuple[TransferredEviction, ...]
+    carried: tuple[RawDot, ...]
+    began_while_leaving: bool
+    final_counts: dict[str, int] = {}
+    unreported: tuple[str, ...] = ()
+
+
+class RepairState(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """`DotRepair` in a snapshot."""
+
+    parked: list[str]
+    sources: list[str]
+    asked: list[str]
+    current: str
+    tried: dict[str, int]
+    delivered_at_timer: dict[str, int] | None
+    stalled: list[str] = []
+
+
+class MembershipState(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """`DotMembership` in a snapshot."""
+
+    state: str
+    others: dict[str, Other]
+    gone: tuple[str, ...]
+    forgettable: tuple[str, ...]
+    farewells: dict[str, Farewell]
+    joins: JoinsState
+    evictions: EvictionsState
+    outbox: KeptEvents | None
+    epoch: int = 0
+    stable_epoch: int = 0
+    repair: RepairState | None = None
+    votes: dict[str, Vote] = {}

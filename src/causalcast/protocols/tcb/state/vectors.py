@@ -1,0 +1,145 @@
+"""The vectors of a process of `tcb-dynamic`: what each other member was heard to have, and what is stable.
+
+A vector has two columns per known member (see `View`), and is packed into one integer (see `lanes`). When a member
+joins or is forgotten, all vectors are packed anew, which costs one pass over them.
+"""
+
+from __future__ import annotations
+
+from sys import byteorder
+from typing import TYPE_CHECKING, TypeAlias
+
+from causalcast.protocols.ordering.lanes import Lanes, Minima
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Mapping
+
+    from causalcast.model import ProcessId
+    from causalcast.model.view import View
+    from causalcast.protocols.ordering.meter import Meter
+    from causalcast.protocols.tcb.wire.messages import DotNode
+
+DotSpan: TypeAlias = tuple[str, int, int]
+"""`(column, after, last)`: the dots of a column with `after < counter <= last`."""
+
+
+class Vectors:
+    """What the *counted* members have: the other members for which stability waits.
+
+    Invariants: every vector, also the past of every node, has the shape of `view` and `lanes`, and all its counts are
+    below `lanes.limit`. Whoever changes the keys of `heard` calls `recount`.
+    """
+
+    def __init__(self, view: View, meter: Meter) -> None:
+        self._meter = meter
+        self.reset(view)
+
+    def reset(self, view: View) -> None:
+        """Begin anew with the columns of `view`: nothing is stable, and no member is counted."""
+        self.view = view
+        self.lanes = Lanes(2 * len(self.view))
+        self.heard: dict[ProcessId, int] = {}
+        """By counted member, the past of its latest dot or phantom that counts here."""
+        self._stable = 0
+        self.positions: dict[ProcessId, int] = {}
+        """By counted member, its position in `all_have`."""
+        self.all_have: Minima | None = None
+        """The minimum of `heard`. `None` if no other member is counted: then all that is delivered is stable."""
+
+    @property
+    def stable(self) -> tuple[int, ...]:
+        """By column, how many dots are stable."""
+        return self.lanes.unpack(self._stable)
+
+    @stable.setter
+    def stable(self, counts: tuple[int, ...]) -> None:
+        self._stable = self.lanes.pack(counts)
+
+    def by_column(self, past: int | None = None) -> dict[str, int]:
+        """The counts of a packed vector by column; by default, the stable counts."""
+        return dict(zip(self.view.columns, self.lanes.unpack(self._stable if past is None else past), strict=True))
+
+    def packed(self, counts: Mapping[str, int]) -> int:
+        """The packed vector of `counts`; a column that is not given is 0."""
+        return self.lanes.pack([counts.get(column, 0) for column in self.view.columns])
+
+    def one_more_stable(self, slot: int) -> None:
+        """Count one more dot as stable in the column with the index `slot`."""
+        self._stable += self.lanes.units[slot]
+        self._meter.count += 1
+
+    def messages(self, past: int) -> tuple[int, ...]:
+        """The counts of messages in a packed vector, in the order of the view's names."""
+        return self.lanes.head(past)
+
+    def count(self, past: int, column: str) -> int:
+        """The count of `column` in a packed vector."""
+        lanes = self.lanes
+        return past >> lanes.shifts[self.view.columns[column]] & lanes.mask
+
+    def least_of_others(self, origin: ProcessId) -> int:
+        """How many messages of `origin` all counted members but `origin` were heard to have."""
+        counts = (self.count(past, origin) for name, past in self.heard.items() if name != origin)
+        return min(counts, default=self.lanes.limit)
+
+    def hear(self, member: ProcessId, past: int, delivered: Mapping[str, int]) -> list[DotSpan]:
+        """Record that `member` has all of `past`, and return the dots that this makes stable."""
+        if member in self.heard:
+            self.heard[member] = past
+            assert self.all_have is not None
+            if not self.all_have.put(self.positions[member], past):
+                return []
+        elif self.all_have is not None:
+            return []
+        return self.update_stable(delivered)
+
+    def update_stable(self, delivered: Mapping[str, int]) -> list[DotSpan]:
+        """Bring the stable counts up to date, and return the dots that have become stable."""
+        lanes = self.lanes
+        before = self._stable
+        now = self.packed(delivered) if self.all_have is None else self.all_have.lowest
+        self._stable = now
+        self._meter.count += lanes.size
+        width = lanes.width
+        mask = lanes.mask
+        names = self.view.column_names
+        risen = []
+        # Visit only the lanes that differ, from the highest bit down.
+        changed = before ^ now
+        while changed:
+            lane = (changed.bit_length() - 1) // width
+            shift = lane * width
+            changed &= (1 << shift) - 1
+            risen.append((names[lane if byteorder == "little" else ~lane], before >> shift & mask, now >> shift & mask))
+        return risen
+
+    def recount(self) -> None:
+        """Build `positions` and `all_have` anew from `heard`."""
+        self.positions = {member: position for position, member in enumerate(self.heard)}
+        vectors = dict(enumerate(self.heard.values()))
+        self.all_have = Minima(self.lanes, vectors, self._meter, len(vectors)) if vectors else None
+
+    def widen(self, nodes: Iterable[DotNode]) -> None:
+        """Double the width of the lanes, also in the pasts of `nodes`."""
+        self._reshape(self.view, self.lanes.wider(), nodes)
+
+    def fit(self, largest: int) -> None:
+        """Widen the lanes until they fit counts up to `largest`. There must be no nodes yet."""
+        while largest >= self.lanes.limit:
+            self.widen(())
+
+    def change_view(self, view: View, nodes: Iterable[DotNode]) -> None:
+        """Give all vectors, also the pasts of `nodes`, the columns of `view`."""
+        self._reshape(view, Lanes(2 * len(view), self.lanes.width), nodes)
+
+    def _reshape(self, view: View, lanes: Lanes, nodes: Iterable[DotNode]) -> None:
+        old_columns = self.view.columns
+        repacked = self.lanes.converter(lanes, [old_columns.get(column) for column in view.columns])
+        for node in nodes:
+            if node.past:
+                node.past = repacked(node.past)
+        self.heard = {name: repacked(past) for name, past in self.heard.items() if name in view}
+        self._stable = repacked(self._stable)
+        self.view = view
+        self.lanes = lanes
+        self.recount()

@@ -1,0 +1,178 @@
+"""Spans: consecutive messages of one origin and topic, each of which follows only the previous one.
+
+The dot, context, past and digest of such a message follow from those of its predecessor. So a span needs them once, and
+a payload for each message. `MessageSpan` is a span on the wire, and `SpanNode` is one in the graph. Each is only a
+shorter way to write down single messages or nodes, and can be *unfolded* into these at any time. Source: ours; Younes
+2023, section 10.1, points to batching.
+
+A span has up to 1,024 messages. On the wire it is unfolded for a message that waits for a cause, or that a dot or
+phantom waits for, and while members change. In the graph it is unfolded for a change of members, and for wider vectors.
+Snapshots, pages and repairs have single messages. Making them leaves the graph's spans as they are, and the messages of
+a page or a repair become spans again when they enter a graph.
+
+The tags of a span are all made at once, not when they are read. A receiver makes them at delivery, and a sender
+makes them before the messages, so that a broadcast in a burst only notes or stores its payload. `Tag` and
+`Message` are frozen structs that programs compare, match and encode by their fields, and a lazy field would change
+their type. Each message's tag is also needed for two events.
+"""
+
+from __future__ import annotations
+
+from itertools import groupby, repeat
+from operator import attrgetter
+from typing import TYPE_CHECKING, Final
+from zlib import crc32
+
+import msgspec
+
+from causalcast.model import ProcessId, Tag
+from causalcast.protocols.ordering.fixed_tcb_graph import DELIVERED, STABLE
+from causalcast.protocols.tcb.wire.digests import digest_of
+from causalcast.protocols.tcb.wire.messages import DotNode, DottedMessage
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Sequence
+
+    from causalcast.protocols.tcb.wire.messages import Dotted
+
+SPAN_LEAST: Final = 32
+"""Messages from which on a span is used. Spans of about nine cost 14 % more instructions than single messages."""
+
+SPAN_MOST: Final = 1024
+"""Messages in one span."""
+
+_context_of: Final = attrgetter("context")
+
+
+def stretches(dots: Sequence[Dotted]) -> Iterator[tuple[range, bool]]:
+    """Divide the positions of `dots` into consecutive ranges, and yield each with whether its dots make a span."""
+    # The counter less the position is the same for all messages of a span, and tells it from a later one.
+    keys = [
+        (dot.origin, dot.topic, dot.counter - position)
+        if type(dot) is DottedMessage
+        and dot.context == ((dot.origin, dot.counter - 1),)
+        and dot.seen is None
+        and not dot.run
+        else None
+        for position, dot in enumerate(dots)
+    ]
+    end = 0
+    done = 0
+    for key, alike in groupby(keys):
+        start = end
+        end += len(list(alike))
+        if key is not None and end - start >= SPAN_LEAST:
+            yield range(done, start), False
+            for first in range(start, end, SPAN_MOST):
+                yield range(first, min(first + SPAN_MOST, end)), True
+            done = end
+    yield range(done, end), False
+
+
+def digests_after(digest: int, payloads: list[bytes], topic: str) -> list[int]:
+    """The digests of the messages of a span, which follows a message with this `digest`."""
+    if topic:
+        return [digest := digest_of(payload, digest, 0, topic) for payload in payloads]
+    return [digest := crc32(payload, digest) | 1 for payload in payloads]  # `digest_of`, without a call
+
+
+class MessageSpan(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """Messages on the wire, all of which follow only the previous one of their origin. Journals store these fields."""
+
+    first: int
+    """The counter of the first message."""
+    topic: str
+    payloads: list[bytes]
+    base: int
+    """The digest of the message before the first."""
+    digest: int
+    """The digest of the last message."""
+
+    def digests(self) -> list[int]:
+        """The digest of each message."""
+        return digests_after(self.base, self.payloads, self.topic)
+
+    def message(self, origin: ProcessId, position: int, digest: int) -> DottedMessage:
+        """The message at `position`, which has this `digest`, as it would have travelled alone."""
+        counter = self.first + position
+        context = ((origin, counter - 1),)
+        return DottedMessage(origin, counter, context, self.payloads[position], None, self.topic, digest)
+
+    def unfolded(self, origin: ProcessId) -> list[DottedMessage]:
+        """All messages, as they would have travelled alone."""
+        return [self.message(origin, position, digest) for position, digest in enumerate(self.digests())]
+
+
+class SpanNode(msgspec.Struct, eq=False, gc=False):
+    """Delivered messages in the graph, between which no other dot was delivered. The three lists are equally long."""
+
+    column: str
+    first: int
+    """The counter of the first message. `index` and `past` are those of that message, as in `DotNode`."""
+    index: int
+    past: int
+    unit: int
+    """What each message adds to the packed past of the previous one."""
+    topic: str
+    tags: list[Tag]
+    payloads: list[bytes]
+    digests: list[int]
+    stable: int = 0
+    """The messages up to this counter have the stage `STABLE`, and the others `DELIVERED`."""
+
+    @property
+    def last(self) -> int:
+        """The counter of the last message."""
+        return self.first + len(self.tags) - 1
+
+    def node(self, counter: int) -> DotNode:
+        """The node that the message `counter` would have outside a span."""
+        position = counter - self.first
+        stage = STABLE if counter <= self.stable else DELIVERED
+        past = self.past + position * self.unit
+        tag = self.tags[position]
+        digest = self.digests[position]
+        kept: bytes | DottedMessage = self.payloads[position]
+        if self.topic:
+            kept = DottedMessage(self.column, counter, tag.context, self.payloads[position], None, self.topic, digest)
+        return DotNode(self.column, counter, stage, 0, self.index + position, past, tag, kept, digest)
+
+    def part(self, first: int, last: int) -> SpanNode:
+        """A copy with only the messages from `first` to `last`, all of which are in this span."""
+        start = first - self.first
+        chosen = slice(start, last + 1 - self.first)
+        past = self.past + start * self.unit
+        lists = self.tags[chosen], self.payloads[chosen], self.digests[chosen]
+        return SpanNode(self.column, first, self.index + start, past, self.unit, self.topic, *lists, self.stable)
+
+    def messages(self) -> list[DottedMessage]:
+        """The messages as they would have travelled alone."""
+        dots = repeat(self.column), range(self.first, self.last + 1), map(_context_of, self.tags)
+        return list(map(DottedMessage, *dots, self.payloads, repeat(None), repeat(self.topic), self.digests))
+
+    def stable_through(self, counter: int) -> StablePart:
+        """Give the messages up to `counter` the stage `STABLE`, and return those that did not have it."""
+        start = max(self.stable + 1 - self.first, 0)
+        self.stable = min(self.last, counter)
+        return StablePart(self.index + start, self.tags[start : self.stable + 1 - self.first], self.topic)
+
+    def drop_through(self, counter: int) -> DotNode:
+        """Remove the messages up to `counter`, which are stable, and return the floor that the last of them leaves."""
+        count = counter - self.first + 1
+        self.first += count
+        self.index += count
+        self.past += count * self.unit
+        floor = DotNode(self.column, counter, STABLE, 0, 0, self.past - self.unit, None, None, self.digests[count - 1])
+        del self.tags[:count]
+        del self.payloads[:count]
+        del self.digests[:count]
+        return floor
+
+
+class StablePart(msgspec.Struct, gc=False):
+    """The messages of a span that have just become stable."""
+
+    index: int
+    """The position of the first in the order of delivery."""
+    tags: list[Tag]
+    topic: str

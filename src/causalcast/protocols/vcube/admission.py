@@ -1,0 +1,205 @@
+"""The rule by which two processes of VCube-PS get a link, or one of them gives way. The thesis has none.
+
+A process that starts without a state and reaches nobody who knows its name is a *founder*. It publishes under its bare
+name, from number 1. So after a deploy that has missed one machine, there are two publications called a:1, and two
+groups that must not exchange any. A *side* is a set of running processes that have links among themselves.
+
+**The rule.**
+
+1. Each process keeps a table of `Founders`, whose entries never change. It tells a peer each entry before any later
+   frame, and reads a peer's frames only after it has adopted that peer's entries. Every name that its group has used
+   gets an entry: a name that has a successor or has ended, and whose founder stays unknown, is *closed*.
+2. Two processes are in *dispute* if their tables contradict each other, or if each takes the other for ended. They are
+   too if one takes the other for ended, although their groups have no founder in common. They get no link.
+3. Without a dispute, the later epoch has a name, and an incarnation that has ended is out. All others get a link, so
+   that groups which never used the same name merge.
+4. In a dispute, each says how many members it hears now, itself included, and whether any of them has a journal. If
+   only one of the two says so, the other is behind, as in `giving_way`. Otherwise the one that hears fewer is behind,
+   and the tables break a tie. Whoever is behind takes a *census*: it connects to all members for `CENSUS_ROUNDS`. If
+   it is behind even then, it gives way.
+5. Nobody gives way in a dispute between different `deployments`: their lists and their tables have nothing in common.
+   The host drops that guess after a minute. Lists alone refuse nobody, since each founder may reach each other one
+   through a proxy of its own.
+
+**No publications are confused.** Whatever a process knows of a bare name stems from the founder in its table. That
+holds at its start. By rule 1 it holds after each frame, since sender and receiver then have the same entry. Successors
+need no entry, since their identities differ. None of this depends on time or on counting.
+
+**No stronger side gives way.** What a process hears is at most its side. After a census it is all of its side that it
+can reach. So it gives way only to a side that is at least as large, or that alone has a journal. Dead members count for
+nothing, whatever an old journal says of them. A member that is cut off from its own side throughout a census counts as
+a side of its own.
+
+**No news of another group ends a founder.** Say that the old group has given the spare name c to a successor, and the
+new group has a founder c. Any member that heard of the successor would take the founder for ended. But the old group
+has closed c, and by rule 1 that entry travels ahead of the news, so the groups are in dispute wherever they touch.
+A running process closes a name only after a whole period, since news of a successor can overtake its founder's entry.
+Within that period the successor counts as a replacement that has just started, and rule 3 gives it the name.
+
+**Disputes end.** Each greeting makes the one behind take a census or give way. A process that starts again has an empty
+table, and enters no side during a census, so it does not prolong the life of the side that it has just left.
+
+For example, one old member meets eleven new ones, each of which hears four neighbours. It is behind by 1 to 5, finds
+nobody in its census, and gives way. The eleven do nothing. A census costs one connection for each member.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from enum import Enum, auto
+from typing import TYPE_CHECKING, Final
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+    from causalcast.model import ProcessId
+    from causalcast.protocols.vcube.founders import Founders
+
+CENSUS_ROUNDS: Final = 8
+"""The length of a census. Its result holds for as many rounds again, in case the rival does not answer at once."""
+
+
+class Ruling(Enum):
+    """What follows from a greeting, for the process that has got it."""
+
+    LINK = auto()
+    WAIT = auto()
+    """One is new and the other takes a census, so they try again later."""
+    ENDED = auto()
+    """This process has a successor."""
+    PEER_ENDED = auto()
+    BEHIND = auto()
+    """This process takes a census."""
+    AHEAD = auto()
+    """The peer must take a census."""
+    LOST = auto()
+    """This process gives way."""
+    WON = auto()
+    FOREIGN = auto()
+    """The two belong to different deployments, and both go on."""
+
+
+@dataclass(frozen=True, slots=True)
+class Greeting:
+    """What one process says to another before they get a link."""
+
+    sender: ProcessId
+    epoch: int
+    incarnation: int
+    knows_epoch: int
+    knows: int
+    """With `knows_epoch`, the latest incarnation that the sender knows to have the addressee's name, or 0."""
+    founders: Founders
+    hears: int
+    """How many members the sender hears, itself included."""
+    census_round: int
+    """See `Admission.census_round`."""
+    has_journal: bool = False
+    """Whether the sender, or a member that it hears, has a journal.
+
+    The journal of a founder that has never met a member does not count. That is mostly a new disk behind a partition,
+    and the running group must not end for it.
+    """
+
+    def knows_twin_of(self, other: Greeting) -> bool:
+        """Return whether the sender knows another process with the name and the epoch of the sender of `other`."""
+        return self.knows_epoch == other.epoch and self.knows not in (0, other.incarnation)
+
+
+def journals_decide(own: Greeting, theirs: Greeting) -> bool:
+    """Return whether exactly one of two sides has a journal."""
+    return own.has_journal != theirs.has_journal
+
+
+@dataclass(slots=True)
+class Admission:
+    """The rule's state at one process. Only `founders` must survive a restart. Each call costs O(names) at most."""
+
+    names: int
+    founders: Founders
+    rival: ProcessId | None = None
+    """During a census, the peer that was last found to be ahead."""
+    census_round: int = 0
+    """The round of the census, from 1, or 0 if there is none."""
+    unexplained: frozenset[int] | None = None
+    """The slots that were used and had no entry when the last period ended, or `None` before the first."""
+
+    def adopt(self, founders: Founders) -> bool:
+        """Add a peer's `founders` to the table. Returns false, and adds nothing, if they contradict it."""
+        if self.founders.disputed_slot(founders) is not None:
+            return False
+        if (completed := self.founders.completed_by(founders)) != self.founders:
+            self.founders = completed
+        return True
+
+    def close_names(self, used: Iterable[int]) -> None:
+        """Close the names whose founders stay unknown. `used` are the slots that have a successor, or have ended.
+
+        The host calls this before its first greeting, and at the end of each period. The first call closes at once,
+        because a journal may be of any age. A process with an empty table has met no group yet, and closes nothing.
+        """
+        unexplained = frozenset(slot for slot in used if not self.founders.at(slot))
+        due = unexplained if self.unexplained is None else unexplained & self.unexplained
+        self.unexplained = unexplained if self.founders.known else frozenset()
+        if due and self.founders.known:
+            self.adopt(self.founders.with_closed(due))
+
+    def judge(self, own: Greeting, theirs: Greeting, *, has_ended: bool, has_other_list: bool = False) -> Ruling:
+        """Rule on `theirs`, given the greeting that this process would send to that peer now.
+
+        `has_ended` says whether the incarnation in `own.knows` has left or was evicted. `has_other_list` says
+        whether the two lists of peers have no address in common.
+        """
+        is_out = theirs.knows_epoch > own.epoch
+        is_peer_out = own.knows_epoch > theirs.epoch or (own.knows_epoch == theirs.epoch and has_ended)
+        has_twins = own.knows_twin_of(theirs) or theirs.knows_twin_of(own)
+        is_disputed = has_twins or own.founders.disputed_slot(theirs.founders) is not None or (is_out and is_peer_out)
+        if (is_disputed or is_out or is_peer_out) and own.founders.is_foreign_to(theirs.founders):
+            return Ruling.FOREIGN if has_other_list else self._compare(own, theirs)
+        if is_disputed:
+            return self._compare(own, theirs)
+        if is_out or is_peer_out:
+            return Ruling.ENDED if is_out else Ruling.PEER_ENDED
+        if (own.census_round and not theirs.founders.known) or (theirs.census_round and not own.founders.known):
+            return Ruling.WAIT
+        self.note_lead(theirs.sender)
+        return Ruling.LINK
+
+    def _compare(self, own: Greeting, theirs: Greeting) -> Ruling:
+        is_smaller = (own.hears, own.founders.rank, own.sender) < (theirs.hears, theirs.founders.rank, theirs.sender)
+        if theirs.has_journal if journals_decide(own, theirs) else is_smaller:
+            return self._fall_behind(theirs.sender)
+        self.note_lead(theirs.sender)
+        return Ruling.WON if theirs.census_round > CENSUS_ROUNDS else Ruling.AHEAD
+
+    def judge_refusal(self, stranger: ProcessId, hears: int) -> Ruling:
+        """Rule on the bare word of a `stranger` that this process is out, which tells nothing of its side."""
+        if 2 * hears <= self.names:
+            return self._fall_behind(stranger)
+        self.note_lead(stranger)
+        return Ruling.AHEAD
+
+    def _fall_behind(self, peer: ProcessId) -> Ruling:
+        self.note_rival(peer)
+        return Ruling.LOST if self.census_round > CENSUS_ROUNDS else Ruling.BEHIND
+
+    def note_rival(self, peer: ProcessId) -> None:
+        """Begin a census, unless one is under way, because `peer` is ahead."""
+        self.rival = peer
+        self.census_round = self.census_round or 1
+
+    def note_lead(self, peer: ProcessId) -> None:
+        """End the census if it was taken because of `peer`, which is not ahead any more."""
+        if peer == self.rival:
+            self._end_census()
+
+    def end_round(self) -> None:
+        """Count a round in which the host has called all members, and has greeted the rival."""
+        if self.census_round >= 2 * CENSUS_ROUNDS:
+            self._end_census()
+        elif self.census_round:
+            self.census_round += 1
+
+    def _end_census(self) -> None:
+        self.rival = None
+        self.census_round = 0

@@ -1,0 +1,102 @@
+"""An `Agenda` names the topics that the end of a period may change, so that a process need not look at the others.
+
+For example, a topic gets a publication in period 7. The end of that period notes its age, and finds that nothing is to
+be done until it expires. So the topic is next looked at in period 67, unless another input concerns it before.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from collections.abc import Collection, Iterable
+
+    from causalcast.protocols.vcube.topic import PubSubTopic
+
+
+class _Entry:
+    """What was noted of a topic at the last look."""
+
+    __slots__ = ("due", "rank", "retained_bytes")
+
+    def __init__(self, rank: int) -> None:
+        self.rank = rank
+        """Grows with the topic's position in the process's table."""
+        self.due: int | None = None
+        self.retained_bytes = 0
+
+
+class Agenda:
+    """When each topic of one process must next be looked at. Each operation costs O(1) for each topic that it names.
+
+    Invariant: a topic that is not among the `changed` is as it was at its last `plan`. The agenda follows from the rest
+    of the state, so it is not stored, and pickles as empty. An empty one notes nothing until `begin`.
+    """
+
+    __slots__ = ("_by_period", "_changed", "_entries", "_ranks", "has_begun", "retained_bytes")
+
+    def __init__(self) -> None:
+        self.has_begun = False
+        self.retained_bytes = 0
+        """What all topics together retained, each at its last `plan`."""
+        self._entries: dict[PubSubTopic, _Entry] = {}
+        self._changed: set[PubSubTopic] = set()
+        self._by_period: dict[int, set[PubSubTopic]] = {}
+        self._ranks = 0
+
+    def __reduce__(self) -> tuple[type[Agenda], tuple[()]]:
+        return Agenda, ()
+
+    def begin(self, topics: Iterable[PubSubTopic]) -> None:
+        """Begin with the process's table of `topics`, all of which count as changed."""
+        self.has_begun = True
+        for topic in topics:
+            self.touch(topic)
+
+    def touch(self, topic: PubSubTopic) -> None:
+        """Note that `topic` may change now. A new topic must be touched as it enters the table."""
+        if self.has_begun and topic not in self._changed:
+            self._changed.add(topic)
+            if topic not in self._entries:
+                self._ranks += 1
+                self._entries[topic] = _Entry(self._ranks)
+
+    def touch_shrunk(self) -> None:
+        """Touch the topics that have lost retained publications to the budget. That costs O(topics)."""
+        self._changed.update(
+            [topic for topic, entry in self._entries.items() if entry.retained_bytes != topic.retained_bytes]
+        )
+
+    @property
+    def changed(self) -> Collection[PubSubTopic]:
+        """The topics that were touched since their last `plan`."""
+        return self._changed
+
+    @property
+    def is_empty(self) -> bool:
+        """Whether no topic has changed or will be due."""
+        return not (self._changed or self._by_period)
+
+    def due(self, period: int) -> list[PubSubTopic]:
+        """Return the topics that have changed or are due in `period`, in the order of the table."""
+        topics = self._changed.union(self._by_period.get(period, ()))
+        return sorted(topics, key=lambda topic: self._entries[topic].rank)
+
+    def plan(self, topic: PubSubTopic, period: int | None) -> None:
+        """Note that `topic` needs no look before `period`, or with `None` no look at all, unless it changes."""
+        entry = self._entries[topic]
+        self._changed.discard(topic)
+        self.retained_bytes += topic.retained_bytes - entry.retained_bytes
+        entry.retained_bytes = topic.retained_bytes
+        if entry.due is not None:
+            self._by_period[entry.due].remove(topic)
+            if not self._by_period[entry.due]:
+                del self._by_period[entry.due]
+        entry.due = period
+        if period is not None:
+            self._by_period.setdefault(period, set()).add(topic)
+
+    def remove(self, topic: PubSubTopic) -> None:
+        """Forget a topic that has left the table."""
+        self.plan(topic, None)
+        self.retained_bytes -= self._entries.pop(topic).retained_bytes

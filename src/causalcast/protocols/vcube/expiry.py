@@ -1,0 +1,107 @@
+"""One budget of bytes and age for all that a process of VCube-PS keeps of delivered publications.
+
+A publication is *retained* for a subscriber that this process learns of late, and a publisher's latest wave is *kept*
+for the case that the publisher has crashed in the middle of it (see `vcube_ps`). Time comes as periods, which the host
+ends, and so does an experiment with `deployed = true`. Other simulations and the explorer end none, so only the number
+`topic.RETAINED` bounds them there.
+
+* A publication is retained for `AGE_PERIODS`. Beyond the budget, the topics that retain most lose their older half.
+* Its topic also drops all but the last `topic.RETAINED`, unless a spare name may be running behind a partition.
+* A wave stays kept for `GRACE_PERIODS` longer, in which a crash of its publisher is noticed. That of a suspected
+  publisher stays for `AGE_PERIODS`, since its heir may crash too.
+* A topic that this process has left shrinks to a `LeftTopic` after `GRACE_PERIODS`. While a member is suspected, that
+  waits until its publications have expired: it is a process that was cut off which is asked for them.
+
+Cost: a period looks only at the topics that its `agenda` names, for O(retained publications) each. Each quarter of the
+budget costs O(topics log topics).
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+import msgspec
+
+from causalcast.protocols.vcube.incarnations import SLOT_MASK, Counters
+from causalcast.protocols.vcube.topic import PubSubTopic, Stage
+
+if TYPE_CHECKING:
+    from collections.abc import Collection
+
+    from causalcast.protocols.vcube.topology.membership import VCube
+
+AGE_PERIODS: Final = 60
+GRACE_PERIODS: Final = 2
+
+
+class LeftTopic(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """The counters of a topic that was left. Without them a later subscription would number its publications anew."""
+
+    change: int
+    last: tuple[tuple[int, int], ...]
+    """By column of a publisher, `PubSubTopic.last`. None of these publications is retained any more."""
+    barrier: tuple[tuple[str, int], ...]
+
+    @classmethod
+    def of(cls, topic: PubSubTopic) -> LeftTopic:
+        """What must stay of `topic`."""
+        last = tuple(sorted(topic.last.items()))
+        return cls(topic.change, last, tuple(topic.barrier.items()))
+
+    def revived(self, name: str) -> PubSubTopic:
+        """The topic again, without any publication."""
+        topic = PubSubTopic(name)
+        topic.change = self.change
+        topic.barrier.update(self.barrier)
+        for column, counter in self.last:
+            topic.reach(column, counter)
+        topic.forgotten = Counters(topic.last)
+        return topic
+
+
+def shrink(topics: Collection[PubSubTopic], size: int, membership: VCube) -> int:
+    """Drop retained publications until at most `size` bytes are left, and return how many are."""
+    total = sum(topic.retained_bytes for topic in topics)
+    while total > size:
+        for topic in sorted(topics, key=lambda topic: -topic.retained_bytes):
+            total -= topic.retained_bytes
+            topic.drop_oldest((len(topic.retained) + 1) // 2, membership.columns)
+            total += topic.retained_bytes
+            if total <= size:
+                break
+    return total
+
+
+def age(topic: PubSubTopic, period: int, membership: VCube) -> bool:
+    """End `period` for `topic`, and drop what has expired. Return whether the topic may shrink to a `LeftTopic`."""
+    topic.retained_in += [period] * (len(topic.retained) - len(topic.retained_in))
+    topic.drop_oldest(sum(period - then >= AGE_PERIODS for then in topic.retained_in), membership.columns)
+    _age_waves(topic, period, membership)
+    is_left = topic.stage is Stage.OUT and not (topic.viewing or topic.queue or topic.joining)
+    topic.left_for = topic.left_for + 1 if is_left else 0
+    return topic.left_for >= GRACE_PERIODS and not (membership.suspects and topic.retained)
+
+
+def next_expiry(topic: PubSubTopic, period: int) -> int | None:
+    """Return the first period after `period` in which `age` may change `topic`, unless another input does before."""
+    if topic.stage is Stage.OUT or topic.left_for or topic.unretained or len(topic.retained_in) < len(topic.retained):
+        return period + 1
+    if topic.retained:
+        return topic.retained_in[0] + AGE_PERIODS
+    return period + 1 if topic.kept else None
+
+
+def _age_waves(topic: PubSubTopic, period: int, membership: VCube) -> None:
+    unretained = {}
+    for column, forgotten in topic.forgotten.items():
+        wave = topic.kept.get(column)
+        if wave is None or wave.counter > forgotten:
+            continue
+        counter, since = topic.unretained.get(column, (0, 0))
+        if counter != wave.counter:
+            since = period
+        if period - since >= (GRACE_PERIODS if membership.correct >> (column & SLOT_MASK) & 1 else AGE_PERIODS):
+            del topic.kept[column]
+        else:
+            unretained[column] = (wave.counter, since)
+    topic.unretained = unretained

@@ -1,0 +1,313 @@
+"""The processes of the VCube stacks that come back from a journal, and the form in which they are stored.
+
+Each struct here lists the attributes of one class that must survive, under their names there. Its order is the stored
+form: add a field at the end only, with a default. Caches and tallies are left out. Sets of members are integers of any
+size, which MessagePack lacks, so they are stored as bytes.
+
+Except on `vcube-ps`, a member comes back only with its journal. Its messages are numbered by its position, and later
+messages refer to these numbers.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar
+
+import msgspec
+
+from causalcast.protocols.ordering.fixed_tcb import TCB
+from causalcast.protocols.stack import Stack, StackProcess
+from causalcast.protocols.topics import any_of
+from causalcast.protocols.vcube.broadcast.aggregating_repair import RepairedAggregatingTree
+from causalcast.protocols.vcube.broadcast.aggregation import CausalMessage, ChangedVector
+from causalcast.protocols.vcube.expiry import LeftTopic
+from causalcast.protocols.vcube.incarnations import Counters
+from causalcast.protocols.vcube.messages import Publication
+from causalcast.protocols.vcube.process import TopicProcess
+from causalcast.protocols.vcube.repair import Repair
+from causalcast.protocols.vcube.topic import PubSubTopic, Stage
+from causalcast.protocols.vcube.topology.diagnosis import DiagnosedVCube
+from causalcast.protocols.vcube.topology.waves import Key, Wave, Waves
+from causalcast.protocols.vcube.vcube_ps import VCubePS
+
+if TYPE_CHECKING:
+    from causalcast.model import ProcessId, Roster
+    from causalcast.protocols.port import Port
+
+M = TypeVar("M")
+"""The wire messages of the dissemination."""
+Pair = tuple[int, int]
+
+_SETS: Final = frozenset({"correct", "missing", "view", "_begun", "untold", "bypassed", "spares"})
+
+
+class StoredAttributes(msgspec.Struct, array_like=True):
+    """The stored attributes of an object."""
+
+
+class CubeState(StoredAttributes, array_like=True):
+    """The stored form of a `VCube`."""
+
+    correct: bytes
+    suspects: int
+
+
+class DiagnosisState(CubeState, array_like=True):
+    """The stored form of a `DiagnosedVCube`."""
+
+    _news: dict[int, int]
+    _tested: dict[int, None]
+    _round: int
+    _watching: bool
+
+
+class WaveState(StoredAttributes, Generic[M], array_like=True):
+    """The stored form of a `Wave`."""
+
+    key: Key
+    message: M
+    parents: tuple[int, ...]
+    apart: bool
+    height: int
+    awaited: int
+    children: tuple[int, ...]
+    unsent: tuple[int, ...]
+    missing: bytes
+    found: dict[int, int] | None
+    waiting: dict[Pair, Publication] | None
+
+
+class TreeState(StoredAttributes, Generic[M], array_like=True):
+    """The stored form of a `RepairedTree`."""
+
+    waves: list[WaveState[M]]
+    _number: int
+    _complete: int
+    _told: int
+    _done: set[int]
+    _received: list[int]
+    _beyond: dict[int, set[int]]
+    _kept: dict[Pair, M]
+    _known: dict[int, int]
+    _handed: dict[Pair, int]
+    _given: dict[Pair, list[int]]
+
+
+class AggregationState(StoredAttributes, array_like=True):
+    """The stored form of a `RepairedAggregatingTree`."""
+
+    _received: list[int]
+    _beyond: dict[int, dict[int, CausalMessage]]
+    _delayed: dict[tuple[int, int, int], list[CausalMessage]]
+    _delayed_dots: set[tuple[int, int, int]]
+    _disturbed: bool
+    _recent: list[list[CausalMessage] | None]
+    _spans: dict[Pair, int]
+
+
+class VectorState(StoredAttributes, array_like=True):
+    """The stored form of a `ChangedVector`."""
+
+    _broadcasts: int
+    _delivered: list[int]
+    _here: dict[int, set[int]]
+    _waiting: dict[Pair, list[CausalMessage]]
+    _waits: int
+    _changed: dict[int, int]
+
+
+class TopicState(StoredAttributes, array_like=True):
+    """The stored form of a `PubSubTopic`."""
+
+    name: str
+    stage: Stage
+    view: bytes
+    viewing: bool
+    member: bool
+    changes: dict[int, int]
+    change: int
+    last: list[int] | dict[int, int]
+    _begun: bytes
+    kept: list[Publication | None] | dict[int, Publication]
+    retained: list[Publication]
+    forgotten: list[int] | dict[int, int]
+    unaware: dict[int, bytes]
+    asked: dict[int, int]
+    asking: int
+    finished: dict[int, int]
+    _barrier: dict[str, int]
+    waiting: dict[Pair, list[Publication]]
+    waits: set[Pair]
+    aside: dict[Pair, dict[Pair, Publication]]
+    early: dict[Pair, Publication]
+    joining: dict[int, dict[int, int]]
+    queue: list[Publication | int]
+    busy: bool
+    retained_earlier: int = 0
+    retained_in: list[int] = []
+    unretained: dict[int, Pair] = {}
+    left_for: int = 0
+    unsendable: dict[int, int] = {}
+    repair: Repair = msgspec.field(default_factory=Repair)
+    untold: bytes = b""
+    bypassed: bytes = b""
+
+
+class PubSubState(StoredAttributes, Generic[M], array_like=True):
+    """The stored form of a `VCubePS`."""
+
+    _waves: list[WaveState[M]]
+    _topics: list[TopicState]
+    _notices: int
+    _asked: dict[int, int]
+    wave_bytes: int = 0
+    _left: dict[str, LeftTopic] = {}
+    budget: int = 0
+    _room: int = 0
+    _period: int = 0
+    wave_length: int = 256
+    epoch: int = 0
+    repairs: bool = False
+    _gone: list[int] = []
+    is_joining: bool = False
+    has_ended: bool = False
+    founders: bytes = b""
+    spares: bytes = b""
+    _epochs: dict[int, int] = {}
+    _keeps_all_until: int = 0
+    borrowed: dict[str, int] = {}
+
+
+def _packed(members: int) -> bytes:
+    return members.to_bytes((members.bit_length() + 7) // 8)
+
+
+def _sorted(value: object) -> object:
+    """`value` with its sets in order, so that equal states are stored alike."""
+    if isinstance(value, dict) and isinstance(next(iter(value.values()), None), set):
+        return {key: sorted(each) for key, each in value.items()}
+    return sorted(value) if isinstance(value, set) else value
+
+
+def _read(kind: type[StoredAttributes], source: object, **given: object) -> StoredAttributes:
+    """The state of `source`; the fields that are `given` have another form there."""
+    values: dict[str, Any] = {
+        name: given[name] if name in given else getattr(source, name) for name in kind.__struct_fields__
+    }
+    return kind(*(_packed(value) if name in _SETS else _sorted(value) for name, value in values.items()))
+
+
+def _write(state: StoredAttributes, target: Any, **given: Any) -> Any:
+    """Undo `_read`, and return `target`."""
+    for name, value in (msgspec.structs.asdict(state) | given).items():
+        setattr(target, name, int.from_bytes(value) if name in _SETS else value)
+    return target
+
+
+def _read_topic(topic: PubSubTopic) -> StoredAttributes:
+    unaware = {slot: _packed(members) for slot, members in topic.unaware.items()}
+    return _read(TopicState, topic, unaware=unaware, _barrier=topic.barrier, queue=list(topic.queue))
+
+
+def _by_column(stored: list[Any] | dict[int, Any]) -> dict[int, Any]:
+    """Release 0.5.0 stored lists by slot."""
+    return stored if isinstance(stored, dict) else {slot: each for slot, each in enumerate(stored) if each}
+
+
+def _topic(state: TopicState) -> PubSubTopic:
+    unaware = {slot: int.from_bytes(members) for slot, members in state.unaware.items()}
+    topic: PubSubTopic = _write(state, PubSubTopic(state.name), unaware=unaware, queue=deque(state.queue))
+    topic.last = Counters(_by_column(state.last))
+    topic.forgotten = Counters(_by_column(state.forgotten))
+    topic.kept = _by_column(state.kept)
+    topic.retained_bytes = sum(each.memory for each in topic.retained)
+    return topic
+
+
+def _read_dissemination(layer: Any) -> StoredAttributes:
+    if isinstance(layer, RepairedAggregatingTree):
+        return _read(AggregationState, layer)
+    if isinstance(layer, VCubePS):
+        topics = [_read_topic(each) for each in layer._topics.values()]
+        return _read(PubSubState, layer, _waves=_read_waves(layer._waves), _topics=topics)
+    return _read(TreeState, layer, waves=_read_waves(layer.waves))
+
+
+def _read_waves(waves: Waves) -> list[StoredAttributes]:
+    return [_read(WaveState, wave) for wave in waves.active.values()]
+
+
+def _restored(waves: Waves, states: list[WaveState[Any]]) -> Waves:
+    waves.active = {each.key: _write(each, Wave(each.key, each.message)) for each in states}
+    return waves
+
+
+def _restore_dissemination(layer: Any, stored: msgspec.Raw) -> None:
+    if isinstance(layer, RepairedAggregatingTree):
+        _write(msgspec.msgpack.decode(stored, type=AggregationState), layer)
+        return
+    kind: Any = PubSubState if isinstance(layer, VCubePS) else TreeState
+    state = msgspec.msgpack.decode(stored, type=kind[any_of(layer.wire_types)])
+    if isinstance(layer, VCubePS):
+        topics = {each.name: _topic(each) for each in state._topics}
+        _write(state, layer, _waves=_restored(layer._waves, state._waves), _topics=topics)
+        layer.assume(state.epoch)
+        queued = (each for topic in topics.values() for each in topic.queue if isinstance(each, Publication))
+        layer.queued_bytes = sum(each.memory for each in queued)
+    else:
+        _write(state, layer, waves=_restored(layer.waves, state.waves))
+
+
+class CubeProcess(StackProcess):
+    """One process of a VCube stack that recovers."""
+
+    __slots__ = ()
+
+    @property
+    def _cube_state(self) -> type[CubeState]:
+        return DiagnosisState if isinstance(self.membership, DiagnosedVCube) else CubeState
+
+    def snapshot(self) -> bytes:
+        ordering = self.ordering
+        order: object = ordering.snapshot() if isinstance(ordering, TCB) else None
+        if isinstance(ordering, ChangedVector):
+            order = _read(VectorState, ordering)
+        cube = _read(self._cube_state, self.membership)
+        return msgspec.msgpack.encode((cube, _read_dissemination(self.dissemination), order))
+
+    def restore(self, snapshot: bytes) -> None:
+        cube, dissemination, order = msgspec.msgpack.decode(snapshot, type=tuple[msgspec.Raw, msgspec.Raw, msgspec.Raw])
+        _write(msgspec.msgpack.decode(cube, type=self._cube_state), self.membership)
+        _restore_dissemination(self.dissemination, dissemination)
+        if isinstance(self.ordering, TCB):
+            self.ordering.restore(msgspec.msgpack.decode(order, type=bytes))
+        elif isinstance(self.ordering, ChangedVector):
+            _write(msgspec.msgpack.decode(order, type=VectorState), self.ordering)
+        self.membership.start()
+
+
+class CubeTopicProcess(CubeProcess, TopicProcess):
+    """One process of `vcube-ps`."""
+
+    __slots__ = ()
+
+    dissemination: VCubePS
+
+    def has_subscription(self, topic: str) -> bool:
+        return self.dissemination.has_subscription(topic)
+
+    def is_subscribing(self, topic: str) -> bool:
+        return self.dissemination.is_subscribing(topic)
+
+    def subscribing(self) -> dict[str, tuple[ProcessId, ...]]:
+        return self.dissemination.subscribing()
+
+
+class CubeStack(Stack):
+    """A VCube stack that can be deployed: its members recover, and keep few connections."""
+
+    def of_topic(self, port: Port, roster: Roster) -> StackProcess:
+        membership = self.membership(port, roster)
+        dissemination = self.dissemination(port, membership)
+        kind = CubeTopicProcess if self.topics else CubeProcess
+        return kind(membership, dissemination, self.ordering(port, membership, dissemination))
