@@ -45,20 +45,13 @@ nav:
       - Security: operate/security.md
       - The journal: operate/journal.md
       - Upgrading: operate/upgrading.md
-  - Experiments:
+  - Research:
       - The laboratory: research/lab.md
-      - Measuring on Spark: research/measuring.md
-      - The benchmark: research/benchmark.md
-      - Stacks side by side: research/comparisons.md
-      - Reproduction: research/reproduction.md
-      - Simulation: research/simulation.md
-      - The explorer: research/explorer.md
+      - Simulation and model checking: research/simulation.md
       - Your own protocol: research/tutorial.md
-      - Layers of your own protocol: research/layers.md
-      - From a protocol to a paper's figure: research/paper.md
-      - Your own workload and network: research/scenarios.md
-      - Errata: research/errata.md
-      - References: research/references.md
+      - The benchmark: research/benchmark.md
+      - Reproduction: research/reproduction.md
+      - References and errata: research/errata.md
   - Add-ons:
       - MQTT across sites: addons/mqtt.md
       - Replicated data:
@@ -113,7 +106,7 @@ nav:
       - "Protocols and simulation: reference": reference/simulation-api.md
       - Stacks: reference/protocols.md
       - Limits: reference/limits.md
-      - Probes: reference/probes.md
+      - Experiment files and probes: reference/experiments.md
       - The store's reference: reference/store.md
       - The audit's reference: reference/audit.md
       - Performance: reference/performance.md

@@ -18,7 +18,7 @@ from causalcast.cli.auditing.audit import print_result
 
 ROOT = Path(__file__).resolve().parents[2]
 CODE = ROOT / "examples" / "tutorial"
-PAGE = (ROOT / "docs" / "research/tutorial.md").read_text(encoding="utf-8")
+PAGE = (ROOT / "docs" / "research/tutorial.md").read_text(encoding="utf-8").split("## From a protocol to a figure")[0]
 SHOWN = [
     (command, output)
     for command, output in re.findall(r"```console\n\$ (.*)\n((?:.*\n)*?)```", PAGE)
@@ -27,8 +27,6 @@ SHOWN = [
 """Each command on the page that runs a script, and what the page says that it prints."""
 EXCERPTS = re.findall(r"```text\n((?:.*\n)*?)```", PAGE)
 """What the page shows of the two audits."""
-RIGHT = "        return message.counter == self._delivered[message.origin] + 1\n"
-MISTAKE = "        return message.counter > self._delivered[message.origin]\n"
 
 
 @pytest.fixture
@@ -62,7 +60,6 @@ def test_the_page_shows_every_step() -> None:
         ["examples/tutorial/simulate.py", "fifo"],
         ["examples/tutorial/explore.py", "fifo"],
         ["examples/tutorial/explore.py", "fifo"],
-        ["examples/tutorial/explore.py", "fifo"],
         ["examples/tutorial/explore.py", "causal"],
         ["examples/tutorial/simulate.py", "causal"],
     ]
@@ -72,12 +69,6 @@ def test_the_page_shows_every_step() -> None:
 @pytest.mark.parametrize("step", range(len(SHOWN)))
 def test_each_script_prints_what_the_page_shows(folder: Path, step: int) -> None:
     command, output = SHOWN[step]
-    if step == 2:
-        module = folder / "examples" / "tutorial" / "fifo.py"
-        right = module.read_text(encoding="utf-8")
-        assert right.count(RIGHT) == 1
-        assert f"```python\n{MISTAKE}```" in PAGE
-        module.write_text(right.replace(RIGHT, MISTAKE), encoding="utf-8")
     assert run(folder, command) == (int("\nbreaks " in output), output)
 
 

@@ -145,8 +145,8 @@ def test_a_column_that_differs_between_the_rows_of_a_message_is_that_of_the_meas
 
 
 def test_the_manuals_question_takes_ten_lines(spark, five, capsys):
-    page = (Path(__file__).parents[2] / "docs/research/measuring.md").read_text(encoding="utf-8")
-    program = re.search(r"```python\n(.*?)```", page, re.DOTALL)[1]
+    page = (Path(__file__).parents[2] / "docs/research/lab.md").read_text(encoding="utf-8")
+    program = re.search(r"## Measuring on Spark.*?```py\n(.*?)```", page, re.DOTALL)[1]
     assert len([line for line in program.splitlines() if line]) <= 10
     program = program.replace("build/lab/cptcast-senders", str(five[0])).replace('"stack"', '"system"')
     exec(program.replace("SparkSession.builder.getOrCreate()", "session"), {"session": spark})

@@ -1,4 +1,4 @@
-"""The pages on one's own protocol, carried out in an empty folder."""
+"""The second half of the tutorial and the examples of the laboratory's page, carried out in an empty directory."""
 
 from __future__ import annotations
 
@@ -21,9 +21,7 @@ ROOT = Path(__file__).resolve().parents[2]
 
 @pytest.mark.usefixtures("spark", "empty_folder")
 def test_from_an_empty_folder_to_a_figure(tmp_path: Path) -> None:
-    text = "".join(
-        (ROOT / "docs" / page).read_text(encoding="utf-8") for page in ("research/paper.md", "research/layers.md")
-    )
+    text = (ROOT / "docs/research/tutorial.md").read_text(encoding="utf-8").split("## From a protocol to a figure")[1]
     for file in set(re.findall(r"examples/paper/\w+\.\w+", text)):
         shutil.copy(ROOT / file, tmp_path)
     for command, printed in re.findall(r"^\$ causalcast (.*)\n((?:[^$`].*\n)*)", text, re.MULTILINE):
@@ -61,3 +59,20 @@ def test_a_stack_that_sends_and_delivers_to_itself_runs_over_sockets() -> None:
     first, second = asyncio.run(asyncio.wait_for(both(), 60))
     assert first == second
     assert sorted(first) == [b"a", b"b"]
+
+
+@pytest.mark.usefixtures("spark", "empty_folder")
+@pytest.mark.parametrize("workload", [None, '"messages.csv"', '"mine:Chat"'])
+def test_the_experiment_of_the_laboratorys_page_runs_with_each_workload(workload: str | None) -> None:
+    page = (ROOT / "docs/research/lab.md").read_text(encoding="utf-8")
+    experiment, table, code = (re.search(rf"(?s)```{kind}\n(.*?)```", page)[1] for kind in ("toml", "text", "python"))
+    if workload:
+        experiment = re.sub(r"(?m)^workload = .*", f"workload = {workload}", experiment)
+    for name, text in {"sizes.toml": experiment, "messages.csv": table, "mine.py": code}.items():
+        Path(name).write_text(text, encoding="utf-8")
+    done = invoke("lab", "run", "sizes.toml", "--seeds", "1")
+    assert done.returncode == 0, done
+    assert invoke("lab", "export", "sizes.toml", "--out", "paper").returncode == 0
+    runs = load("paper").runs.query("metric == 'latency_ns' and statistic == 'mean'")
+    assert list(runs["verdict"]) == ["pass"] * 6
+    assert runs["value"].min() >= 10_000_000

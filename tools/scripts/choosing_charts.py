@@ -1,4 +1,4 @@
-"""Write the charts of docs/research/comparisons.md from kept results; `--check` says whether they are current."""
+"""Write the charts of docs/research/benchmark.md from kept results; `--check` says whether they are current."""
 
 from __future__ import annotations
 
@@ -28,9 +28,9 @@ class Chart(NamedTuple):
 
 
 CHARTS = (
-    Chart("Delay: 100 B, 10 senders", "ms until another member takes it, mean", 100, 10, "latency_ns", "mean", 1e6),
-    Chart("Traffic: 100 B, 10 senders", "bytes on the wire for each delivery", 100, 10, "delivery_bytes", "value", 1),
-    Chart("Delay: 100 kB, 1 sender", "ms until another member takes it, mean", 100_000, 1, "latency_ns", "mean", 1e6),
+    Chart("Latency: 100 B, 10 senders", "mean latency (ms)", 100, 10, "latency_ns", "mean", 1e6),
+    Chart("Traffic: 100 B, 10 senders", "bytes on the wire per delivery", 100, 10, "delivery_bytes", "value", 1),
+    Chart("Latency: 100 kB, 1 sender", "mean latency (ms)", 100_000, 1, "latency_ns", "mean", 1e6),
     Chart("Busiest member: 100 kB, 1 sender", "copies that it sends", 100_000, 1, "busiest_bytes", "value", 100_000),
 )
 
@@ -49,7 +49,7 @@ def mermaid(chart: Chart, cells: list[dict[str, Any]]) -> str:
 def generated() -> str:
     """The charts, and what they are of."""
     kept = json.loads(RESULTS.read_text(encoding="utf-8"))
-    origin = f"These are groups of {MEMBERS}, simulated once.\n"
+    origin = f"The charts show one simulated run with {MEMBERS} members. Shorter bars are better.\n"
     if older := kept.get("older"):
         origin += f"**They were made by an older model:** {older}.\n"
     return "\n".join([origin, *(mermaid(chart, kept["cells"]) for chart in CHARTS)])
@@ -57,4 +57,4 @@ def generated() -> str:
 
 if __name__ == "__main__":
     source = "`causalcast lab run choosing`"
-    sys.exit(keep_current("research/comparisons.md", source, "choosing_charts.py", generated()))
+    sys.exit(keep_current("research/benchmark.md", source, "choosing_charts.py", generated()))

@@ -12,18 +12,19 @@ from itertools import pairwise
 from typing import TYPE_CHECKING, Any, get_args
 
 import api_reference
+import experiment_reference
 import option_reference
 import performance
 from causalcast.cli.research.lab import RESULTS
 from causalcast.cli.research.stacks import SYSTEMS, StackRow, stack_rows
 from causalcast.lab.experiment import SUITE, current_names, load
 from causalcast.lab.metrics import PROBES
-from causalcast.lab.model.references import FORMULA, MEASUREMENT
+from causalcast.lab.model.references import MEASUREMENT
 from causalcast.lab.reports import plots
 from causalcast.lab.sweeps import summary
 from causalcast.lab.verdicts.claims import CONTRADICTED, HOLDS, OTHER_READING, UNEXPLAINED, claims
 from causalcast.lab.verdicts.compare import NOT_COMPARABLE, OUTCOMES, PaperComparison, compare
-from causalcast.lab.verdicts.figures import QUESTIONS, count, figures
+from causalcast.lab.verdicts.figures import count, figures
 from causalcast.lab.works import WORKS
 from causalcast.protocols import PROPERTIES
 from causalcast.protocols.capabilities import CAPABILITIES
@@ -60,7 +61,7 @@ FIVE_SYSTEMS = {system.title: system.stack for system in SYSTEMS}
 BENCHMARK_COLUMNS: dict[str, tuple[str, int | str]] = {
     "Latency, 25 members (ms)": ("members-latency", 25),
     "Latency, 1,000 members (ms)": ("members-latency", 1000),
-    "Bytes for a delivery, 1,000 members": ("members-bytes", 1000),
+    "Bytes per delivery, 1,000 members": ("members-bytes", 1000),
     "Latency, 100 kB (ms)": ("payload-latency", 100_000),
     "Latency, cities at random (ms)": ("cities-latency", "random"),
     "Memory after an hour (kB)": ("long-memory", 64),
@@ -201,7 +202,7 @@ def benchmark(kept: summary.Summary) -> str:
     for figure, x in BENCHMARK_COLUMNS.values():
         for name, mean in benchmark_means(kept, figure, x).items():
             rows.setdefault(name, [name]).append(mean)
-    return table(("Stack", *BENCHMARK_COLUMNS), rows.values())
+    return table(("Protocol", *BENCHMARK_COLUMNS), rows.values())
 
 
 def benchmark_means(kept: summary.Summary, figure: str, x: int | str) -> dict[str, str]:
@@ -232,15 +233,10 @@ def account(compared: PaperComparison, summaries: dict[str, summary.Summary]) ->
     ]
     heads = ("Work", "Claim", "Where", "Verdict", "Values that agree", "Judged at", "Fewest seeds", "Why")
     yield "the claims", table(heads, judged)
-    printed = [each for each in figures(compared) if each.is_measured]
-    answered = [(each.work.cited_as, f"{each.name}: {each.shows}", *map(str, each.answers)) for each in printed]
-    yield "the figures", f"{count(printed)}\n\n" + table(("Work", "Figure", *QUESTIONS), answered)
-    text = f"{compared.agreement}\n"
-    for kind, heading in ((MEASUREMENT, "Measurements"), (FORMULA, "Formulas and worked examples")):
-        counts = Counter((row.document, row.outcome) for row in compared.rows if row.kind == kind and not row.timed)
-        rows = [(work.systems, *(counts[work.number, outcome] for outcome in OUTCOMES)) for work in WORKS]
-        total = ("All", *(sum(counts[work.number, outcome] for work in WORKS) for outcome in OUTCOMES))
-        text += "\n" + table((heading, *map(str.capitalize, OUTCOMES)), [*rows, total])
+    counts = Counter((row.document, row.outcome) for row in compared.rows if row.kind == MEASUREMENT and not row.timed)
+    rows = [(work.systems, *(counts[work.number, outcome] for outcome in OUTCOMES)) for work in WORKS]
+    text = f"{count(figures(compared))}\n\n{compared.agreement}\n\n"
+    text += table(("Measurements", *map(str.capitalize, OUTCOMES)), rows)
     differing = sum(row.outcome == "differ" for row in compared.rows)
     guesses = sum(row.guess for row in compared.rows)
     text += f"\nWith CPU times included, {differing} values differ. Our reason is a guess for {guesses} of them.\n"
@@ -255,14 +251,15 @@ def sections() -> Iterator[tuple[str, str, str]]:
     yield "reference/protocols.md", "the stacks to deploy", stacks(deployable=True)
     yield "reference/protocols.md", "the capabilities", capabilities()
     yield "reference/protocols.md", "the other stacks", stacks(deployable=False)
-    yield "research/references.md", "the works", works()
+    yield "research/errata.md", "the works", works()
     yield "research/simulation.md", "the faults", variants(Fault, "fault")
     yield "research/simulation.md", "the workloads", variants(AnyWorkload, "workload")
     yield "reference/options.md", "the commands", option_reference.sections()
     yield "addons/audit/trace.md", "the fields", fields("trace.TraceEvent", "Field")
     yield "addons/audit/mapping.md", "the options", fields("audit.mapping.file.MappingOptions", "Key")
     yield "reference/limits.md", "the limits", bounds()
-    yield "reference/probes.md", "the probes", probes()
+    yield "reference/experiments.md", "the keys of an experiment", experiment_reference.sections()
+    yield "reference/experiments.md", "the probes", probes()
     experiments = {name: load(name) for name in current_names()}
     summaries = {name: found for name in experiments if (found := summary.read(RESULTS[-1], name))}
     compared = compare(experiments, summaries, everything=True)

@@ -40,6 +40,9 @@ def run(  # noqa: PLR0913 - the options of the command
     `stacks`, such as `["mine:STACK"]`, run beside the experiment's own, as with `--with`. With `hosts`, the
     production hosts run in virtual time, and the rows go to `out/hosts/NAME`.
 
+    A cancelled sweep resumes at the next call. Your own modules are shipped as they are saved on disk, so a notebook
+    cell changes nothing in them.
+
     Raises:
         ExperimentInvalidError: the experiment cannot be used.
         ResultsUnusableError: `out` cannot be used, or a run has failed. The others are then finished and kept.
@@ -91,6 +94,12 @@ def events(
     Otherwise `folder` and `more` are the files and folders of one run's trace, such as a group's `trace` and its
     `link_trace`. They are found as the audit finds them, and read once to check that each log is there once and whole.
     A line that cannot be read gives a row whose `event` is null. Executors must reach the files.
+
+    A sweep's events also have the columns `region`, for the region or site of `process`, and `subscribed`, which says
+    whether `process` subscribes to the topic of a `broadcast` or `deliver` row. Rows whose `event` is `fault` have
+    `fault` and `until_ns`, with one row for each process or link that the fault names. These columns get the prefix
+    `event_` if a parameter has their name, and a parameter that is named like another column gets the prefix
+    `parameter_`.
 
     Raises:
         ResultsUnusableError: there are no events, or they are stale, incomplete, doubled, of several runs or of a

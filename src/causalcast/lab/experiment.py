@@ -65,45 +65,55 @@ class CellSelection(_ExperimentPart, frozen=True):
 
 
 class Check(_ExperimentPart, frozen=True):
-    """One number or text, made from the results, and what it should be."""
+    """A check reduces the results to one number or text, and compares that with an expected value."""
 
     metric: str
+    """The metric to check."""
     statistic: str = "value"
+    """The statistic of the metric, as in a plot."""
     where: dict[str, Scalar | tuple[Scalar, ...]] = {}
-    """Parameter to the value, or the values, that a cell must have."""
+    """The cells to check: for each parameter, a value or a list of values."""
     scale: float = 1.0
+    """A factor that converts the unit."""
     over: CellSelection | None = None
-    """Compare with the cell that differs in this alone; each cell with its own."""
+    """Compares each cell with the cell that differs from it only in this `where`, `metric` or `statistic`."""
     relation: Relation = "ratio"
+    """How `over` compares two cells: `ratio`, `difference`, `percent_more` or `percent_less`."""
     fold: Fold | None = None
-    """How several cells become one value; needed if there are several."""
+    """Reduces several cells to one number: `mean`, `median`, `min`, `max` or `sum`. `spread` is the range in percent of
+    the mean. `rise` and `fall` are the least and the greatest ratio of a cell to its predecessor.
+    """
     expected: float | str | None = None
-    """The row's own, if it is a plain number and nothing is given."""
+    """The expected value. By default it is the reference value, if that is a plain number."""
     tolerance: str | None = None
-    """The row's own, if it has a regular form and nothing is given."""
+    """The allowed deviation, such as `exact`, `abs 0.25`, `relative 5%`, `relative 20% or abs 30`, `factor 1.5`,
+    `<=80`, `<=80 (+10%)` or `in [25, 50]`. By default it is that of the reference value.
+    """
     says: str = ""
-    """What this check compares, for whoever reads the verdict."""
+    """A description of the check for the report."""
     significant: bool = False
-    """Whether both ends of the confidence interval must be within the tolerance too, so that chance cannot pass it."""
+    """Whether the whole confidence interval must be within the tolerance, so that the check cannot pass by chance."""
 
 
 class ExperimentAnswer(_ExperimentPart, frozen=True):
-    """Which results decide a reference value; or why none can."""
+    """An answer names the results that decide a reference value, or says why none can."""
 
     id: str
+    """The id of a bundled reference value. With a `source`, it may be any name."""
     checks: tuple[Check, ...] = ()
+    """The checks, all of which must hold for the results to agree."""
     explained: str = ""
-    """Why ours may differ: the cited work contradicts itself, or leaves out what decides it."""
+    """The reason for a difference. It is shown as a guess unless `cause_checks` or `tested` confirm it."""
     source: str = ""
-    """Where a reference value of one's own comes from. Its checks then say what is expected."""
+    """The origin of a reference value of your own. Its checks must then give `expected`."""
     tested: str = ""
-    """The experiment in which the difference is gone, without a fitted number. Otherwise the reason is a guess."""
+    """An experiment in which the difference disappears without a fitted number."""
     mistake: bool = False
-    """Whether the reason shows, from the cited work's own data, that its value is wrong."""
+    """Whether the publication's own data show that its value is wrong."""
     one_run: bool = False
-    """Whether the value was published from a single run, so that the spread of ours judges it."""
+    """Whether the value was published from a single run, so that the range of our runs decides."""
     not_comparable: str = ""
-    """How our run differs from the published one, in a way that moves the result. The checks then judge nothing."""
+    """How our run differs from the published one. The checks are then shown, but decide nothing."""
     cause_checks: tuple[Check, ...] = ()
     """The same checks on runs without the suspected cause. They decide only whether the reason is tested."""
 
@@ -136,39 +146,61 @@ class Column(_ExperimentPart, frozen=True):
 
 
 class Plot(_ExperimentPart, frozen=True):
-    """A figure of the cited work, drawn from our results."""
+    """A plot is one figure that is drawn from the results."""
 
     figure: str
+    """The name of the figure, which its files get too."""
     title: str
+    """The title of the figure."""
     metric: str
+    """The metric to draw."""
     x: str = ""
-    """The parameter along the horizontal axis; only a `line` has one."""
+    """The parameter along the horizontal axis of a `line` plot."""
     statistic: str = "value"
+    """`value` for a number or a text. For a distribution: `mean`, `median`, a percentile such as `p90`, `min`, `max`,
+    `sum`, `count`, or a share such as `percent <=50`, `count (4, 8]` or `percent = 2`.
+    """
     where: dict[str, Scalar | tuple[Scalar, ...]] = {}
+    """The cells to draw: for each parameter, a value or a list of values."""
     series: tuple[str, ...] = ()
-    """The parameters whose values make a line each."""
+    """The parameters whose values each get a line."""
     scale: float = 1.0
+    """A factor that converts the unit."""
     label: str = ""
-    """What stands along the axis of the metric."""
+    """The label of the axis that shows the metric."""
     log_x: bool = False
+    """Whether the horizontal axis is logarithmic."""
     log_y: bool = False
+    """Whether the vertical axis is logarithmic."""
     kind: Literal["line", "cdf", "histogram", "timeline"] = "line"
+    """`line`, `cdf`, `histogram` or `timeline`. A `cdf` draws the mean of each quantile over the seeds. A `timeline`
+    draws `latency_ns` or `reach_percent` by the time of sending, and needs the probe `timeline`, with at most 1,000
+    periods.
+    """
     x_label: str = ""
+    """The label of the horizontal axis."""
     y_label: str = ""
+    """The label of the vertical axis."""
     legend: dict[str, str | dict[str, str]] = {}
-    """Parameter to a text for each of its values, or to one text in which `{}` stands for the value."""
+    """The names of a parameter's values: `{ stack = { tcb = "TCB" }, fanout = "f = {}" }`."""
     legend_title: str = ""
+    """The heading of the legend."""
     legend_at: Literal["best", "upper left", "upper right", "lower left", "lower right", "above", "outside", "none"] = (
         "best"
     )
+    """`best`, `upper left`, `upper right`, `lower left`, `lower right`, `above`, `outside` or `none`."""
     math: bool = False
-    """Whether labels and legend have mathematics between dollar signs."""
+    """Whether text between dollar signs is typeset as mathematics. TOML keeps backslashes in single quotes."""
     published: tuple[Published, ...] = ()
+    """Further values to mark, besides those that checks expect: `[{ id, value, where }]`. A mark is labelled
+    *published* if its number appears in the reference value, and *inferred* otherwise.
+    """
     bins: tuple[str, ...] = ()
     """The bars of a `histogram`, each a statistic such as `percent (4, 8]`."""
     note: str = ""
-    """A sentence below the axes, such as a setting on which the figure depends. See `_extended`."""
+    """A sentence below the axes, such as a setting on which the figure depends."""
     column: Column | None = None
+    """The points that form a column of the exported `table.tex`: `{ x = 25, head = "Latency (ms)" }`."""
 
     @property
     def statistics(self) -> tuple[str, ...]:
@@ -197,40 +229,53 @@ class Experiment(_ExperimentPart, frozen=True, dict=True):
     """An experiment, as one file describes it."""
 
     title: str
+    """The title of the experiment's figures and reports."""
     source: str
-    """The work that the experiment repeats, with section and figures."""
+    """The work that the experiment repeats, with its section and figures, or `"own"`."""
     shows: str
+    """One sentence that says what the experiment shows."""
     probes: dict[str, dict[str, Any]] = {}
-    """The options of each probe, by the probe's name in `metrics.PROBES`."""
+    """The probes that measure each run, each with a table of its options."""
     calculate: tuple[str, ...] = ()
-    """The calculations to make, by their names in `metrics.CALCULATIONS`."""
+    """Published formulas to evaluate, by their names in `causalcast.lab.metrics.CALCULATIONS`. They need no `[run]`."""
     run: dict[str, Any] = {}
-    """What each run is, as `spec.RunSpec`, with `$parameter` and `@number` in it."""
+    """The settings of each run. `"$name"` stands for a parameter, and `"@3"` for the name of process number 3."""
     parameters: dict[str, Scalar] = {}
     """The parameters that have one value in all cells."""
     grid: dict[str, tuple[Scalar, ...]] = {}
     """The values of the parameters that vary. Every combination is a cell."""
     together: tuple[dict[str, tuple[Scalar, ...]], ...] = ()
-    """Parameters that move together: lists of equal length."""
+    """Groups of parameters that vary together. Each group has lists of equal length."""
     values: dict[str, dict[str, Any]] = {}
-    """Parameter to what each of its values stands for where `$parameter` is written."""
+    """For a parameter, the setting that `"$name"` stands for at each of its values, such as a whole network."""
     repetitions: int = 1
+    """The number of seeds for each cell, which are numbered from 1."""
     fewer: tuple[Fewer, ...] = ()
+    """Expensive cells that run with fewer seeds: `[{ where = { nodes = 1024 }, repetitions = 3 }]`. A check uses the
+    seeds that all of its cells have.
+    """
     traces: bool = False
-    """Whether traces are written and audited without being asked for."""
+    """Whether traces are written and audited even without `--traces`. The metric `findings` counts the findings."""
     quick: Quick = Quick()
+    """The part that `--quick` runs: its `repetitions`, and a `grid` with some values of the parameters."""
     plots: tuple[Plot, ...] = ()
+    """The figures."""
     answers: tuple[ExperimentAnswer, ...] = ()
+    """The reference values, each with the checks that decide whether the results agree with it."""
     extends: str = ""
-    """A bundled experiment of which this one changes a setting; see `_extended`."""
+    """A bundled experiment that supplies whatever this file omits. For a fair comparison of protocols, extend
+    `benchmark-v1`, because `five-systems` and `choosing` supply forms with fixed senders.
+    """
     base_label: str = ""
-    """What the plots call the lines of that experiment, which they show beside this one's."""
+    """The label for the lines of the extended experiment, which the plots show beside this one's."""
     needs: dict[str, str] = {}
     """The files that the user has to supply, and where each is published."""
     audit: bool | None = None
-    """Whether the audit gives each run a verdict. See `SweepPlan.is_judged` for the default."""
+    """Whether the audit gives each run a verdict. By default it does for your own files and with `--with`, unless a
+    probe measures CPU time. A verdict on 25 members costs about 0.1 CPU s.
+    """
     step_limit_s: float = STEP_LIMIT_S
-    """After how many seconds in one step a protocol is taken to hang; 0 is no limit."""
+    """The seconds after which one call into a protocol counts as a hang. 0 means no limit."""
 
     @cached_property
     def names(self) -> frozenset[str]:

@@ -60,7 +60,12 @@ TABLES: Final = {
 
 
 class Results(NamedTuple):
-    """An exported experiment. Each table has a column for each parameter, then those that the manifest describes."""
+    """An exported experiment. Each table has a column for each parameter, then those that the manifest describes.
+
+    A parameter that is named like a column gets the prefix `parameter_`. A distribution of more than 2,000 distinct
+    values is rounded to three significant digits, except for its count, mean and extremes. `distributions` is empty if
+    only a summary was exported, as with the bundled results.
+    """
 
     runs: pd.DataFrame
     summary: pd.DataFrame

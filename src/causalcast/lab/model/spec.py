@@ -32,17 +32,20 @@ from causalcast.simulation.simulator.scenario import Scenario
 
 
 class RunSpec(Scenario, frozen=True, forbid_unknown_fields=True):
-    """A scenario, with what only an experiment says of it."""
+    """A scenario, with the further settings that only an experiment has."""
 
     workload: AnyWorkload | Recorded | OwnWorkload = Broadcasts(100)  # type: ignore[assignment]
+    """A built-in workload, a table of messages, a trace, or a class."""
     warmup_ns: int = 0
-    """The time from which it is measured."""
+    """The time at which measuring begins. `latency`, `reach` and `redundancy` omit all earlier broadcasts."""
     roles: Literal["in-order", "random"] = "in-order"
-    """With `random`, the seed draws the senders, the victims of faults, and the payloads' bytes."""
+    """With `"random"`, the seed draws the senders, the members that fail, and the payloads; `"@2"` in a fault then
+    means the third sender. Otherwise the first members, which are the top of a tree, send zeros.
+    """
     deployed: bool = False
-    """Whether the stack has the parameters of `causalcast.open`, and an overlay forms through a few seed nodes."""
+    """Whether the protocol has the parameters of `causalcast.open`, and an overlay forms through a few seed nodes."""
     optional_joins: bool = False
-    """Whether a stack with fixed members runs faults with joins: nobody joins, and whoever would leave crashes."""
+    """Whether a protocol with fixed members may run faults with joins. Nobody then joins, and leavers crash instead."""
 
     @property
     def has_faults(self) -> bool:

@@ -52,15 +52,22 @@ class OwnWorkload(_Supplied, frozen=True, tag="own"):
 
 
 class Recorded(_Supplied, frozen=True, tag="recorded"):
-    """The messages of a recording: each at its time, but not before its sender has those that it answers."""
+    """A recorded workload sends each message at its time, but not before its sender has the messages that it answers.
+
+    A waiting message holds back no other. If a cause never arrives, its answers are never sent, and the metric
+    `broadcasts` is lower. A file has at most ten million rows, and the driver needs about 10 CPU s and 0.6 GB for each
+    million.
+    """
 
     digest: str
     begin_ns: int = 5_000_000_000
-    """When the first message is sent. The default leaves time to join and to subscribe."""
+    """The time at which the first message is sent. The default leaves time to join and to subscribe."""
     subscribers: Literal["all", "senders"] | None = None
-    """Who subscribes to a topic, beside those who answer its messages. `None`: as in the trace, or else all."""
+    """`"all"`, or `"senders"` if a member subscribes only to the topics in which it sends or answers. The default is
+    `"all"` for a table, and the recorded subscriptions for a trace.
+    """
     share_members: bool = False
-    """Whether several senders may share a member."""
+    """Whether one member may play several senders, if there are more senders than `nodes`."""
 
     def __post_init__(self) -> None:
         if self.begin_ns < 0:

@@ -37,6 +37,9 @@ def read_regions(path: str | os.PathLike[str], *, unit: str | None = None, round
     Names stand in the first row and column; without them the regions are `site0`, `site1`, ... `unit` is "s", "ms" (the
     default) or "us". With `round_trip` the numbers are halved. Warns of zeros between regions, and of latencies that
     are mostly below 1 ms if no unit is given. Raises `InvalidModelError`, which names the line.
+
+    A table with names may leave its whole diagonal empty, which means 0. Any other empty cell is refused. If the names
+    are numbers, write a word into the first cell.
     """
     if unit not in (None, *_UNITS_NS):
         raise InvalidModelError(f'{path}: a unit is "s", "ms" or "us", not {unit!r}')
