@@ -78,6 +78,16 @@ class MissingMembers:
         name = member_name(identity)
         self._entries = {each: entry for each, entry in self._entries.items() if member_name(each) != name}
 
+    def answered(self, identity: ProcessId, *, is_alone: bool) -> None:
+        """Note that `identity` is running. A member that `is_alone` goes on missing it until they are neighbours.
+
+        An answer proves only that the other member runs. Without a session it gets none of this member's messages.
+        """
+        entry = self._entries.get(identity)
+        self.heard_from(identity)
+        if is_alone and entry is not None:
+            self._entries[identity] = entry
+
     def left(self, identity: ProcessId) -> None:
         """Note the goodbye of `identity`, which outweighs the reports of other members for `MISSED_S`."""
         self.heard_from(identity)
