@@ -9,7 +9,6 @@ import asyncio
 import shutil
 import time
 from dataclasses import replace
-from types import SimpleNamespace
 from unittest import mock
 
 import msgspec
@@ -335,10 +334,3 @@ def related_groups(rivals):
 
 def known_clocks(fence):
     return len(fence._clocks)
-
-
-def with_room(stand_in, has_room):
-    """Give the stand-in for a bus what its outbox asks while it has no room."""
-    members = {"_has_room": property(lambda _: has_room()), "_table": SimpleNamespace(check_not_ended=bool)}
-    stand_in.__class__ = type("WithRoom", (type(stand_in),), members)
-    return stand_in

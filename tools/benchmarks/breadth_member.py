@@ -43,8 +43,8 @@ class Load(NamedTuple):
         return [(topic, (b"%02d" % number).ljust(size, b"x")) for topic, size in zip(topics, sizes, strict=True)]
 
 
-SLOW_SYSTEMS: Final = {"redis": 1000, "sync_group": 500}
-"""These wait for each message, so their rounds have at most so many."""
+SLOW_SYSTEMS: Final = {"redis": 1000}
+"""These wait for a round trip for each message, so their rounds have at most so many."""
 TOPICS: Final = 1000
 LOADS: Final = {
     "100 B": Load(10_000),

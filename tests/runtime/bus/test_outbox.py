@@ -8,7 +8,6 @@ from causalcast import NoRoomError, TopicError
 from causalcast.runtime.bus.outbox import OUTBOX_BYTES, OUTBOX_MESSAGES, Outbox
 from tests.clock import until
 from tests.datatypes.replicas import on_a_loop
-from tests.runtime.internals import with_room
 
 
 class StalledBus:
@@ -56,6 +55,13 @@ class RefusingBus:
         self.error = error
         self.sent = []
 
+    @property
+    def has_room(self):
+        return self.error is None
+
+    def check_not_ended(self):
+        pass
+
     async def publish(self, _topic, payload):
         if payload == b"refused" and self.error is not None:
             raise self.error
@@ -65,7 +71,7 @@ class RefusingBus:
 @on_a_loop
 async def test_without_room_each_caller_gets_the_error_and_nothing_is_lost_or_overtaken():
     bus = RefusingBus(NoRoomError("an operator must act"))
-    outbox = Outbox(with_room(bus, lambda: bus.error is None))
+    outbox = Outbox(bus)
     for payload in (b"first", b"refused", b"third"):
         outbox.put("t", payload)
     with pytest.raises(NoRoomError):

@@ -9,7 +9,7 @@ import pytest
 
 import causalcast
 from causalcast import Bus, SyncBus
-from causalcast.runtime.bus.sync import WRITTEN_CALLS
+from causalcast.runtime.api.burst_calls import WRITTEN_CALLS
 from harness.ports import free_address
 
 JOB = """

@@ -14,4 +14,5 @@
 | `shared_slots` | keeps the workers' folder usable for all who have rights to it |
 | `sync` | runs a bus in a thread, for programs without an event loop |
 | `outbox` | queues publications for that thread |
+| `internals` | gives those two what they need of a bus beyond its public interface |
 """

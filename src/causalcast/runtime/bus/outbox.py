@@ -19,7 +19,7 @@ from causalcast.model import CausalcastError, GroupClosedError, NoRoomError
 from causalcast.support.waiting import SLOW_POLL_S
 
 if TYPE_CHECKING:
-    from causalcast.runtime.bus.bus import Bus
+    from causalcast.runtime.bus.internals import BusInternals
 
 logger = logging.getLogger("causalcast")
 
@@ -31,7 +31,7 @@ OUTBOX_BYTES: Final = 2**20
 class Outbox:
     """Publishes in the order of the calls of `put`. It is made in the bus's thread, where its coroutines run too."""
 
-    def __init__(self, bus: Bus) -> None:
+    def __init__(self, bus: BusInternals) -> None:
         self._bus = bus
         self._loop = asyncio.get_running_loop()
         self._lock = threading.RLock()
@@ -79,7 +79,7 @@ class Outbox:
     async def settled(self) -> None:
         """Wait as `emptied` does, but only while the bus has room. This raises nothing."""
         due = self._taken + len(self._waiting)
-        while self._taken < due and self._waiting and self._bus._has_room:
+        while self._taken < due and self._waiting and self._bus.has_room:
             await asyncio.sleep(0)
 
     def stop(self, reason: str) -> int:
@@ -141,8 +141,8 @@ class Outbox:
         if not isinstance(error, NoRoomError):
             logger.error("%s could not send a message: %s", self._bus.name, error)
             return False
-        while not self._bus._has_room:
-            self._bus._table.check_not_ended()
+        while not self._bus.has_room:
+            self._bus.check_not_ended()
             await asyncio.sleep(SLOW_POLL_S)
         self._error = None
         return True

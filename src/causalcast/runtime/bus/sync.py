@@ -3,26 +3,24 @@
 from __future__ import annotations
 
 import asyncio
-import atexit
 import inspect
 import logging
-import sys
-import threading
 import time
 from collections import deque
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final, Self, TypeVar
+from typing import TYPE_CHECKING, Self, TypeVar
 
 from causalcast.model import CausalcastError, GapError, GroupClosedError, LastHolderError, NoRoomError
+from causalcast.runtime.api.burst_calls import Burst
 from causalcast.runtime.api.member_thread import MemberThread
 from causalcast.runtime.bus.bus import Bus
+from causalcast.runtime.bus.internals import BusInternals
 from causalcast.runtime.bus.outbox import Outbox
 from causalcast.runtime.bus.subscription import checked_on_gap
 from causalcast.runtime.limits import COALESCE_S, LINGER_S, QUICK_EVENTS_AT_ONCE
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
-    from multiprocessing.util import Finalize
 
     from causalcast.model import Message
     from causalcast.runtime.bus.bus import BusStatus
@@ -31,16 +29,6 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 logger = logging.getLogger("causalcast")
-
-WRITTEN_CALLS: Final = 16
-"""So many calls of `publish` after a pause wait until their message is written to the connections."""
-
-
-class _Burst(threading.local):
-    """The calls of `publish` that one thread has made without a pause."""
-
-    calls = 0
-    ends_at = 0.0
 
 
 class _BusThread(MemberThread):
@@ -72,26 +60,22 @@ class SyncBus:
             raise TypeError(f"SyncBus takes a causalcast.Bus or WorkerBus, not {bus!r}")
         self._bus = bus
         self._thread = _BusThread(bus.name, "SyncBus", bus.status)
-        self._burst = _Burst()
-        self._finalizer: Finalize[None] | None = None
+        self._internals = BusInternals(bus)
+        self._burst = Burst()
 
     def start(self, timeout: float | None = None) -> Self:
         """Start the thread and join the group. Unless the bus is closed earlier, it closes when the program exits."""
 
         async def enter() -> None:
             await self._bus.__aenter__()
-            self._thread.outbox = Outbox(self._bus)
+            self._thread.outbox = Outbox(self._internals)
 
-        self._thread.start()
-        atexit.register(self._close_quietly)
+        self._thread.start(at_exit=self._close_quietly, at_end_of_job=self._finish_job)
         try:
             self._thread.wait(enter, timeout)
         except BaseException:
             self.close()
             raise
-        # A child of `multiprocessing` ends by `os._exit`, and runs no handler of `atexit`. It has this module loaded.
-        if (util := sys.modules.get("multiprocessing.util")) is not None and util.process.parent_process():
-            self._finalizer = util.Finalize(None, self._finish_job, exitpriority=0)
         return self
 
     def publish(self, topic: str, payload: bytes, *, timeout: float | None = None) -> None:
@@ -104,12 +88,12 @@ class SyncBus:
         """
         burst = self._burst
         outbox = self._thread.outbox
-        burst.calls = calls = burst.calls + 1 if time.monotonic() < burst.ends_at else 1
-        is_queued = calls > WRITTEN_CALLS and outbox is not None and not outbox.is_full
-        if is_queued and outbox is not None and self._bus._accepts(topic, payload) and self._thread.is_in_this_process:
+        is_in_burst = burst.includes_next()
+        is_queued = is_in_burst and outbox is not None and not outbox.is_full and self._thread.is_in_this_process
+        if is_queued and outbox is not None and self._internals.accepts(topic, payload):
             outbox.put(topic, payload)
         else:
-            self._thread.wait(lambda: self._publish(topic, payload, is_written=calls <= WRITTEN_CALLS), timeout)
+            self._thread.wait(lambda: self._publish(topic, payload, is_written=not is_in_burst), timeout)
         burst.ends_at = time.monotonic() + COALESCE_S
 
     def flush(self, timeout: float | None = None) -> None:
@@ -147,9 +131,6 @@ class SyncBus:
             with suppress(GroupClosedError):
                 self._thread.wait(lambda: self._close(timeout))
         finally:
-            atexit.unregister(self._close_quietly)
-            if self._finalizer is not None:
-                self._finalizer.cancel()
             self._thread.stop()
 
     @property
@@ -162,7 +143,7 @@ class SyncBus:
             await self._thread.outbox.emptied()
         await self._bus.publish(topic, payload)
         if is_written:
-            self._bus._write_now()
+            self._internals.write_now()
 
     async def _empty_outbox(self, timeout: float | None) -> float | None:
         """Wait until the bus has taken all publications, and return the rest of `timeout`. Raises `LastHolderError`."""
@@ -189,7 +170,7 @@ class SyncBus:
         except CausalcastError:
             self._running_outbox.stop("its bus is closed")
             await self._bus.close(0)
-            if timeout != 0 and self._bus._raises_at_close:
+            if timeout != 0 and self._internals.raises_at_close:
                 raise
             return
         await self._bus.close(timeout)
@@ -199,7 +180,7 @@ class SyncBus:
 
         async def write() -> None:
             await self._empty_outbox(None)
-            self._bus._write_now()
+            self._internals.write_now()
 
         try:
             self._thread.wait(write)
