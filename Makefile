@@ -175,7 +175,7 @@ test-selection: $(VENV)/.has-dev ## Renew the list of tests that the short run l
 pins: $(VENV)/.has-dev ## Renew constraints.txt and constraints-oldest.txt, the versions that these targets install
 	$(BIN)/python tools/scripts/pins.py
 
-dist: $(VENV)/.has-dev $(VENV)/.has-redis $(VENV)/.has-java ## Build the sdist and a compiled, repaired wheel in dist/; try the README's three installs and the demonstration outside the clone
+dist: $(VENV)/.has-dev $(VENV)/.has-redis $(VENV)/.has-java ## Build the sdist and a compiled, repaired wheel in dist/; try the manual's first examples and the demonstration outside the clone
 	@$(BIN)/python -m tests.compat.distribution
 
 ##@ Setting up

@@ -26,22 +26,22 @@ nav:
       - Quickstart: start/quickstart.md
       - Concepts: start/concepts.md
       - Choosing: start/choosing.md
-      - The five systems: start/works.md
   - Guides:
-      - The bus: guide/bus.md
+      - Publish and subscribe: guide/bus.md
       - WebSockets without Redis: guide/websockets.md
-      - Groups and messages: guide/groups.md
+      - Groups: guide/groups.md
+      - Failures: guide/failures.md
       - Testing an application: guide/testing.md
+  - Known issues: known-issues.md
   - Protocols:
       - TCB: protocols/tcb.md
       - PC-broadcast and CPTCast: protocols/overlays.md
       - VCube-PS: protocols/vcube-ps.md
       - LoCaMu: protocols/locamu.md
   - Operate:
-      - Run a group: operate/index.md
-      - When something fails: operate/troubleshooting.md
+      - Deployment: operate/index.md
+      - Troubleshooting: operate/troubleshooting.md
       - Settings and monitoring: operate/monitoring.md
-      - Networks: operate/networks.md
       - Security: operate/security.md
       - The journal: operate/journal.md
       - Upgrading: operate/upgrading.md

@@ -1,7 +1,7 @@
-"""Build the sdist and the wheel of the last commit in `dist`, and try the README's examples on them: `make dist`.
+"""Build the sdist and the wheel of the last commit in `dist`, and try the manual's first examples: `make dist`.
 
 Each way in gets a new environment outside the clone, from each source: the wheel, the sdist and a git URL. Its
-example is read from the README. `causalcast demo` runs from the wheel and from the git URL, once the
+example is read from its first page. `causalcast demo` runs from the wheel and from the git URL, once the
 command that it prints has installed Spark.
 
 A release is built only if its bundled results are those of its code, so that they spare a newcomer the other stacks.
@@ -37,12 +37,13 @@ REUSED_RESULTS = ("five-systems", "benchmark-v1")
 SOURCES = ("wheel", "sdist", "git")
 SOURCES_OF_DEMO = ("wheel", "git")
 EXTRAS = {
-    "Replicated data in Python": "",
-    "A Redis at several sites": "[store]",
-    "An audit of your own logs": "[audit-local]",
+    "README.md": "",
+    "docs/addons/datatypes/index.md": "",
+    "docs/addons/store/index.md": "[store]",
+    "docs/addons/audit/index.md": "[audit-local]",
 }
-NOT_RUN = {"WebSockets without Redis", "MQTT across sites"}
-"""These sections need more than the package: a project of Django, and Mosquitto's clients."""
+"""The pages whose first example is tried, and what it needs. WebSockets and MQTT need more than the package."""
+RUNS_THE_PACKAGE = re.compile(r"(?m)^(?:```python$|(?:\$ )?causalcast )")
 NO_COMPILER = {"CC": "false"}
 RELEASE_TOOLS = ("auditwheel>=6,<7", "patchelf; sys_platform == 'linux'", "twine>=6")
 # pip would take an earlier build of the same sdist from its cache, compiled or not.
@@ -50,12 +51,10 @@ ENVIRONMENT = {name: value for name, value in os.environ.items() if not name.sta
 ENVIRONMENT |= {"PIP_NO_CACHE_DIR": "1", "PIP_DISABLE_PIP_VERSION_CHECK": "1"}
 
 
-def ways_in(readme):
-    """The sections under "Built on it", by their titles, except `NOT_RUN`. `EXTRAS` has what each needs."""
-    chapter = readme.partition("\n## Built on it\n")[2].partition("\n## ")[0]
-    sections = dict(re.findall(r"(?ms)^### (.*?)\n(.*?)(?=^### |\Z)", chapter))
-    assert sections.keys() == EXTRAS.keys() | NOT_RUN, f"the README has these ways in: {list(sections)}"
-    return {title: sections[title] for title in EXTRAS}
+def first_example(page):
+    """The text of a page up to the end of the first section that runs a program or a command of the package."""
+    end = page.find("\n## ", RUNS_THE_PACKAGE.search(page).end())
+    return page if end < 0 else page[: end + 1]
 
 
 def install_command(section):
@@ -154,7 +153,7 @@ class Distribution:
         return {"wheel": self.wheel.as_uri(), "sdist": self.sdist.as_uri(), "git": git_url}[source]
 
     def try_way_in(self, source, extras, section):
-        """Install only `extras` from `source`, and run a section of the README. Return what that took."""
+        """Install only `extras` from `source`, and run the opening of a page. Return what that took."""
         with self._environment() as (folder, programs):
             environment = programs.parent
             empty = megabytes(environment / "lib")
@@ -210,7 +209,7 @@ def main():
         sys.exit("\n".join(f"dist: {each}" for each in outdated))
     with tempfile.TemporaryDirectory(prefix="causalcast-dist-") as scratch:
         distribution = Distribution(Path(scratch), compiles=not options.plain)
-        sections = ways_in((distribution.clone / "README.md").read_text(encoding="utf-8"))
+        sections = {page: first_example((distribution.clone / page).read_text(encoding="utf-8")) for page in EXTRAS}
         for source in [options.source] if options.source else SOURCES:
             for title, section in sections.items():
                 print(f"{source}: {title}: ", end="", flush=True)

@@ -24,7 +24,7 @@ from causalcast.store import compiled
 from harness.releases import COMMITS, unpack
 from scripts.compile_store import obstacle
 from scripts.package_metadata import REPOSITORY_VARIABLE, VERSION, repository, version
-from tests.compat.distribution import EXTRAS, install_command, ways_in
+from tests.compat.distribution import EXTRAS, first_example, install_command
 
 ROOT = Path(__file__).resolve().parents[2]
 BY_DEFAULT = {"CAUSALCAST_MUST_COMPILE": "", "CAUSALCAST_PURE": ""}
@@ -141,10 +141,11 @@ def test_the_command_and_the_package_name_one_version(tmp_path):
     assert said == f"causalcast {causalcast.__version__} (store core: {compiled.core()})\n"
 
 
-def test_the_readme_installs_no_extra_at_first_and_names_each_where_it_is_needed():
+def test_the_readme_installs_no_extra_and_each_first_example_names_the_one_that_it_needs():
     readme = (ROOT / "README.md").read_text(encoding="utf-8")
     assert install_command(readme) == ({}, "")
-    assert all("```" in section and EXTRAS[title] in section for title, section in ways_in(readme).items())
+    for page, extra in EXTRAS.items():
+        assert extra.strip("[]") in first_example((ROOT / page).read_text(encoding="utf-8")), page
 
 
 def test_the_changelog_begins_with_the_version_that_is_built():

@@ -1,4 +1,4 @@
-"""The programs on the pages of the five systems run as they stand, but for their ports."""
+"""The programs on the pages of the five systems and in the guides run as they stand, but for their ports."""
 
 from __future__ import annotations
 
@@ -36,6 +36,13 @@ def test_the_program_of_a_system_delivers_on_sockets(page, stack, capsys):
     assert capsys.readouterr().out == ("b'hello'\nTrue False\nTrue\n" if stack == "tcb-dynamic" else "b'hello'\n")
 
 
+def test_the_threaded_program_of_the_guide_receives_its_own_message(capsys):
+    text = (DOCS / "guide/bus.md").read_text(encoding="utf-8")
+    (program,) = (each for each in re.findall(r"```python\n(.*?)```", text, re.DOTALL) if "SyncBus" in each)
+    exec(program.replace("7400", "0"), {"causalcast": causalcast})
+    assert capsys.readouterr().out == "b'hello'\n"
+
+
 def test_the_program_with_a_state_counts_its_own_message(capsys):
     text = (DOCS / "protocols/overlays.md").read_text(encoding="utf-8")
     program = re.findall(r"```python\n(.*?)```", text, re.DOTALL)[1]
@@ -43,9 +50,9 @@ def test_the_program_with_a_state_counts_its_own_message(capsys):
     assert "b'1'" in capsys.readouterr().out.splitlines()
 
 
-def test_the_service_of_tcbs_page_leaves_its_group_on_sigterm():
-    text = (DOCS / "protocols/tcb.md").read_text(encoding="utf-8")
-    program = re.findall(r"```python\n(.*?)```", text, re.DOTALL)[1]
+def test_the_service_of_the_guide_leaves_its_group_on_sigterm():
+    text = (DOCS / "guide/groups.md").read_text(encoding="utf-8")
+    program = re.findall(r"```python\n(.*?)```", text, re.DOTALL)[-1]
 
     async def change(group, field):
         async for event in group:

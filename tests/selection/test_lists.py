@@ -16,7 +16,7 @@ def test_every_entry_names_a_test(pytestconfig):
 def test_each_numbered_promise_has_a_test_in_the_short_run(pytestconfig, page):
     root = pytestconfig.rootpath
     sections = next(root.glob(f"docs/*/{page}")).read_text("utf-8").split("\n## ")
-    promising = [each for each in sections if each.startswith(("The promise", "Guarantees", "Replicated state"))]
+    promising = [each for each in sections if each.startswith(("Guarantees", "Replicated state"))]
     promises = re.findall(r"^\d+\. ", "\n".join(promising), re.MULTILINE)
     block = (
         (root / lists.END_TO_END).read_text("utf-8").partition(f"# The promises of {page}\n")[2].partition("\n\n")[0]

@@ -27,7 +27,7 @@ MEMBER_ALERTS = {
         "1m",
         "causalcast_conflict == 1",
         "{{ $labels.member }} sees a split brain. `causalcast status` names the other side.",
-    ): "operate/troubleshooting.md#incidents-by-system",
+    ): "guide/failures.md#split-brain",
     Alert(
         "CausalcastMemberDataDiffers",
         "critical",
@@ -42,7 +42,7 @@ MEMBER_ALERTS = {
         "causalcast_missed_total > 0\nunless causalcast_missed_total == causalcast_missed_total offset 1h",
         "{{ $labels.member }} has a gap, and will never get those messages. See its log.",
         "Unlike increase(), this also sees a gap from before the first scrape.",
-    ): "operate/troubleshooting.md#incidents-by-system",
+    ): "guide/failures.md#unreachable-members",
     Alert(
         "CausalcastMemberNotRunning",
         "warning",

@@ -251,23 +251,26 @@ class Figure(NamedTuple):
         return " to ".join(ends)
 
 
-def rate_of_fifty_members(stack: str) -> str:
-    """The README's figure for a stack: its messages a second."""
-    return Figure("groups", "messages_a_second", f"50 members, {stack}").text()
+README_LOADS = {
+    "bursts of 100 bytes": ("breadth", "100 B"),
+    "bursts of 10 kB": ("breadth", "10 kB"),
+    "200 messages of 100 bytes per second": ("breadth", "100 B, 200 a second"),
+}
+"""For each row of the README's table among four processes, the result and its case."""
 
 
-def beside_nats() -> str:
-    """The README's sentence on TCB against NATS, from its best measured case to its worst."""
-    bursts = Figure("breadth", "bus", "100 B(?:, all publish|, 1,000 topics)?")
-    steady = Figure("peers_mesh", "times_the_peer", "20 a second: tcb-dynamic, bus")
-    quiet = Figure("quiet", "ratio_to_nats", "one sends, bus")
+def beside_peers() -> str:
+    """The README's table of the bus beside its peers, and its sentence on the worst case of the bus."""
+    rows = [
+        (load, *(Figure(result, column, case).text() for column in ("bus", "redis", "pyzmq")))
+        for load, (result, case) in README_LOADS.items()
+    ]
     few = Figure("breadth_few", "bus", "one reader")
     routed = Figure("breadth_few", "bus:locamu(routed=true)", "one reader")
     return (
-        f"The CPU time of a bus on TCB, as a multiple of that of NATS, is {bursts.text()} in bursts of small messages, "
-        f"{steady.text()} at 20 messages a second, and {quiet.text()} when one of fifty members sends "
-        "once a second. Where each of 50 messages a second has one reader among forty processes, "
-        f"it is {few.text()} on TCB and {routed.text()} on a routed tree."
+        f"{table(('Load among four processes', '`Bus`', 'redis-py', 'pyzmq'), rows)}\n"
+        f"With forty processes and one subscriber per message, the figure is {few.text()} on TCB "
+        f"and {routed.text()} on routed LoCaMu.\n"
     )
 
 

@@ -1,6 +1,6 @@
-"""Draw the README's two charts into docs/assets, from the results of the README's `causalcast lab run`.
+"""Draw the README's chart into docs/assets, from the results of the README's `causalcast lab run`.
 
-They are the figures of that run without the notes under them, since the README gives the pair one caption.
+It is a figure of that run without the notes under it, since the README has its own caption.
 """
 
 from __future__ import annotations
@@ -15,11 +15,11 @@ from causalcast.lab.sweeps import summary
 ASSETS = Path(__file__).resolve().parents[2] / "docs" / "assets"
 RESULTS = "build/lab/quick"
 EXPERIMENT = "five-systems"
-STEMS = ("figure-members-latency", "figure-members-bytes")
+STEMS = ("figure-members-latency",)
 
 
 def draw(folder: Path) -> None:
-    """Write the charts into `folder`. The run must have been made in the working directory."""
+    """Write the chart into `folder`. The run must have been made in the working directory."""
     found = summary.read(RESULTS, EXPERIMENT)
     if found is None:
         raise SystemExit(f"{RESULTS} has no result of {EXPERIMENT}: run the README's `causalcast lab run` first")

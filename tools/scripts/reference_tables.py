@@ -22,8 +22,8 @@ from causalcast.lab.metrics import PROBES
 from causalcast.lab.model.references import MEASUREMENT
 from causalcast.lab.reports import plots
 from causalcast.lab.sweeps import summary
-from causalcast.lab.verdicts.claims import CONTRADICTED, HOLDS, OTHER_READING, UNEXPLAINED, claims
-from causalcast.lab.verdicts.compare import NOT_COMPARABLE, OUTCOMES, PaperComparison, compare
+from causalcast.lab.verdicts.claims import claims
+from causalcast.lab.verdicts.compare import OUTCOMES, PaperComparison, compare
 from causalcast.lab.verdicts.figures import count, figures
 from causalcast.lab.works import WORKS
 from causalcast.protocols import PROPERTIES
@@ -179,23 +179,6 @@ def probes() -> str:
     return table(("Probe and options", "Metric", "Meaning"), rows)
 
 
-def readme_figures(compared: PaperComparison, suite: summary.Summary) -> str:
-    """The README's table of speed, and its paragraph on the works' claims."""
-    latency = benchmark_means(suite, *BENCHMARK_COLUMNS["Latency, 25 members (ms)"])
-    rows = [(title, performance.rate_of_fifty_members(stack), latency[title]) for title, stack in FIVE_SYSTEMS.items()]
-    speed = table(("System", "Messages a second", "Mean latency (ms)"), rows)
-    verdicts = Counter(claim.verdict for claim in claims(compared))
-    unmeasured = sum(claim.verdict == HOLDS and not claim.is_measured for claim in claims(compared))
-    return (
-        f"{speed}\n{performance.beside_nats()}\n\n"
-        "We [repeat the papers' experiments](docs/research/reproduction.md). "
-        f"Of {verdicts.total()} claims that a language model drew from them, {verdicts[HOLDS]} hold at the paper's own "
-        f"setting, {unmeasured} of them by formulas and examples alone. Another {verdicts[OTHER_READING]} hold under "
-        f"another reading of the paper. In {verdicts[CONTRADICTED]} the paper contradicts itself or its own listing, "
-        f"{verdicts[UNEXPLAINED]} differ for an unknown cause, and {verdicts[NOT_COMPARABLE]} we could not compare.\n"
-    )
-
-
 def benchmark(kept: summary.Summary) -> str:
     """The means of `BENCHMARK_COLUMNS`, with a row for each stack of the suite."""
     rows: dict[str, list[str]] = {}
@@ -265,7 +248,7 @@ def sections() -> Iterator[tuple[str, str, str]]:
     compared = compare(experiments, summaries, everything=True)
     yield from (("research/reproduction.md", *each) for each in account(compared, summaries))
     yield "research/benchmark.md", "the results", benchmark(summaries[SUITE])
-    yield "../README.md", "the results", readme_figures(compared, summaries[SUITE])
+    yield "../README.md", "the results", performance.beside_peers()
     yield from performance.sections()
 
 

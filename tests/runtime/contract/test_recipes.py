@@ -1,4 +1,4 @@
-"""The code of "Groups and messages", taken from the page, on every system that accepts it.
+"""The code of the guide to groups, taken from the page, on every system that accepts it.
 
 Only the name, addresses, secret, stack and folder are replaced. Each recipe meets several topics and a restart.
 """
@@ -24,7 +24,7 @@ from tests.runtime.contract.scene import SYSTEMS, promise, systems_with, until, 
 
 RECIPES = re.findall(r"(?s)```python\n(.*?)```", (ROOT / "docs/guide/groups.md").read_text(encoding="utf-8"))
 # A new block on the page fails here, until it has a name and a test.
-HELLO, CACHE, CONSUMER, THREADS, PUBLISHER, TOPIC_READER = RECIPES
+HELLO, CACHE, CONSUMER, PUBLISHER, TOPIC_READER, THREADS, SERVICE = RECIPES  # `tests/examples` runs the last
 
 
 def topics_of(stack):

@@ -1,6 +1,6 @@
 """Who could reach whom, and who may therefore have been given up. It knows the faults, and never asks a bus.
 
-These are the only reasons for an eviction, from "Absent members" in docs/guide/bus.md:
+These are the only reasons for an eviction, from "Buses" in docs/guide/failures.md:
 
 1. The process was outside every connected majority, during a separation that passed a bound on what is kept for it.
    Or it is connected with such a process outside the majority, so that their side may have given the others up.

@@ -1,4 +1,4 @@
-"""This module judges what the subscriptions get, by promises 1 to 4 of docs/guide/bus.md.
+"""This module judges what the subscriptions get, by guarantees 1 to 4 of docs/guide/bus.md.
 
 A gap announces the loss of what was published before it, and of nothing later. It excuses no duplicate, and no message
 that comes after its effects. A wrong clock may cost a gap, or a message that a former process has handled.

@@ -1,4 +1,4 @@
-"""This module judges the verdicts of `flush` and `close`, by the rules under "Closing" in docs/guide/bus.md.
+"""This module judges the verdicts of `flush` and `close`, by the docstrings of `Bus.flush` and `Bus.close`.
 
 A bus decides by acknowledgements and evictions, which a program does not see. So a verdict is judged only where the
 faults leave no doubt. `Readers.judge_losses` also demands that no quiet close has hidden a loss.

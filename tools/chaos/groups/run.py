@@ -227,7 +227,7 @@ async def _operate(world: World) -> None:
 async def _mend_resolver_if_needed(world: World) -> None:
     """Let a hung resolver answer again once a member must dial a name for which it has never had an answer.
 
-    By docs/operate/networks.md, a member that is first heard of is reached once it has called, or DNS is back. NAT
+    By docs/operate/index.md, a member that is first heard of is reached once it has called, or DNS is back. NAT
     keeps it from calling, and behind a firewall that opens, neither of two nodes may have heard of the other.
     In all other cases the resolver stays hung, so that a look-up which comes too late still fails the run.
     """
