@@ -8,7 +8,9 @@ import pytest
 from causalcast import Gap
 from causalcast.protocols.vcube import expiry
 from causalcast.protocols.vcube.messages import Missed, Notice, Since
+from causalcast.protocols.vcube.repair import Repair
 from causalcast.runtime.hosts.vcube.host import PubSubHost
+from causalcast.testing import Cluster
 from tests.runtime.contract.scene import got, named, until
 from tests.runtime.cubes import play_in
 
@@ -160,6 +162,20 @@ def test_the_end_of_a_period_passes_idle_topics_by(tmp_path, monkeypatch):
         assert {topic.name for topic, *_ in calls} == {"t"}
 
     play_in(tmp_path, scene, "ab")
+
+
+def test_a_flush_examines_only_the_topics_with_unacknowledged_messages(monkeypatch):
+    async def publish(bus, topics):
+        for topic in topics:
+            await bus.publish(topic, b"")
+        await bus.flush()
+
+    with Cluster(1) as cluster:
+        buses = [cluster.bus(name, stack="vcube-ps") for name in "ab"]
+        cluster.run(publish(buses[0], [f"t{number}" for number in range(200)]))
+        calls = record_calls(monkeypatch, Repair, "is_under_way")
+        cluster.run(publish(buses[0], ["new"]))
+        assert 0 < len(calls) < 20
 
 
 @pytest.mark.parametrize("publisher_then", ["stays", "unsubscribes", "is replaced"])

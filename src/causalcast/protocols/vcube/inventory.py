@@ -8,7 +8,7 @@ from causalcast.protocols.vcube.messages import Publication
 from causalcast.protocols.vcube.topology.waves import members_of
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping
+    from collections.abc import Iterable, Iterator, Mapping
 
     from causalcast.model import ProcessId
     from causalcast.protocols.vcube.expiry import LeftTopic
@@ -29,14 +29,18 @@ class Inventory:
         topics = self._topics.values()
         return sum(len(topic.waits) + len(topic.early) + sum(map(len, topic.aside.values())) for topic in topics)
 
-    def repairing(self) -> list[str]:
-        """Return the topics with a repair under way."""
-        return [name for name, topic in self._topics.items() if topic.repair.is_under_way(self._membership.correct)]
+    def repairing(self, among: Iterable[str] | None = None) -> list[str]:
+        """Return the topics with a repair under way. With `among`, only those topics are examined."""
+        return [name for name, topic in self._items(among) if topic.repair.is_under_way(self._membership.correct)]
 
-    def published(self, origin: ProcessId) -> dict[str, int]:
-        """Return, by topic, how far `origin` is known to have published."""
+    def published(self, origin: ProcessId, among: Iterable[str] | None = None) -> dict[str, int]:
+        """Return, by topic, how far `origin` is known to have published. `among` is as for `repairing`."""
         column = self._membership.columns[origin]
-        return {name: topic.last[column] for name, topic in self._topics.items() if topic.last[column]}
+        return {name: topic.last[column] for name, topic in self._items(among) if topic.last[column]}
+
+    def _items(self, names: Iterable[str] | None) -> Iterable[tuple[str, PubSubTopic]]:
+        topics = self._topics
+        return topics.items() if names is None else [(name, topics[name]) for name in names if name in topics]
 
     def publication_count(self, origin: ProcessId) -> int:
         """Return how many publications of `origin` are known, also in the topics that this process has left."""
