@@ -19,16 +19,16 @@ WARNING = "to acknowledge it"
 class Feed:
     """The member `a` sends 20 kB a second, and all read. With `chatters`, all send empty messages too."""
 
-    def __init__(self, cluster, stack, *, chatters=False, **options):
+    def __init__(self, cluster, stack, *, chatters=False, names=NAMES, **options):
         self.chatters = chatters
         self.cluster = cluster
-        self.groups = {name: cluster.group(name, stack=stack, **{"journal": False} | options) for name in NAMES}
+        self.groups = {name: cluster.group(name, stack=stack, **{"journal": False} | options) for name in names}
         self.newest = {}
         self.paused = set()
         self.readers = cluster.run(self._begin())
 
     async def _begin(self):
-        return [asyncio.create_task(self._read(name)) for name in NAMES]
+        return [asyncio.create_task(self._read(name)) for name in self.groups]
 
     async def _read(self, name):
         async for event in self.groups[name]:
@@ -53,7 +53,7 @@ class Feed:
         """Return each member's greatest lag in the eyes of `judges`. The metric must agree with the status."""
 
         async def ask():
-            found = dict.fromkeys(NAMES, 0.0)
+            found = dict.fromkeys(self.groups, 0.0)
             for name in judges:
                 group = self.groups[name]
                 registry = CollectorRegistry()
@@ -61,7 +61,7 @@ class Feed:
                 for peer, each in group.status().peers.items():
                     labels = {"group": "default", "member": name, "peer": peer}
                     assert registry.get_sample_value("causalcast_link_lag_seconds", labels) == each.lag_s
-                    short = next(known for known in NAMES if self.groups[known].identity == peer)
+                    short = next(known for known in self.groups if self.groups[known].identity == peer)
                     found[short] = max(found[short], each.lag_s or 0)
             return found
 
@@ -81,20 +81,57 @@ def test_only_the_member_behind_a_slow_line_is_named_and_only_once(stack, slow, 
         cluster.uplink(slow, mbit=0.08, round_trip=0.2)
         # Where the slow member passes messages on, its line also delays those behind it, and it says so.
         judges = [name for name in NAMES if name != slow or stack not in ("pc", "cptcast", "vcube-ps")]
-        if stack == "vcube-ps" and chatters:
-            judges = ["a"]  # another publisher may have the slow member as its relay
         peaks = dict.fromkeys(NAMES, 0.0)
         for _ in range(10):
             behind_s = feed.send_for(30)[slow]
             peaks = {name: max(peaks[name], lag) for name, lag in feed.lags(judges).items()}
         assert behind_s > 100
-        # CPTCast replaces a link that is stuck, and the age begins anew with the next one.
-        assert (30 if stack == "cptcast" else behind_s / 2) < peaks.pop(slow) < 300
+        assert behind_s / 2 < peaks.pop(slow) <= 300
         assert max(peaks.values()) < 15, peaks
         lines = [line for line in warnings(caplog) if line[0] in judges]
         assert lines
         assert all(f" s for {feed.groups[slow].identity} to " in line for line in lines), lines
-        assert len(lines) == len({line[0] for line in lines}) or stack == "cptcast"
+        # On CPTCast a member can be no neighbour for minutes, and is named anew when it is one again.
+        assert len(lines) <= len({line[0] for line in lines}) * (2 if stack == "cptcast" else 1)
+
+
+@pytest.mark.parametrize("seed", [1, 2, 3])
+@pytest.mark.parametrize("slow", ["b", "d"])
+def test_on_cptcast_the_age_outlasts_the_replacement_of_a_stuck_link(slow, seed):
+    random.seed(seed)
+    with Cluster(seed=seed) as cluster:
+        feed = Feed(cluster, "cptcast", chatters=True)
+        cluster.uplink(slow, mbit=0.08, round_trip=0.2)
+        judges = [name for name in NAMES if name != slow]
+        states = set()
+        for _ in range(20):
+            behind_s = feed.send_for(10)[slow]
+            seen = cluster.run(peer_records(feed, judges, slow))
+            states |= {each.state for each in seen}
+            assert max(each.lag_s for each in seen) > behind_s * 0.8 - 10
+            assert all(each.lag_s > behind_s / 2 - 20 for each in seen if each.state == "up"), (behind_s, seen)
+        assert "not watched" in states
+        cluster.advance(1500)
+        assert not any(feed.lags().values())
+
+
+async def peer_records(feed, judges, name):
+    return [each for judge in judges if (each := feed.groups[judge].status().peers.get(feed.groups[name].identity))]
+
+
+@pytest.mark.parametrize("slow", "cefgh")
+def test_on_a_cube_a_publisher_names_the_slow_member_at_any_depth_of_its_tree(slow, caplog):
+    with Cluster(seed=1) as cluster:
+        feed = Feed(cluster, "vcube-ps", names="abcdefgh")
+        cluster.uplink(slow, mbit=0.08, round_trip=0.2)
+        feed.send_for(30)
+        for _ in range(8):
+            feed.send_for(15)
+            lags = feed.lags(["a"])
+            assert lags.pop(slow) > 15
+            assert max(lags.values()) < 10, lags
+    [line] = [line for line in warnings(caplog) if line[0] == "a"]
+    assert f" s for {feed.groups[slow].identity} to " in line
 
 
 @pytest.mark.parametrize("stable", [True, False])

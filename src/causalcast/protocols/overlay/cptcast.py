@@ -310,6 +310,8 @@ class CPTCast(PRC):
         if as_payloads or len(queue) > BACKLOG:
             for message in queue.values():
                 self._port.send((peer,), message)
+            if self.on_catch_up is not None and len(queue) > 1:
+                self.on_catch_up(peer, len(queue))
             queue.clear()
         while queue:
             if isinstance(head := _head(queue), PathMessage):

@@ -289,8 +289,7 @@ class PRC(SafeLinks):
 
     def _start_link(self, peer: ProcessId, number: int, messages: list[PathMessage]) -> None:
         self._port.send((peer,), Begin(number, len(messages)))
-        for message in messages:
-            self._port.send((peer,), message)
+        self._send_earlier(peer, messages)
 
     def _begins(self, sender: ProcessId, number: int, burst: int) -> None:
         """Start to use the link from `sender`: all of B_pi will come over it, so each of those messages is expected."""

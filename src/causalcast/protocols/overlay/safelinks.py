@@ -243,6 +243,7 @@ class SafeLinks(Dissemination):
         "_safe",
         "_saved",
         "_searches",
+        "on_catch_up",
     )
 
     wire_types: ClassVar[tuple[type[WireMessage], ...]] = (
@@ -261,6 +262,8 @@ class SafeLinks(Dissemination):
         self._rows: Rows | None = None
         self._pace: Pace | None = None
         self._room = 0
+        self.on_catch_up: Callable[[ProcessId, int], None] | None = None
+        """Called when a peer has been sent so many messages at once that were delivered here earlier."""
         self._saved: dict[ProcessId, int] | None = None
         """The counts that `restore` has given, until this process is in a group."""
         self._searches = Search(port)
@@ -398,8 +401,14 @@ class SafeLinks(Dissemination):
         self, peer: ProcessId, number: int, messages: list[PathMessage], counts: tuple[tuple[str, int], ...]
     ) -> None:
         """The link becomes safe with these messages, which `peer` lacks; it has those of `counts`."""
+        self._send_earlier(peer, messages)
+
+    def _send_earlier(self, peer: ProcessId, messages: list[PathMessage]) -> None:
+        """Send `peer` the messages with which its link begins."""
         for message in messages:
             self._port.send((peer,), message)
+        if self.on_catch_up is not None:
+            self.on_catch_up(peer, len(messages))
 
     # ------------------------------------------------------------------ messages
 
@@ -842,6 +851,11 @@ class SafeLinks(Dissemination):
     def position(self) -> int:
         """See `Ledger.position`."""
         return self._ledger.position
+
+    @property
+    def kept_count(self) -> int:
+        """See `Ledger.kept_count`."""
+        return self._ledger.kept_count
 
     def counts_at(self, position: int) -> tuple[tuple[str, int], ...]:
         """See `Ledger.counts_at`."""

@@ -348,6 +348,14 @@ class VCubePS(Dissemination):
                 found[name] = (*found.get(name, ()), *children)
         return found
 
+    def in_flight(self) -> dict[str, range]:
+        """By topic, the counters of the own publications in the wave that is on its way."""
+        return {
+            name: range(counter - len(wave.message.earlier), counter + 1)
+            for (_, column, counter, name), wave in self._waves.active.items()
+            if column == self.column and isinstance(wave.message, Publication)
+        }
+
     @property
     def inventory(self) -> Inventory:
         """What this process has, for its host's reports."""

@@ -12,7 +12,7 @@ from functools import partial
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 from causalcast.runtime.hosts.peers import DOWN
-from causalcast.runtime.limits import LAG_IDLE_S, LAG_WARNING_S, NEXT_BEAT_S, STALL_WARNING_S
+from causalcast.runtime.limits import LAG_IDLE_S, LAG_MEMORY_S, LAG_WARNING_S, NEXT_BEAT_S, STALL_WARNING_S
 from causalcast.support.lag import Lag
 
 if TYPE_CHECKING:
@@ -46,6 +46,8 @@ class LagFacts(Protocol):
 
     def is_behind_on(self, peer: ProcessId) -> bool: ...
 
+    def is_between_links(self, peer: ProcessId) -> bool: ...
+
     def log(self, level: int, text: str) -> None: ...
 
 
@@ -59,6 +61,8 @@ class LagWatch:
         self._counts: Mapping[type, int] | None = None
         self._ledgers: dict[Hashable, Lag] = {}
         """One for each sequence of which something is unacknowledged."""
+        self._late: dict[ProcessId, tuple[float, float]] = {}
+        """The peers whose link last showed an age above `STALL_WARNING_S`, each with the time and that age."""
         self._behind_on: dict[ProcessId, float] = {}
         """The peers whose acknowledgements wait behind their data, each with the last time at which that showed."""
         self._slow_since: dict[ProcessId, float] = {}
@@ -85,7 +89,8 @@ class LagWatch:
         if self._counts is None:
             return {}
         self._end_grant()
-        now_ms = int(asyncio.get_running_loop().time() * 1000)
+        now = asyncio.get_running_loop().time()
+        now_ms = int(now * 1000)
         ages: dict[ProcessId, float] = {}
         ledgers: dict[Hashable, Lag] = {}
         longest: dict[Hashable, int] = {}
@@ -102,7 +107,14 @@ class LagWatch:
         for sequence, ledger in ledgers.items():
             ledger.stable(ledger.last - longest[sequence])
         self._ledgers = ledgers
-        return ages
+        # The end of a link acknowledges nothing.
+        unlinked = {
+            peer: (then, seconds)
+            for peer, (then, seconds) in self._late.items()
+            if now - then < LAG_MEMORY_S and self._host.is_between_links(peer)
+        }
+        self._late = {peer: (now, seconds) for peer, seconds in ages.items() if seconds > STALL_WARNING_S} | unlinked
+        return ages | {peer: round(seconds + now - then, 3) for peer, (then, seconds) in unlinked.items()}
 
     def _look(self, timers: SharedTimers) -> None:
         ages = self._sample()
@@ -119,7 +131,7 @@ class LagWatch:
         }
         # A peer that has just come back gets a moment to catch up.
         lasting = (peer for peer, since in self._slow_since.items() if now - since >= STALL_WARNING_S)
-        if names := sorted(peer for peer in lasting if peer not in self._warned):
+        if names := sorted(peer for peer in lasting if not (peer in self._warned or self._host.is_between_links(peer))):
             self._warned |= dict.fromkeys(names, now)
             self._host.log(
                 logging.WARNING,

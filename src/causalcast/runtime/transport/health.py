@@ -26,6 +26,8 @@ _SAMPLES: Final = 8
 """The round trip is the least of so many measurements, because the others have waited in some queue."""
 _ECHO_SLACK_S: Final = 0.1
 """An echo may take so much more than two round trips before it counts as queued."""
+_QUEUED_ECHO_S: Final = 1.0
+"""A slower echo counts as queued even if the round trip seems as long, which was then measured behind a queue."""
 _DATA_BYTES: Final = 4 * 1024
 """So many bytes count as data. Probes and acknowledgements need far longer than `patience_s` for as many."""
 _MARKS: Final = 256
@@ -71,6 +73,8 @@ class PeerMonitor:
         self._probed_at: float | None = None
         """When the probe left that is not echoed yet."""
         self._last_probe = -math.inf
+        self._echo_s = 0.0
+        """How long the last echo took."""
         self._bytes_at_probe = 0
         self._received_at_probe = 0
         self._data_heard = -math.inf
@@ -112,6 +116,11 @@ class PeerMonitor:
             self._data_heard = self.heard
         return now - self._data_heard < self.patience_s
 
+    def is_queued(self, now: float) -> bool:
+        """Return whether the last probe or its echo has waited in a queue, as on a line that is full."""
+        pending_s = 0.0 if self._probed_at is None else now - self._probed_at
+        return max(self._echo_s, pending_s) > min(2 * (self.round_trip_s or math.inf) + _ECHO_SLACK_S, _QUEUED_ECHO_S)
+
     def watch(self, now: float) -> bool:
         """Expect a byte within `patience_s` of a probe. Returns whether the caller must send a probe."""
         wants_probe = self._probed_at is None and now - self._last_probe >= PROBE_QUIET_S
@@ -128,6 +137,7 @@ class PeerMonitor:
     def echoed(self, now: float, next_number: int) -> None:
         """Note the echo of the probe, which says that the peer has made the frames below `next_number`."""
         if self._probed_at is not None:
+            self._echo_s = now - self._probed_at
             was_idle = self.sent + self.received - self._bytes_at_probe < _IDLE_BYTES
             self.measured(now - self._probed_at, may_be_queued=not was_idle)
             self._announced(now, next_number)

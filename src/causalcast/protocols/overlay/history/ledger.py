@@ -142,6 +142,11 @@ class Ledger:
         """The count of every origin that is not dormant."""
         return (*self._old.items(), *self.recent.items())
 
+    @property
+    def kept_count(self) -> int:
+        """How many messages are kept for new links."""
+        return len(self._kept)
+
     def counts_at(self, position: int) -> tuple[MessageId, ...]:
         """All counts at an earlier `position`, or nothing if the later messages are not all kept. O(messages kept)."""
         later = self.position - position

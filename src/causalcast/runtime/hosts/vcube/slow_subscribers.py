@@ -1,46 +1,83 @@
-"""`SlowSubscribers` tells for whom a publisher's queue waits. No link shows that age, since each has only one wave."""
+"""`SlowSubscribers` tells for whom a publisher's queue waits. No link shows that age, since each has only one wave.
+
+A child acknowledges a wave only when all subscribers behind it have, so any of them may be the slow one. A slow member
+shows itself on the publisher's own link to it: frames stay unacknowledged there, or the echo of a probe waits in the
+queue of that member's line. The child is examined first, since a slow relay delays all behind it.
+"""
 
 from __future__ import annotations
 
+import asyncio
 from typing import TYPE_CHECKING, Final
 
 from causalcast.runtime.hosts.lag_watch import Unacknowledged
+from causalcast.runtime.hosts.vcube.sparse_mesh import SparseMesh
+from causalcast.runtime.limits import LAG_WARNING_S, SUSPECT_S
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping
+    from collections.abc import Callable
 
     from causalcast.model import ProcessId
     from causalcast.protocols.vcube.vcube_ps import VCubePS
-    from causalcast.runtime.links.link import DurableLink
+    from causalcast.runtime.links.mesh import Mesh
 
-_BUSY_SHARE: Final = 1 / 4
-"""A child is the slow one if its link has had unacknowledged frames in this share of the samples."""
+_SLOW_SHARE: Final = 1 / 4
+"""A member is slow if its link has shown that in this share of the recent samples."""
+_WEIGHT: Final = 1 / 16
+"""The weight of a sample in that share, once there are enough of them."""
+_PROBED_SUBSCRIBERS: Final = 64
+"""At most so many subscribers behind one child are probed, each over a connection of its own."""
 
 
 class SlowSubscribers:
-    """A child acknowledges a wave only when all behind it have. If its own link is mostly idle, those are slow."""
+    """The recent evidence about the members for which own waves have waited."""
 
     def __init__(self) -> None:
-        self._samples: dict[str, dict[ProcessId, tuple[int, int]]] = {}
-        """By topic with a queue, and by awaited child: in how many samples its link was busy, and of how many."""
+        self._shares: dict[ProcessId, tuple[float, int, float]] = {}
+        """By member: the share of the samples in which it was slow, their number, and the time of the last."""
+        self._marks: dict[str, tuple[int, float]] = {}
+        """By topic: a publication that is still unacknowledged, and when it was first seen."""
 
     def sample(
-        self, pubsub: VCubePS, links: Mapping[ProcessId, DurableLink], identity_of: Callable[[ProcessId], ProcessId]
+        self, pubsub: VCubePS, mesh: Mesh, identity_of: Callable[[ProcessId], ProcessId]
     ) -> list[Unacknowledged]:
-        """Return the own publications that wait for their turn, by topic."""
+        """Return the own publications that are on their way or wait for their turn, by topic."""
+        now = asyncio.get_running_loop().time()
         inventory = pubsub.inventory
+        self._shares = {peer: each for peer, each in self._shares.items() if now - each[2] < LAG_WARNING_S}
+        in_flight = pubsub.in_flight()
         found = []
-        samples = {}
+        marks = {}
         for topic, children in pubsub.awaited().items():
-            if queued := inventory.queued(topic):
-                samples[topic] = self._samples.get(topic, {})
-                slow = []
-                for child in children:
-                    busy, total = samples[topic].get(child, (0, 0))
-                    busy += bool(links[child].unacknowledged)
-                    samples[topic][child] = busy, total + 1
-                    behind = [] if busy > _BUSY_SHARE * total else inventory.behind(child, topic)
-                    slow += behind or [child]
-                found.append(Unacknowledged(topic, queued[-1], len(queued), tuple(map(identity_of, slow))))
-        self._samples = samples
+            parts = [each for each in (in_flight.get(topic), inventory.queued(topic)) if each]
+            if not parts:
+                continue
+            queued = range(parts[0].start, parts[-1].stop)
+            mark = self._marks.get(topic)
+            marks[topic] = mark if mark is not None and mark[0] in queued else (queued[-1], now)
+            # A queue that moves is worth no further connection.
+            is_stalled = now - marks[topic][1] >= SUSPECT_S
+            slow = []
+            for child in children:
+                behind = [] if self._is_slow(child, mesh, now) else inventory.behind(child, topic)
+                if len(behind) > 1:
+                    probed = behind[:_PROBED_SUBSCRIBERS]
+                    if is_stalled and isinstance(mesh, SparseMesh):
+                        for peer in probed:
+                            mesh.need(peer)
+                    behind = [peer for peer in probed if self._is_slow(peer, mesh, now)]
+                slow += behind or [child]
+            found.append(Unacknowledged(topic, queued[-1], len(queued), tuple(map(identity_of, slow))))
+        self._marks = marks
         return found
+
+    def _is_slow(self, peer: ProcessId, mesh: Mesh, now: float) -> bool:
+        """Add a sample of the link to `peer`, probe it for the next one, and return the verdict so far."""
+        share, count, then = self._shares.get(peer, (0.0, 0, -1.0))
+        link = mesh.links[peer]
+        if then != now and (link.connected or link.unacknowledged):
+            mesh.health(peer)
+            is_slow = bool(link.unacknowledged) or link.monitor.is_queued(now)
+            share += (is_slow - share) * max(1 / (count + 1), _WEIGHT)
+            self._shares[peer] = (share, count + 1, now)
+        return share > _SLOW_SHARE
