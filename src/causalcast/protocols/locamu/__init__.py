@@ -7,7 +7,7 @@ only to the root and towards subscribers. `runtime.hosts.locamu` and the simulat
 * `locamu` is the dissemination layer, with the paper's algorithm. `routing` extends it with routes that follow
   subscriptions, and `labels` with scopes that the receivers choose.
 * `neighbourhood` is the membership layer: the near nodes, suspicions, joins and replacements. `leaving` decides when a
-  node can leave without losing a message.
+  node can leave without losing a message, and `orphans` records the messages of a node that has no ancestor left.
 * `messages` has the wire format, `shape` the arithmetic of paths, and `runs` and `row_index` two data structures.
 
 Near nodes keep durable links, so a false suspicion costs traffic and loses nothing. A node suspects another only

@@ -338,6 +338,8 @@ class LoCaMu(Dissemination):
                 # This is the first message since a timer, or since `_direct` has changed.
                 for peer in self._direct:
                     log.links[peer].served = EVERYTHING
+            if (isolation := self._around.view.isolation) is not None:
+                isolation.note(row, is_own=self._is_own(copy.origin))
             recipients = self._find_recipients(row)
             self._recipients[row] = recipients
         lacking = []
@@ -418,6 +420,25 @@ class LoCaMu(Dissemination):
         """For each row whose last kept message all of the near nodes `peers` may lack, the last number."""
         latest = (self.log.kept[positions[-1]] for positions in self.log.positions.values())
         return {copy.row: copy.counter for copy in latest if all(self._lacks(peer, copy) for peer in peers)}
+
+    def note_undelivered(self, ancestor: ProcessId, rows: Iterable[tuple[str, str, int]]) -> None:
+        """Enter in the view's `isolation` the kept messages that the last `ancestor` lacks, which also has `rows`."""
+        view = self._around.view
+        assert view.isolation is not None
+        unreported = {(origin, topic): counter for origin, topic, counter in rows}
+        for copy in self.latest():
+            count = max(LoCaMu._has(self, ancestor, copy.row), unreported.get(copy.row, 0))
+            if count < copy.counter and self._carries(ancestor, copy.row):
+                view.isolation.note(copy.row, is_own=self._is_own(copy.origin))
+
+    def watch_all_rows(self) -> None:
+        """Let the next message of each row pass the checks that the rest of a burst skips."""
+        self._recipients.clear()
+
+    def unreported_rows(self, peer: ProcessId) -> tuple[tuple[str, str, int], ...]:
+        """Those of `rows_for` whose number `peer` was not told."""
+        shown = self.log.links[peer].shown or {}
+        return tuple(each for each in self.rows_for(peer) if shown.get(each[:2], UNKNOWN)[0] < each[2])
 
     def have_reported(self, peers: Collection[ProcessId], counts: Mapping[Row, int]) -> bool:
         """Whether for each row, one of the near nodes `peers` has reported its count, unless nobody lacks that."""

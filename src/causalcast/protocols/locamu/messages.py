@@ -134,11 +134,17 @@ class Children(WireMessage, frozen=True, array_like=True, gc=False, tag=94):
     """The sender's stage, if this frame tells it."""
 
 
-class Gone(WireMessage, frozen=True, array_like=True, gc=False, tag=95):
+class Gone(WireMessage, frozen=True, array_like=True, gc=False, omit_defaults=True, tag=95):
     """A node has left, or was evicted. Each node that knew it passes this on once."""
 
     name: str
     evicted: bool
+    beyond: tuple[tuple[str, str], ...] | None = None
+    """From a leaver on sockets to a node below it: names and addresses of nodes that stay, see `orphans`."""
+    rows: tuple[tuple[str, str, int], ...] = ()
+    """With `beyond`: the highest number taken in each row that the leaver has not reported yet."""
+    orphan: str = ""
+    """If this only tells the receiver that the leave has made an orphan of a node above it: that node's path."""
 
 
 # The rest is spoken in routed trees only; see `routing`.

@@ -34,6 +34,7 @@ each node tells its near nodes. A stage never goes back.
 
 from __future__ import annotations
 
+from itertools import islice
 from typing import TYPE_CHECKING, ClassVar, Literal
 
 import msgspec
@@ -41,6 +42,7 @@ import msgspec
 from causalcast.model import InvalidNameError, MembershipChanged, NotAMemberError, UnsupportedByStackError
 from causalcast.protocols.layers import Membership
 from causalcast.protocols.locamu.messages import Children, Gone, Join, Stage, TreePosition, Welcome
+from causalcast.protocols.locamu.orphans import NAMED_BEYOND, Isolation
 from causalcast.protocols.locamu.shape import distance, is_sideways, is_within, layout, on_way, parent
 
 if TYPE_CHECKING:
@@ -74,6 +76,8 @@ class TreeView(msgspec.Struct, array_like=True):
     """The stages that near nodes have told, until this node is lean."""
     suffix: int | None = None
     """The suffix of this node's name in message ids, which its host draws. See `Neighbourhood._keeps_plain_ids`."""
+    isolation: Isolation | None = None
+    """Set on sockets while no message can leave this node's part of the tree, see `orphans`."""
 
     @property
     def is_lean(self) -> bool:
@@ -130,6 +134,8 @@ class Neighbourhood(FixedTree):
     """The name behind an identity; a host that lets a name return under a new identity sets it."""
     successor: ProcessId = ""
     """A joiner that gets the root's position whatever its name. Only a host without a journal may set it."""
+    far_ancestors: tuple[tuple[str, str], ...] = ()
+    """The names and addresses of the nodes above the near ones, as far as a host with sockets has learnt them."""
 
     def attach(self, directory: Directory, name_of: Callable[[ProcessId], str]) -> None:
         """Take from the host the addresses of nodes, and how an identity gives a name."""
@@ -157,8 +163,54 @@ class Neighbourhood(FixedTree):
         """Hand over what is kept, and go. An inner node's position counts as a crashed node until it is filled."""
         for peer in self._reported:
             self.above.serve(peer)
-        self._port.send(self._reported, Gone(self.name, evicted=False))
+        below = set(self.descendants if self.directory else ())
+        self._port.send([peer for peer in self._reported if peer not in below], Gone(self.name, evicted=False))
+        for peer in filter(below.__contains__, self._reported):
+            rows = self.above.unreported_rows(peer)
+            self._port.send((peer,), Gone(self.name, evicted=False, beyond=self._beyond(peer), rows=rows))
         self._end(MembershipChanged(left=(self.name,)))
+
+    def _beyond(self, descendant: ProcessId) -> tuple[tuple[str, str], ...]:
+        """Return the nodes that stay, and that `descendant` reaches only through this node or those above it."""
+        near = self.view.near
+        path = near[descendant].path
+        others = (peer for peer in near if peer != descendant and not self.is_near(path, near[peer].path))
+        return tuple(dict([*self.staying_above, *self.addresses(islice(others, NAMED_BEYOND))]).items())[:NAMED_BEYOND]
+
+    @property
+    def staying_above(self) -> tuple[tuple[str, str], ...]:
+        """The names and addresses of the ancestors, near or not. For an isolated node, its `Isolation.beyond`."""
+        isolation = self.view.isolation
+        if isolation is not None and isolation.beyond is not None:
+            return isolation.beyond
+        return tuple(dict([*self.addresses(self.ancestors), *self.far_ancestors]).items())[:NAMED_BEYOND]
+
+    def addresses(self, peers: Iterable[ProcessId]) -> list[tuple[str, str]]:
+        """Return those of the near nodes `peers` that stay, each with what the directory knows of it."""
+        directory = self.directory
+        staying = (peer for peer in peers if peer not in self.fellow_leavers)
+        return [(peer, directory.where(peer)) for peer in staying] if directory else []
+
+    def _note_isolation(self, gone: Gone) -> None:
+        """Begin or renew the view's `isolation` if `gone` is about the last ancestor, which is still near."""
+        view = self.view
+        staying = [peer for peer in self.ancestors if peer not in self.fellow_leavers]
+        if self.directory and staying == [gone.name] and view.path.count(".") >= self.reach:
+            self._isolate(gone, view.path)
+            self.above.note_undelivered(gone.name, gone.rows)
+
+    def _isolate(self, gone: Gone, top: str) -> None:
+        view = self.view
+        view.isolation = view.isolation or Isolation(top)
+        view.isolation.top = top
+        self.above.watch_all_rows()
+        if gone.beyond is None:
+            return
+        view.isolation.beyond = gone.beyond[:NAMED_BEYOND]
+        # A new root can join below the position of the former one. No other position lets an orphan return.
+        if view.phase != "gone" and view.path.count(".") > self.reach:
+            news = Gone(gone.name, evicted=False, beyond=view.isolation.beyond, orphan=top)
+            self._port.send([peer for peer in self.children if self.above.log.links[peer].shown is not None], news)
 
     def departed(self, peer: ProcessId) -> None:
         """The host has learnt that `peer` has closed for good."""
@@ -291,9 +343,13 @@ class Neighbourhood(FixedTree):
                 self._learn(message)
                 if message.stage and view.stage:
                     self._told_stage(sender, message.stage)
+            case Gone() if message.orphan:
+                if sender in self.ancestors and self.hears(sender):
+                    self._isolate(message, message.orphan)
             case Gone(name) if name == self.name:
                 self.expelled(sender)
             case Gone(name) if name == sender and view.phase == "gone":
+                self._note_isolation(message)
                 self.fellow_leavers.add(name)
             case Gone(name) if name in view.near and self.hears(sender):
                 self._remove(message)
@@ -459,6 +515,8 @@ class Neighbourhood(FixedTree):
 
     def _add(self, name: ProcessId, position: TreePosition) -> None:
         self.view.near[name] = position
+        if is_within(self.view.path, position.path):
+            self.view.isolation = None
         if self.directory and position.address:
             self.directory.learn(name, position.address)
         self.above.neighbour_up(name)
@@ -470,6 +528,7 @@ class Neighbourhood(FixedTree):
         name = gone.name
         others = [peer for peer, _ in self.close_to(view.near[name].path, view.near) if peer not in view.awaited]
         self._port.send([*others, name] if gone.evicted else others, gone)
+        self._note_isolation(gone)
         self._forget(name)
         if view.phase != "joining":
             self._port.announce(MembershipChanged(evicted=(name,)) if gone.evicted else MembershipChanged(left=(name,)))

@@ -1,8 +1,9 @@
-"""`LastMessages` decides whether the `close` of a member without a journal reports a possible loss as an error."""
+"""This module decides whether a `leave`, or the `close` of a member without a journal, reports a loss as an error."""
 
 from __future__ import annotations
 
 import asyncio
+from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from causalcast.model import LastHolderError
@@ -12,6 +13,34 @@ from causalcast.support.waiting import poll_until
 if TYPE_CHECKING:
     from causalcast.runtime.hosts.base import BaseHost
     from causalcast.runtime.transport.address import Address
+
+
+async def loss_beyond(host: BaseHost, seconds: float, *, only_own: bool) -> LastHolderError | None:
+    """Return the error for the host's `unreachable_for_good`, unless all their ports refuse within `seconds`.
+
+    Call it after the host has closed. Otherwise two members that leave together would wait for each other.
+    """
+    addresses = host.unreachable_for_good(only_own=only_own)
+    if not addresses:
+        return None
+    probes = PortProbes(host.mesh, host.mesh.names)
+
+    def running() -> list[str]:
+        return sorted(name for name, address in addresses.items() if not probes.refuses(address))
+
+    try:
+        with suppress(TimeoutError):
+            async with asyncio.timeout(max(seconds, PROBE_PAUSE_S)):
+                await poll_until(lambda: not running())
+        names = running()
+    finally:
+        await probes.wait_stopped()
+    if not names:
+        return None
+    return LastHolderError(
+        f"{host.name} has closed, and its last messages have not reached {', '.join(names):.200}, because the nodes "
+        "between them are gone; start those nodes and this one afresh, and send the messages again"
+    )
 
 
 class LastMessages:
