@@ -5,8 +5,9 @@ from __future__ import annotations
 from causalcast.protocols.overlay.safelinks import SafeLinks
 from causalcast.protocols.tcb.multicast.layer import Multicast
 from causalcast.protocols.tcb.ordering import TCBOrdering
-from causalcast.protocols.vcube.agenda import Agenda
-from causalcast.protocols.vcube.vcube_ps import VCubePS
+from causalcast.protocols.vcube.recovery.agenda import Agenda
+from causalcast.protocols.vcube.recovery.catch_up import CatchUp
+from causalcast.protocols.vcube.recovery.heirs import Heirs
 
 PASS_CONTROL_MESSAGE = SafeLinks._along
 OPEN_HEADER = Multicast._open
@@ -15,9 +16,9 @@ OPEN_HEADER = Multicast._open
 PASSING_OF_CONTROL_MESSAGES = SafeLinks, "_along"
 CHECK_DIGEST = TCBOrdering, "_has_right_digest"
 CHECK_EARLIER_CLAIMS = TCBOrdering, "_keeps_word"
-TELL_OF_SUBSCRIPTION = VCubePS, "_tell"
-LOOK_FOR_LOST = VCubePS, "_look_for_lost"
-HAND_OVER_PUBLICATION = VCubePS, "_hand"
+TELL_OF_SUBSCRIPTION = CatchUp, "tell"
+LOOK_FOR_LOST = CatchUp, "look_for_lost"
+HAND_OVER_PUBLICATION = Heirs, "hand"
 
 
 # ---------------------------------------------------------------------- orderings
@@ -92,7 +93,7 @@ def served_by(srpt, broker):
 
 
 def subscribers(vcube_ps, topic):
-    return vcube_ps._topics[topic].view
+    return vcube_ps.table.topics[topic].view
 
 
 # ---------------------------------------------------------------------- the default stack
@@ -116,8 +117,21 @@ def intercept_sends(world, carry):
 
 def forget_agenda(vcube_ps):
     """Have the next period look at every topic."""
-    vcube_ps._agenda = Agenda()
+    vcube_ps.table.agenda = Agenda()
 
 
 def port_of(layer):
     return layer._port
+
+
+def parts_of(process):
+    """Return the objects of protocol classes that a chain of attributes leads to from `process`."""
+    parts = [process]
+    for part in parts:
+        slots = (slot for base in type(part).__mro__ for slot in getattr(base, "__slots__", ()))
+        for name in (*slots, *getattr(part, "__dict__", ())):
+            value = getattr(part, name, None)
+            is_ours = type(value).__module__.startswith("causalcast.protocols")
+            if is_ours and not any(value is each for each in parts):
+                parts.append(value)
+    return parts

@@ -90,7 +90,7 @@ def unsaved_changes(group):
 
 def topics_of(group):
     """Return, by name, what a member of `vcube-ps` keeps of each topic."""
-    return host_of(group).process.dissemination._topics
+    return host_of(group).process.dissemination.table.topics
 
 
 def decoder_of(host):
@@ -300,7 +300,7 @@ def start_task(cluster, work):
 
 def pubsub_topics(group):
     """The topics that a member of `vcube-ps` has in memory, by name."""
-    return host_of(group).process.dissemination._topics
+    return host_of(group).process.dissemination.table.topics
 
 
 PREPARE_LEAVE = "causalcast.Group._prepare_leave"

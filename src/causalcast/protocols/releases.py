@@ -1,10 +1,4 @@
-"""The release by whose rules a protocol acts.
-
-A journal stores inputs, and its replay must lead to the events and frames that they led to at first. So a protocol
-whose rule has changed keeps the old rule too, and chooses by its attribute `rules`. The host sets that attribute to
-the release of the journal's writer during a replay, and to `CURRENT` afterwards. For example, a rule that is new in
-0.6.0 stands under `if self.rules >= (0, 6)`. The replay of a schedule uses the same rules.
-"""
+"""Releases as comparable values. A replay follows the rules of the release that wrote its inputs, see `earlier`."""
 
 from __future__ import annotations
 

@@ -36,7 +36,7 @@ def test_a_fence_would_break_that_order():
 
 def test_a_fence_of_the_last_release_stands_until_its_greeting_is_answered():
     run = Run(ROUTED, names=["r", "r.a"], f=0)
-    run.nodes["r.a"].dissemination.rules = (0, 5, 0)
+    run.nodes["r.a"].follow_rules_of((0, 5, 0))
     for topic in "tu":
         run.toggle("r.a", topic)
         run.nodes["r"].receive("r.a", run.links["r.a", "r"].pop())

@@ -441,7 +441,7 @@ def test_a_joiner_whose_contact_crashed_before_it_told_anybody_is_told_that_it_i
 @pytest.mark.parametrize("rules", [(0, 5), CURRENT], ids=["0.5", "current"])
 def test_only_a_replay_of_0_5_refuses_a_stranger_while_a_report_may_still_bring_its_join(rules: Release) -> None:
     run = world("ann bob dan", "cat")
-    run.processes["bob"].membership.members.rules = rules  # type: ignore[attr-defined]
+    run.processes["bob"].follow_rules_of(rules)  # type: ignore[attr-defined]
     run.do(JoinStep("cat", "ann"))
     through(run, "cat", "ann")
     crash_having_told(run, "ann", {"cat": 1})

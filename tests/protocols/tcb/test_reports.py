@@ -69,7 +69,7 @@ def test_a_report_leaves_out_the_reports_in_its_past_and_whoever_lacks_them_fetc
 def test_members_with_the_rules_of_0_8_0_decide_the_same(old):
     run = world(NAMES)
     for name in old.split():
-        run.processes[name].membership.members.rules = (0, 8)
+        run.processes[name].follow_rules_of((0, 8))
     lose_two(run)
     crash_having_told(run, "ann", {})
     run.do(Suspect("bob", "ann"))

@@ -9,7 +9,8 @@ import pytest
 
 from causalcast.model import Roster
 from causalcast.protocols import stack
-from causalcast.protocols.vcube import expiry, topic, vcube_ps
+from causalcast.protocols.vcube import topic
+from causalcast.protocols.vcube.recovery import borrowing, expiry
 from tests.effort import examples
 from tests.protocols.internals import forget_agenda
 
@@ -47,7 +48,7 @@ class Cube:
         self.processes = {name: stack("vcube-ps").process(Port(self, name), Roster(NAMES)) for name in NAMES}
         for process in self.processes.values():
             process.start()
-            process.dissemination.begin_repairs()
+            process.dissemination.repairer.begin()
         weights = WEIGHTS | {"lose": self.random.choice((0, 0.3))}
         for act in self.random.choices([*weights], [*weights.values()], k=2_000):
             getattr(self, act)(*self.random.sample(NAMES, 2), self.random.choice(TOPICS))
@@ -65,9 +66,9 @@ class Cube:
         layer = self.processes[name].dissemination
         if not self.plans:
             forget_agenda(layer)
-        can_expire = layer.can_expire
-        if can_expire or not layer.budget:
-            layer.age(self.budget)
+        can_expire = layer.retention.can_expire
+        if can_expire or not layer.retention.budget:
+            layer.retention.age(self.budget)
         self.acts.append((name, can_expire, self.processes[name].snapshot()))
 
     def publish(self, name, _, topic):
@@ -90,13 +91,13 @@ class Cube:
         for one, other in ((name, peer), (peer, name)):
             self.links.pop((one, other), None)
         for one, other in ((name, peer), (peer, name)):
-            self.processes[one].dissemination.lapsed(NAMES.index(other))
+            self.processes[one].dissemination.repairer.lapsed(NAMES.index(other))
 
 
 @pytest.mark.parametrize("age_periods", [5, 30])
 def test_an_agenda_changes_neither_frames_nor_events_nor_the_stored_state(age_periods, monkeypatch):
     monkeypatch.setattr(expiry, "AGE_PERIODS", age_periods)
-    monkeypatch.setattr(vcube_ps, "BORROWED_PERIODS", 8)
+    monkeypatch.setattr(borrowing, "BORROWED_PERIODS", 8)
     monkeypatch.setattr(topic, "RETAINED", 2)
     for seed in range(examples(gate=3, full=300)):
         for one, other in zip(Cube(seed, plans=True).acts, Cube(seed, plans=False).acts, strict=True):

@@ -6,9 +6,9 @@ import string
 import pytest
 
 from causalcast import Gap
-from causalcast.protocols.vcube import expiry
 from causalcast.protocols.vcube.messages import Missed, Notice, Since
-from causalcast.protocols.vcube.repair import Repair
+from causalcast.protocols.vcube.recovery import expiry
+from causalcast.protocols.vcube.recovery.repair import Repair
 from causalcast.runtime.hosts.vcube.host import PubSubHost
 from causalcast.testing import Cluster
 from tests.runtime.contract.scene import got, named, until

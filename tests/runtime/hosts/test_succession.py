@@ -8,7 +8,8 @@ from types import SimpleNamespace
 import pytest
 
 from causalcast import Gap, JoinError, LastHolderError, Lost
-from causalcast.protocols.vcube import claim, topic
+from causalcast.protocols.vcube import topic
+from causalcast.protocols.vcube.recovery import claim
 from causalcast.protocols.vcube.vcube_ps import VCubePS
 from causalcast.runtime.hosts.vcube import host
 from causalcast.runtime.hosts.vcube.messages import Holder, Holders

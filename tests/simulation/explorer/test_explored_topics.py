@@ -9,6 +9,7 @@ import pytest
 
 from causalcast.cli.research.script import scripts_of
 from causalcast.protocols import stack
+from causalcast.protocols.vcube.recovery.heirs import Heirs
 from causalcast.protocols.vcube.vcube_ps import VCubePS
 from causalcast.simulation.explorer import Case, explore
 from causalcast.simulation.schedule import Schedule, replay
@@ -67,13 +68,21 @@ class WaitsForTheCrashed(VCubePS):
         """Nothing."""
 
 
+class NoHeirs(Heirs):
+    __slots__ = ()
+
+    def hand(self, *_: Any) -> None:
+        """Nothing."""
+
+
 class HandsNothingOver(VCubePS):
     """Mistake: nobody takes the place of a publisher that crashed."""
 
     __slots__ = ()
 
-    def _hand(self, *_: Any) -> None:
-        """Nothing."""
+    def __init__(self, port: Any, membership: Any) -> None:
+        super().__init__(port, membership)
+        self.heirs = NoHeirs(self, membership)
 
 
 @pytest.mark.parametrize(

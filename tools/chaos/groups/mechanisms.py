@@ -272,28 +272,28 @@ PLANTED: Final = (
     # VCube-PS
     Planted(
         "cube-gives-way-by-its-table",
-        "protocols/vcube/admission.py",
+        "protocols/vcube/recovery/admission.py",
         "(own.hears, own.founders.rank, own.sender) < (theirs.hears, theirs.founders.rank, theirs.sender)",
         "(own.founders.rank, own.sender) < (theirs.founders.rank, theirs.sender)",
         "restart-without-journals on vcube-ps",
     ),
     Planted(
         "cube-with-journals-gives-way",
-        "protocols/vcube/admission.py",
+        "protocols/vcube/recovery/admission.py",
         "return own.has_journal != theirs.has_journal",
         "return False",
         "the_smaller_side_of_a_cube_alone_has_journals",
     ),
     Planted(
         "cube-closes-no-name",
-        "protocols/vcube/admission.py",
+        "protocols/vcube/recovery/admission.py",
         "self.adopt(self.founders.with_closed(due))",
         "pass",
         "found-under-evicted-names on vcube-ps",
     ),
     Planted(
         "cube-gives-a-held-name-away",
-        "protocols/vcube/claim.py",
+        "protocols/vcube/recovery/claim.py",
         "return Testimony.HELD if is_heard else Testimony.UNSURE",
         "return Testimony.VACANT",
         "18",
@@ -321,14 +321,14 @@ PLANTED: Final = (
     ),
     Planted(
         "cube-tells-no-suffix-of-far-founders",
-        "protocols/vcube/founders.py",
+        "protocols/vcube/recovery/founders.py",
         "marks = self.marks & ~earlier.marks",
         "marks = 0",
         "start-at-once on vcube-ps",
     ),
     Planted(
         "cube-believes-a-dead-witness",
-        "protocols/vcube/claim.py",
+        "protocols/vcube/recovery/claim.py",
         "answering = self._saying(Testimony.NOTHING)",
         "answering: list[ProcessId] = []",
         "the_witnesses_of_a_replacement_on_a_cube_are_replaced_too",
@@ -342,7 +342,7 @@ PLANTED: Final = (
     ),
     Planted(
         "cube-successor-calls-a-name-new",
-        "protocols/vcube/claim.py",
+        "protocols/vcube/recovery/claim.py",
         "if is_founder and not is_known:",
         "if not is_known:",
         "a_replacement_on_a_cube_reaches_only_another_replacement",

@@ -61,7 +61,7 @@ class HoldsNothing(VCubePS):
         if found is not None:
             return found
         _, publisher, _, topic = wave.key
-        view = self._by_slot[publisher]._topics[topic].view
+        view = self._by_slot[publisher].table.topics[topic].view
         return self._membership.firsts(view)
 
 

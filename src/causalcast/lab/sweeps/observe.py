@@ -37,7 +37,7 @@ ENTERING_NS: Final = 1_000_000_000
 """They do so within this time. Hosts that start together are spread out like that by their pauses between dials."""
 PERIOD_NS: Final = 5_000_000_000
 RETAINED_BYTES: Final = 32 * 2**20
-"""The period and the budget by which a host of VCube-PS expires publications, see `vcube.expiry`. After a
+"""The period and the budget by which a host of VCube-PS expires publications, see `vcube.recovery.expiry`. After a
 silence of one period, a host suspects its peer.
 
 They equal `SUSPECT_S` and `RETAINED_BYTES` of `runtime.limits`, and stand here so that they count in a run's key.
@@ -100,7 +100,7 @@ class ObservedSimulator(Simulator):
         if self.stack.suspects and not self.stack.session_links:
             self.silence_ns = PERIOD_NS
         for layer in self._pubsub_layers():
-            layer.begin_repairs()
+            layer.repairer.begin()
 
     def _pubsub_layers(self) -> Iterator[VCubePS]:
         layers = (getattr(getattr(host, "process", None), "dissemination", None) for host in self.hosts.values())
@@ -161,7 +161,7 @@ class ObservedSimulator(Simulator):
         self._periods += passed
         for layer in self._pubsub_layers() if passed else ():
             for _ in range(passed):
-                layer.age(RETAINED_BYTES)
+                layer.retention.age(RETAINED_BYTES)
 
     def log_broadcast(self, host: SimulatedHost, tag: Tag, payload: bytes, topic: str) -> None:
         super().log_broadcast(host, tag, payload, topic)

@@ -48,7 +48,6 @@ from causalcast.protocols.layers import Dissemination
 from causalcast.protocols.locamu.labels import carries_label
 from causalcast.protocols.locamu.messages import Copy, Heard, PathCopy, Refresh, Row, Shed, Vouch, Vouched
 from causalcast.protocols.locamu.shape import LABELLED, UP, between, fork, hops_to_scope, is_within, lineage, parent
-from causalcast.protocols.releases import CURRENT
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
@@ -57,7 +56,6 @@ if TYPE_CHECKING:
     from causalcast.protocols.locamu.neighbourhood import Neighbourhood
     from causalcast.protocols.locamu.runs import RunPort
     from causalcast.protocols.port import BroadcastMessage, Port, Timer, WireMessage
-    from causalcast.protocols.releases import Release
 
 REPORT_NS: Final = 1_000_000_000
 KEPT_BYTES: Final = 256 * 2**20
@@ -171,8 +169,6 @@ class LoCaMu(Dissemination):
     wire_types: ClassVar[tuple[type[WireMessage], ...]] = (Copy, Heard, Shed, Vouch, Vouched, Refresh)
     timers: ClassVar[tuple[str, ...]] = ("report", "collect")
 
-    rules = CURRENT
-    """The release whose rules apply. It is an earlier one only during the replay of a journal."""
     _collect_at = math.inf
     """The kept bytes beyond which the timer "collect" is set."""
     _collects_by_volume = False
@@ -188,10 +184,6 @@ class LoCaMu(Dissemination):
         self._recipients = Recipients()
         self._label_carriers: dict[str, list[ProcessId]] = {}
         """By label, the near nodes that carry it. It spares a hub's timer a look at each of them for each row."""
-
-    def follow_rules_of(self, release: Release) -> None:
-        """See `StackProcess.follow_rules_of`."""
-        self.rules = release
 
     def start(self) -> None:
         self.reroute()

@@ -440,14 +440,16 @@ class Neighbourhood(FixedTree):
         each has kept everything for the other.
         """
         view = self.view
-        links = self.above.log.links
         behind = (
             peer
             for peer, position in view.near.items()
             if position.path != path and on_way(view.path, path, position.path)
         )
-        unheard = [peer for peer in behind if links[peer].told is None]
-        return [peer for peer in unheard if not links[peer].has_joined_below] if self.above.rules >= (0, 7) else unheard
+        return [peer for peer in behind if self._is_unheard(peer)]
+
+    def _is_unheard(self, peer: ProcessId) -> bool:
+        link = self.above.log.links[peer]
+        return link.told is None and not link.has_joined_below
 
     def _admit(self, child: ProcessId) -> None:
         view = self.view

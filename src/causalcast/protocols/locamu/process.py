@@ -29,7 +29,6 @@ from causalcast.protocols.locamu.neighbourhood import Neighbourhood, TreeView
 from causalcast.protocols.locamu.routing import RoutedLoCaMu, Routes, is_routed
 from causalcast.protocols.locamu.shape import HERE, LABELLED, UP, hops_to_scope
 from causalcast.protocols.ordering import Ordering
-from causalcast.protocols.releases import CURRENT
 from causalcast.protocols.stack import Stack, StackProcess
 from causalcast.protocols.topics import check_topic
 
@@ -41,7 +40,6 @@ if TYPE_CHECKING:
     from causalcast.protocols.locamu.neighbourhood import FixedTree
     from causalcast.protocols.locamu.runs import RunPort
     from causalcast.protocols.port import BroadcastMessage, Port, Timer
-    from causalcast.protocols.releases import Release
 
 
 CACHED_TOPICS: Final = 4096
@@ -62,11 +60,6 @@ class TreeOrdering(Ordering):
         self._dissemination = dissemination
         self.sent: dict[str, int] = {}
         self.topics = {"": True}
-        self.rules = CURRENT
-
-    def follow_rules_of(self, release: Release) -> None:
-        """See `StackProcess.follow_rules_of`."""
-        self.rules = release
 
     def start(self) -> None:
         """Nothing to do."""
@@ -185,8 +178,7 @@ class TreeOrdering(Ordering):
         return self.reads(topic) and self._tree.view.phase != "joining"
 
     def _tag_of(self, copy: Copy) -> Tag:
-        # A replay gives a message the id that it had at first.
-        return _tag(copy, self._tree.group, copy.suffix if self.rules >= (0, 8) else None)
+        return _tag(copy, self._tree.group, copy.suffix)
 
     def as_lost(self, copy: Copy) -> Lost:
         """Return the event that hands an own message back. Other nodes may have the message all the same."""

@@ -304,9 +304,13 @@ class RoutedLoCaMu(LoCaMu):
         if self._has_unsure(row[1], survey):
             return False
         origin, topic = row
-        if origin.endswith(PATH_END) and self.rules >= (0, 6) and self._lacks_reported(origin[:-1], topic):
+        if origin.endswith(PATH_END) and self._needs_tombstone(origin[:-1], topic):
             return False
         return super()._nobody_keeps(row, survey)
+
+    def _needs_tombstone(self, path: str, topic: str) -> bool:
+        """Whether the `_tombstone` of the former carrier at `path` must stay."""
+        return self._lacks_reported(path, topic)
 
     def _in_exchange(self) -> list[ProcessId]:
         """The near nodes that have had their first report. The others learn of all routes behind that."""
@@ -530,13 +534,16 @@ class RoutedLoCaMu(LoCaMu):
                 self._take(copy)
         self.inherit(rows)
 
+    def _end_fences(self) -> None:
+        """Do without fences from now on if none stands, in a tree without detours."""
+        # Each row comes over one link, so a fence would only let other topics overtake this one. But one that has
+        # ignored a copy must stand until that copy has come again.
+        self.routes.has_fences = any(each.unopened for each in self.routes.topics.values())
+
     def _greet(self, peers: list[ProcessId], topic: str, route: Route) -> None:
         self._recipients.clear()
-        routes = self.routes
-        if routes.has_fences and self._around.reach == 1 and self.rules >= (0, 6):
-            # Each row comes over one link, so a fence would only let other topics overtake this one. But one that has
-            # ignored a copy must stand until that copy has come again.
-            routes.has_fences = any(each.unopened for each in routes.topics.values())
+        if self.routes.has_fences and self._around.reach == 1:
+            self._end_fences()
         for peer in peers:
             route.unopened[peer] = route.unopened.get(peer, 0) + 1
             self._report_topic(peer, topic)
@@ -550,12 +557,13 @@ class RoutedLoCaMu(LoCaMu):
             # or from a predecessor of this node.
             is_far = distance(self._path, self._around.view.near[peer].path) == self._around.reach
             voucher = self._voucher(peer) if is_far else ""
-            has_tombstone = (
-                voucher and self.rules >= (0, 6) and _tombstone(self._path, topic) in (links[voucher].told or ())
-            )
-            if self._is_unsure(peer, topic) and (has_tombstone or not voucher):
+            if self._is_unsure(peer, topic) and (not voucher or self._reports_predecessor(voucher, topic)):
                 return False
         return not self._lacks_reported(self._path, topic)
+
+    def _reports_predecessor(self, voucher: ProcessId, topic: str) -> bool:
+        """Whether `voucher` has the `_tombstone` of a predecessor of this node."""
+        return _tombstone(self._path, topic) in (self.log.links[voucher].told or ())
 
     def _lacks_reported(self, path: str, topic: str) -> bool:
         """Whether a near node has reported a kept message from `path`, or from below it, that this node lacks."""
@@ -606,8 +614,6 @@ class RoutedLoCaMu(LoCaMu):
 
     def _unname_the_vouched(self) -> None:
         """Treat a `Named` that came before its voucher's first report like one that came after it."""
-        if self.rules < (0, 6):
-            return
         routes = self.routes
         for topic, route in [(topic, route) for topic, route in routes.topics.items() if route.named]:
             vouched = [child for child in route.named if self._voucher(child)]
@@ -625,10 +631,14 @@ class RoutedLoCaMu(LoCaMu):
                 return False
         return True
 
+    def _may_have_carried_all(self, peer: ProcessId, path: str) -> bool:
+        """Whether the former node `peer` at `path` may have carried topics that it never named."""
+        return not self._has_announced(peer, path)
+
     def position_emptied(self, peer: ProcessId, path: str) -> None:
         routes = self.routes
         near = self._around.view.near
-        was_unsure = self.rules >= (0, 6) and not self._has_announced(peer, path)
+        was_unsure = self._may_have_carried_all(peer, path)
         routes.greeted.pop(peer, None)
         routes.parents.pop(peer, None)
         routes.handed.pop(peer, None)
@@ -654,10 +664,7 @@ class RoutedLoCaMu(LoCaMu):
     def _regreet(self, topic: str, route: Route, path: str) -> None:
         """Ask the near nodes what they have of the former carrier at `path`, and keep its `_tombstone` meanwhile."""
         is_root = route.phase != "carrier"
-        if self.rules >= (0, 6):
-            self.inherit([(*_tombstone(path, topic), 1)])
-        elif is_root:
-            return
+        self.inherit([(*_tombstone(path, topic), 1)])
         self._greet(self._in_exchange(), topic, route)
         if is_root:
             # It carries every topic anyway, and no node is to keep a route for it.
@@ -722,8 +729,7 @@ class RoutedLoCaMu(LoCaMu):
         example, a leaf answers the root's question while their hub is cut off, and is replaced. The root has the answer
         for the new leaf, which reaches the hub first. Unless it carries the topic, the hub gets only the answer.
         """
-        rows = () if self.rules < (0, 6) else self._index.of(topic)
-        return any(row in self.log.seen and self._is_on_the_way(path, row) for row in rows)
+        return any(row in self.log.seen and self._is_on_the_way(path, row) for row in self._index.of(topic))
 
     def release(self, peer: ProcessId) -> tuple[tuple[str, str, int], ...]:
         """Hand over everything, since a fence at `peer` might ignore plain copies. `peer` picks what it carries."""

@@ -67,7 +67,6 @@ from causalcast.protocols.overlay.path import LabelledMessage, PathMessage
 from causalcast.protocols.overlay.prc import PRC, Ack
 from causalcast.protocols.overlay.pruning import PRUNING_TIMER, Pruning
 from causalcast.protocols.port import WireMessage
-from causalcast.protocols.releases import CURRENT
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
@@ -78,7 +77,6 @@ if TYPE_CHECKING:
     from causalcast.protocols.overlay.membership.partial_view import Overlay
     from causalcast.protocols.overlay.safelinks import Opening, RunPort
     from causalcast.protocols.port import Port, Timer
-    from causalcast.protocols.releases import Release
 
 TIMEOUT_MS: Final = 500
 """The default for how long an announced message may stay away before its first announcer is asked for it (TIMEOUT1).
@@ -141,7 +139,6 @@ class CPTCast(PRC):
         "_unsaid",
         "_waiting",
         "_withheld",
-        "rules",
     )  # fmt: skip
 
     wire_types: ClassVar[tuple[type[WireMessage], ...]] = (*PRC.wire_types, Announce, Graft, Prune)
@@ -178,11 +175,6 @@ class CPTCast(PRC):
         self._stuck: dict[ProcessId, WireMessage] | None = None
         """The head of each blocked link when `STUCK_TIMER` was set; `None` while that timer is not set."""
         self._batch: Callable[[ProcessId, Sequence[MessageId]], None] | None = None
-        self.rules = CURRENT
-
-    def follow_rules_of(self, release: Release) -> None:
-        """See `StackProcess.follow_rules_of`."""
-        self.rules = release
 
     def batch_acks(self, send: Callable[[ProcessId, Sequence[MessageId]], None]) -> None:
         """Let the host take several `Ack`s for a peer in one call. It must keep their place among all that is sent."""
@@ -329,7 +321,7 @@ class CPTCast(PRC):
         head = next(iter(queue))
         self._dequeue(sender, queue, (name,))
         if head == name:
-            follows_print = self._pruning is None and self.rules >= (0, 10)
+            follows_print = self._pruning is None
             self._release(sender, queue, as_payloads=not follows_print and sender not in self._lazy)
         else:
             self._port.send((sender,), Ack(*name))
@@ -380,10 +372,7 @@ class CPTCast(PRC):
 
     def _again(self, sender: ProcessId, name: MessageId) -> None:
         """Prune the link from `sender`, which has brought a duplicate, if that message is one that prunes."""
-        if self._pruning is not None:
-            prunes = name == self._pruning.leader
-        else:
-            prunes = sender not in self._lazy or self.rules >= (0, 10)
+        prunes = self._pruning is None or name == self._pruning.leader
         if prunes and sender in self._safe:
             self._lazy[sender] = None
             self._port.send((sender,), Prune())

@@ -36,14 +36,12 @@ from causalcast.protocols.overlay.history.retention import DEFAULT_RETENTION, Ke
 from causalcast.protocols.overlay.history.seen import Seen
 from causalcast.protocols.overlay.pruning import PRUNING_TIMER, Pruning
 from causalcast.protocols.port import BroadcastMessage, WireMessage
-from causalcast.protocols.releases import CURRENT
 
 if TYPE_CHECKING:
     from causalcast.model import ProcessId
     from causalcast.protocols.layers import Membership
     from causalcast.protocols.overlay.history.identity import MessageId
     from causalcast.protocols.port import Port, Timer
-    from causalcast.protocols.releases import Release
 
 TIMEOUT_MS: Final = 500
 """The default for how long an announced message may stay away before its first announcer is asked for it (TIMEOUT1).
@@ -89,7 +87,6 @@ class Plumtree(Dissemination):
         "_retention",
         "_seen",
         "_timeout_ns",
-        "rules",
     )
 
     wire_types: ClassVar[tuple[type[WireMessage], ...]] = (IHave, Graft, Prune)
@@ -118,11 +115,6 @@ class Plumtree(Dissemination):
         """What was announced and is not here, with those announcers who were not asked for it yet."""
         self._periods = 0
         """How many periods have begun since there was something to remember; 0 while there is nothing."""
-        self.rules = CURRENT
-
-    def follow_rules_of(self, release: Release) -> None:
-        """See `StackProcess.follow_rules_of`."""
-        self.rules = release
 
     def broadcast(self, message: BroadcastMessage) -> None:
         name = identity(message)
@@ -150,11 +142,7 @@ class Plumtree(Dissemination):
         """Deliver and pass on a new message. A duplicate may take the link from `sender` out of the tree."""
         name = identity(message)
         if name in self._seen:
-            if self._pruning is not None:
-                prunes = name == self._pruning.leader
-            else:
-                prunes = sender in self._eager or self.rules >= (0, 10)
-            if prunes:
+            if self._pruning is None or name == self._pruning.leader:
                 self._leave_tree(sender)
                 self._port.send((sender,), Prune())
             return

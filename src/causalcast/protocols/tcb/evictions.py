@@ -100,7 +100,7 @@ class Evictions:
         if members.is_leaving:
             self.began_while_leaving = True
             self.carry(members.neighbours)
-        elif may_wait and len(members.evicting) > 1 and members.rules >= (0, 9):
+        elif may_wait and len(members.evicting) > 1:
             if not self._unreported:
                 membership.port.set_timer(REPORT_NS, REPORT_TIMER)
             self._unreported.append(name)
@@ -117,18 +117,22 @@ class Evictions:
         while self._unreported and not self._members.is_out:
             self._report(self._unreported.pop(0))
 
+    def _worth_carrying(self, dots: tuple[Dotted, ...]) -> tuple[Dotted, ...]:
+        """Return those of the evicted members' `dots` that a report must carry."""
+        taken = self._ledger.taken
+        _, are_too_many = batch_of(dots)
+        if are_too_many:
+            # What is taken is in the past of the report, so a member that lacks it fetches it.
+            return tuple(dot for dot in dots if dot.counter > taken.get(column_of(dot), 0))
+        # The same holds for every report, which may be large however few they are.
+        return tuple(dot for dot in dots if type(dot) is not EvictDot or dot.counter > taken.get(column_of(dot), 0))
+
     def _report(self, name: ProcessId) -> None:
         """Broadcast the `EvictDot` for `name`, with the dots of all evicted members that no report has carried."""
         members = self._members
-        dots = self._ledger.graph.dots_of(members.evicting.keys() | members.evicted(), self._carried)
-        _, are_too_many = batch_of(dots)
-        if are_too_many and members.rules >= (0, 1, 1):
-            # What is taken is in the past of the report, so a member that lacks it fetches it.
-            dots = tuple(dot for dot in dots if dot.counter > self._ledger.taken.get(column_of(dot), 0))
-        elif members.rules >= (0, 9):
-            # The same holds for every report, which may be large however few they are.
-            taken = self._ledger.taken
-            dots = tuple(dot for dot in dots if type(dot) is not EvictDot or dot.counter > taken.get(column_of(dot), 0))
+        dots = self._worth_carrying(
+            self._ledger.graph.dots_of(members.evicting.keys() | members.evicted(), self._carried)
+        )
         self._record_carried(dots)
         node = self._membership.ordering.emit(
             lambda counter, context: EvictDot(members.name, counter, context, name, dots)
@@ -160,7 +164,7 @@ class Evictions:
             if members.accepts(message.origin):
                 self._membership.put_out()
             return
-        if members.rules < (0, 6) or self._has_taken_join_of(message.origin):
+        if self._has_taken_join_of(message.origin):
             self._record_carried(message.carried)
         if not members.is_evicted(name):
             # Before anything else: what is carried may let `message` itself be delivered.

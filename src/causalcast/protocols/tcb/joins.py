@@ -56,14 +56,14 @@ from causalcast.protocols.tcb.wire.messages import (
 )
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Iterable
 
     from causalcast.model import ProcessId, RawDot
     from causalcast.protocols.layers import Directory
     from causalcast.protocols.port import WireMessage
     from causalcast.protocols.tcb.membership import DotMembership
     from causalcast.protocols.tcb.state.membership_snapshot import AnyMessage
-    from causalcast.protocols.tcb.wire.messages import DotNode
+    from causalcast.protocols.tcb.wire.messages import DotNode, Dotted
 
 PAGES_AT_ONCE: Final = 4
 """Pages of the backlog in one message to a joiner."""
@@ -165,10 +165,7 @@ class Joins:
         if state.state is not None and self.take_state is not None:
             self.take_state(state.state)
             has_state = True
-        with_suffixes = self._members.rules >= (0, 8)
-        install_ledger(
-            self._ledger, state, contact, membership.outbox, has_state=has_state, with_suffixes=with_suffixes
-        )
+        install_ledger(self._ledger, state, contact, membership.outbox, has_state=has_state)
         for each in state.members:
             self.learn_address(each.name, each.address)
         if isinstance(state, TransferAhead):
@@ -225,9 +222,7 @@ class Joins:
     @property
     def is_welcome(self) -> bool:
         """Whether more than half of the other members have this process's join."""
-        if not self.awaited:
-            return True
-        return self._members.rules >= (0, 1, 1) and 2 * len(self.awaited) < len(self._members.present())
+        return not self.awaited or 2 * len(self.awaited) < len(self._members.present())
 
     def go_ahead(self) -> None:
         """Complete the join without a majority. If all that have the join crash, this process is put out later."""
@@ -411,11 +406,15 @@ class Joins:
             # empty one makes `name` send another.
             self._port.send([name], Welcome())
 
+    def _first_batch(self, lacking: Iterable[Dotted]) -> tuple[tuple[Dotted, ...], bool]:
+        """Return the dots that a `Welcome` carries, and whether the joiner lacks more."""
+        return batch_of(lacking)
+
     def _open(self, name: ProcessId) -> None:
         """Send `name` the own dots that it lacks, and all broadcasts from now on. If it lacks many, it fetches them."""
         self._members.open(name)
         lacking = self._ledger.own_dots_lacked_by(name)
-        dots, more = (tuple(lacking), False) if self._members.rules < (0, 1, 1) else batch_of(lacking)
+        dots, more = self._first_batch(lacking)
         self._port.send([name], Welcome(dots))
         self._membership.votes.repeat_to(name)
         if more:

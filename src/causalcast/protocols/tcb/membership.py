@@ -82,7 +82,6 @@ if TYPE_CHECKING:
 
     from causalcast.model import ProcessId
     from causalcast.protocols.port import Port, Timer, WireMessage
-    from causalcast.protocols.releases import Release
     from causalcast.protocols.tcb.multicast.layer import Multicast
     from causalcast.protocols.tcb.ordering import TCBOrdering
 
@@ -165,10 +164,6 @@ class DotMembership(Membership):
         self.stable_epoch = 0
         """The epoch of the latest forgetting that is stable."""
 
-    def follow_rules_of(self, release: Release) -> None:
-        """See `StackProcess.follow_rules_of`."""
-        self.members.rules = release
-
     @property
     def neighbours(self) -> Sequence[ProcessId]:
         """The members that are sent what this process broadcasts."""
@@ -218,6 +213,10 @@ class DotMembership(Membership):
         self.ordering.emit(lambda counter, context: LeaveDot(self.name, counter, context, tuple(absent)))
         self.joins.pass_on()
         self.ordering.finish_step()
+
+    def said_goodbye(self, peer: ProcessId) -> None:
+        """Begin to evict `peer`, which has closed for good without leaving, and has told that to all its links."""
+        self.suspect(peer, may_wait=True)
 
     def suspect(self, peer: ProcessId, *, may_wait: bool = False) -> None:
         """Begin to evict `peer`; see `Process.suspect` and `Evictions.begin`.
@@ -352,7 +351,7 @@ class DotMembership(Membership):
     def _receive_of_member(self, sender: ProcessId, message: WireMessage) -> None:
         # After an absence, a member that joined meanwhile may be the only one left to fetch from.
         members = self.members
-        is_repair = isinstance(message, Parked | Supply) or (isinstance(message, Lacking) and members.rules >= (0, 6))
+        is_repair = isinstance(message, Parked | Supply | Lacking)
         if not (members.listens_to(sender) or (is_repair and members.is_stranger(sender))):
             return
         match message:

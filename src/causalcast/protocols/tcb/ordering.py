@@ -289,7 +289,7 @@ class TCBOrdering(Ordering):
     def _record_run(self, column: str, dot: Dotted) -> None:
         """Record the run that a delivered `dot` begins. That of a member's first message tells the ids of all."""
         self._history.delivered(column, dot)
-        if dot.counter == 1 and self._members.rules >= (0, 8):
+        if dot.counter == 1:
             self.ledger.learn_suffix(column)
 
     def take(self, event: Event) -> None:  # noqa: PLR0912 - runs twice for each message
@@ -950,7 +950,7 @@ class TCBOrdering(Ordering):
 
     def begin_run(self, number: int) -> None:
         """See `DetectsForks`."""
-        self._history.begin_run(self._me, number, keeps_suffix=self._members.rules >= (0, 8))
+        self._history.begin_run(self._me, number, keeps_suffix=True)
 
     @property
     def mismatches(self) -> int:

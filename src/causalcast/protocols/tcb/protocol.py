@@ -114,7 +114,7 @@ class TCBProtocol:
 
     def said_goodbye(self, peer: ProcessId) -> None:
         """Evict `peer`, which has closed for good without leaving, and has told that to all its links."""
-        self._membership.suspect(peer, may_wait=self._members.rules >= (0, 10))
+        self._membership.said_goodbye(peer)
 
     def expelled(self, by: ProcessId) -> None:
         """Handle the notice of the link to `by` that this process is evicted."""
@@ -126,10 +126,7 @@ class TCBProtocol:
 
     def follow_rules_of(self, release: Release) -> None:
         """Behave as `release` did, while inputs that it wrote are replayed."""
-        is_upgrade = self._members.rules < (0, 8) <= release
-        self._members.rules = release
-        if is_upgrade:
-            self._ledger.learn_suffixes()
+        self._process.follow_rules_of(release)
 
     def take_suffix(self, suffix: int) -> None:
         """Give the ids of this process's messages a suffix. Call this before the first of them."""

@@ -98,7 +98,7 @@ class Votes:
         old votes would now be two of three against d, although the report shows that d is alive. A member that is
         really dead takes part in no further step, so the host's next vote against it stands.
         """
-        if self._members.rules >= (0, 7) and any(map(self._members.listens_to, self.own)):
+        if any(map(self._members.listens_to, self.own)):
             self.cast(())
         self.count_again()
 
@@ -122,8 +122,10 @@ class Votes:
         this_side = present - accused
         voters.update(dot.origin for dot in leaves if name in dot.absent and this_side.isdisjoint(dot.absent))
         members = present.union(dot.origin for dot in leaves)
-        if self._members.rules >= (0, 6):
-            not_accused = members - accused
-            members -= {dot.origin for dot in leaves if not_accused.isdisjoint(dot.absent)} - voters
+        members -= self._left_this_side(leaves, members - accused) - voters
         known_to_all = members - {dot.member for dot in unstable if isinstance(dot, JoinDot)}
         return 2 * len(voters & known_to_all) > len(known_to_all) + len(members - known_to_all - voters)
+
+    def _left_this_side(self, leaves: list[LeaveDot], not_accused: set[ProcessId]) -> set[ProcessId]:
+        """Return the leavers that could reach all of `not_accused` when they left."""
+        return {dot.origin for dot in leaves if not_accused.isdisjoint(dot.absent)}

@@ -5,9 +5,9 @@ and the simulator drive the processes.
 
 * `stacks` is the entry point for the registry. `process` connects topics to the layers, and `state` is the form in
   which a journal stores a process.
-* `vcube_ps` is publish/subscribe in causal order (chapter 5), with the state of one `topic` and its `messages`. `srpt`
-  is the baseline with one tree for each topic, and `tally` counts for the experiments.
+* `vcube_ps` is publish/subscribe in causal order (chapter 5), with its `messages`, the state of one `topic`, and the
+  `table` of topics. `srpt` is the baseline with one tree for each topic, and `tally` counts for the experiments.
 * `broadcast` has the protocols of chapter 4, and `topology` the hypercube that all of them use.
-* The rest is not in the thesis. `incarnations`, `claim`, `admission` and `founders` let a new process take over a name.
-  `repair` recovers lost messages. `expiry` and `agenda` bound memory, and `inventory` reports to the host.
+* `recovery` is not in the thesis. It handles crashes, lost frames and the memory budget. `incarnations` numbers the
+  successive processes of one name, and `inventory` reports to the host.
 """

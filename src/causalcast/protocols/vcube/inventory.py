@@ -11,7 +11,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping
 
     from causalcast.model import ProcessId
-    from causalcast.protocols.vcube.expiry import LeftTopic
+    from causalcast.protocols.vcube.recovery.expiry import LeftTopic
     from causalcast.protocols.vcube.topic import PubSubTopic
     from causalcast.protocols.vcube.topology.membership import VCube
 

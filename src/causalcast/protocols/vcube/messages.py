@@ -354,3 +354,15 @@ def check_ack(ack: Ack, roster: Roster) -> int:
     elif ack.missing or ack.waiting:
         check_slots(ack.missing, roster)
     return columns_of(roster)[ack.origin]
+
+
+def gather(found: dict[int, int], ack: Ack) -> None:
+    """Merge what `ack` has found into `found`, where the later word or the higher counter wins."""
+    numbers = ack.found
+    if ack.kind == SUB:
+        for index in range(0, len(numbers), 3):
+            word = numbers[index + 1] << 1 | (numbers[index + 2] & 1)
+            found[numbers[index]] = max(word, found.get(numbers[index], 0))
+    else:
+        for index in range(0, len(numbers), 2):
+            found[numbers[index]] = max(numbers[index + 1], found.get(numbers[index], 0))

@@ -20,11 +20,11 @@ from causalcast.protocols.stack import Stack, StackProcess
 from causalcast.protocols.topics import any_of
 from causalcast.protocols.vcube.broadcast.aggregating_repair import RepairedAggregatingTree
 from causalcast.protocols.vcube.broadcast.aggregation import CausalMessage, ChangedVector
-from causalcast.protocols.vcube.expiry import LeftTopic
 from causalcast.protocols.vcube.incarnations import Counters
 from causalcast.protocols.vcube.messages import Publication
 from causalcast.protocols.vcube.process import TopicProcess
-from causalcast.protocols.vcube.repair import Repair
+from causalcast.protocols.vcube.recovery.expiry import LeftTopic
+from causalcast.protocols.vcube.recovery.repair import Repair
 from causalcast.protocols.vcube.topic import PubSubTopic, Stage
 from causalcast.protocols.vcube.topology.diagnosis import DiagnosedVCube
 from causalcast.protocols.vcube.topology.waves import Key, Wave, Waves
@@ -154,10 +154,10 @@ class TopicState(StoredAttributes, array_like=True):
 
 
 class PubSubState(StoredAttributes, Generic[M], array_like=True):
-    """The stored form of a `VCubePS`."""
+    """The stored form of a `VCubePS` and its parts."""
 
-    _waves: list[WaveState[M]]
-    _topics: list[TopicState]
+    waves: list[WaveState[M]]
+    topics: list[TopicState]
     _notices: int
     _asked: dict[int, int]
     wave_bytes: int = 0
@@ -176,6 +176,22 @@ class PubSubState(StoredAttributes, Generic[M], array_like=True):
     _epochs: dict[int, int] = {}
     _keeps_all_until: int = 0
     borrowed: dict[str, int] = {}
+
+
+OF_PARTS: Final = {
+    "topics": ("table", "topics"),
+    "_left": ("table", "left"),
+    "budget": ("retention", "budget"),
+    "_room": ("retention", "_room"),
+    "_period": ("retention", "period"),
+    "repairs": ("repairer", "is_on"),
+    "_gone": ("repairer", "_gone"),
+    "_epochs": ("repairer", "_epochs"),
+    "spares": ("spares", "members"),
+    "_keeps_all_until": ("spares", "keeps_all_until"),
+    "borrowed": ("borrowing", "topics"),
+}
+"""The fields of `PubSubState` that belong to a part of `VCubePS`, each with that part and its attribute."""
 
 
 def _packed(members: int) -> bytes:
@@ -199,8 +215,10 @@ def _read(kind: type[StoredAttributes], source: object, **given: object) -> Stor
 
 def _write(state: StoredAttributes, target: Any, **given: Any) -> Any:
     """Undo `_read`, and return `target`."""
-    for name, value in (msgspec.structs.asdict(state) | given).items():
-        setattr(target, name, int.from_bytes(value) if name in _SETS else value)
+    places = OF_PARTS if isinstance(state, PubSubState) else {}
+    for field, value in (msgspec.structs.asdict(state) | given).items():
+        part, name = places.get(field, ("", field))
+        setattr(getattr(target, part) if part else target, name, int.from_bytes(value) if field in _SETS else value)
     return target
 
 
@@ -228,8 +246,9 @@ def _read_dissemination(layer: Any) -> StoredAttributes:
     if isinstance(layer, RepairedAggregatingTree):
         return _read(AggregationState, layer)
     if isinstance(layer, VCubePS):
-        topics = [_read_topic(each) for each in layer._topics.values()]
-        return _read(PubSubState, layer, _waves=_read_waves(layer._waves), _topics=topics)
+        topics = [_read_topic(each) for each in layer.table.topics.values()]
+        of_parts = {field: getattr(getattr(layer, part), name) for field, (part, name) in OF_PARTS.items()}
+        return _read(PubSubState, layer, **of_parts | {"waves": _read_waves(layer.waves), "topics": topics})
     return _read(TreeState, layer, waves=_read_waves(layer.waves))
 
 
@@ -249,8 +268,8 @@ def _restore_dissemination(layer: Any, stored: msgspec.Raw) -> None:
     kind: Any = PubSubState if isinstance(layer, VCubePS) else TreeState
     state = msgspec.msgpack.decode(stored, type=kind[any_of(layer.wire_types)])
     if isinstance(layer, VCubePS):
-        topics = {each.name: _topic(each) for each in state._topics}
-        _write(state, layer, _waves=_restored(layer._waves, state._waves), _topics=topics)
+        topics = {each.name: _topic(each) for each in state.topics}
+        _write(state, layer, waves=_restored(layer.waves, state.waves), topics=topics)
         layer.assume(state.epoch)
         queued = (each for topic in topics.values() for each in topic.queue if isinstance(each, Publication))
         layer.queued_bytes = sum(each.memory for each in queued)

@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 from causalcast.protocols.vcube.incarnations import SLOT_MASK, Counters, is_notice
 from causalcast.protocols.vcube.messages import SUB
-from causalcast.protocols.vcube.repair import Repair
+from causalcast.protocols.vcube.recovery.repair import Repair
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence

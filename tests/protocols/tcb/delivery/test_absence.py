@@ -211,7 +211,7 @@ def test_a_leaver_prevents_an_eviction_only_if_it_missed_a_voter(joins_late, mis
     member(run, "job").leave(missed.split())
     run.settle()
     for name in "ab":
-        member(run, name).members.rules = (0, 5, 0) if replays_0_5 else CURRENT
+        run.processes[name].follow_rules_of((0, 5, 0) if replays_0_5 else CURRENT)
     vote_apart(run, {"z"})
     assert ("z" not in others(run, "a")) == evicts
 

@@ -51,8 +51,6 @@ class Paging:
 
     def mark(self) -> None:
         """Record what is taken, and move the oldest unstable messages to pages if there are too many."""
-        if self._members.rules < (0, 1, 1):
-            return
         # Two pages out for each one in, so that the backlog ends under any load.
         self._release_page()
         self._release_page()

@@ -244,8 +244,7 @@ class DotRepair:
             return
         if members.is_stranger(name):
             again = (supply.more and has_helped) or causes != self.causes_from(name)
-            # The report that an open eviction waits for may still bring the join.
-            if not again and (members.rules < (0, 6) or not members.evicting):
+            if not again and not self._may_learn_of_joins():
                 self._port.send([name], Refusal("all members that had its join were evicted"))
         else:
             still_needed = supply.parked or (supply.more and name in self._waiting_origins())
@@ -264,6 +263,10 @@ class DotRepair:
         else:
             self._ask_next()
 
+    def _may_learn_of_joins(self) -> bool:
+        """Whether the report that an open eviction waits for may still bring the join of an unknown member."""
+        return bool(self._members.evicting)
+
     def causes_from(self, supplier: ProcessId) -> dict[str, int]:
         """By column of a member under eviction, up to which count the unknown `supplier` may bring its dots.
 
@@ -272,7 +275,7 @@ class DotRepair:
         and the join of its successor may depend on them.
         """
         members = self._members
-        if members.rules < (0, 6) or not (members.evicting and members.is_stranger(supplier)):
+        if not (members.evicting and members.is_stranger(supplier)):
             return {}
         past = self._ledger.graph.past_of_waiting(set(filter(members.accepts, members.others)))
         return {column: past.get(column, 0) for name in members.evicting for column in columns_of(name)}

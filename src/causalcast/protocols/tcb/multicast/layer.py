@@ -334,8 +334,6 @@ class Multicast:
         for key in have.denied:
             if key in waiting:
                 wants.denied(sender, key, have.members)
-        if self._members.rules < (0, 6):
-            return
         for key in have.void:
             for name in have.members if key in waiting else ():
                 wants.denied(name, key, have.members)

@@ -129,8 +129,7 @@ class Wants:
 
     def voided(self, wanted: PayloadId) -> None:
         """Answer the members that wait for `wanted`, which this process has just found void."""
-        if self._members.rules >= (0, 6):
-            self.came(wanted)
+        self.came(wanted)
 
     def members_changed(self) -> None:
         """Answer every standing `Want` again, because a denial counts only for the members that it names."""

@@ -52,12 +52,11 @@ def _word_of(state: Transfer) -> tuple[int, ...]:
 
 
 def install_ledger(
-    ledger: DotLedger, state: Transfer, contact: ProcessId, outbox: EventOutbox, *, has_state: bool, with_suffixes: bool
+    ledger: DotLedger, state: Transfer, contact: ProcessId, outbox: EventOutbox, *, has_state: bool
 ) -> None:
     """Fill the ledger of a joiner from the checked `state` of `contact`. The backlog is installed already.
 
     With `has_state` the application has the contact's state, and so is told when messages in that state become stable.
-    Only the replay of a release up to 0.7.0 lacks `with_suffixes`.
     """
     vectors = ledger.vectors
     vectors.reset(View(state.names, "", 0, vectors.view.group, state.epochs[0], state.born))
@@ -73,7 +72,7 @@ def install_ledger(
     vectors.recount()
     if state.history is not None:
         ledger.history.install(state.history, lanes, columns)
-    for name in state.names if with_suffixes else ():
+    for name in state.names:
         ledger.learn_suffix(name)
     for index, each in enumerate(state.nodes):
         message = each.message

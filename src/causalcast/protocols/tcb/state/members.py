@@ -10,7 +10,6 @@ from typing import TYPE_CHECKING, Final
 import msgspec
 
 from causalcast.model import NotAMemberError
-from causalcast.protocols.releases import CURRENT
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
@@ -78,7 +77,6 @@ class MemberTable:
         "neighbours",
         "others",
         "parked",
-        "rules",
         "state",
     )
 
@@ -103,8 +101,6 @@ class MemberTable:
         empty. The quick paths of a delivery rely on this. Code that ends one of the conditions clears the flag, and
         only `DotMembership.advance` sets it.
         """
-        self.rules = CURRENT
-        """The release whose rules apply. It is an earlier one only during the replay of a journal."""
         self.route()
 
     def route(self) -> None:

@@ -1,7 +1,7 @@
 """One budget of bytes and age for all that a process of VCube-PS keeps of delivered publications.
 
 A publication is *retained* for a subscriber that this process learns of late, and a publisher's latest wave is *kept*
-for the case that the publisher has crashed in the middle of it (see `vcube_ps`). Time comes as periods, which the host
+for the case that the publisher has crashed in the middle of it (see `heirs`). Time comes as periods, which the host
 ends, and so does an experiment with `deployed = true`. Other simulations and the explorer end none, so only the number
 `topic.RETAINED` bounds them there.
 

@@ -53,7 +53,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable
 
     from causalcast.model import ProcessId
-    from causalcast.protocols.vcube.founders import Founders
+    from causalcast.protocols.vcube.recovery.founders import Founders
 
 CENSUS_ROUNDS: Final = 8
 """The length of a census. Its result holds for as many rounds again, in case the rival does not answer at once."""

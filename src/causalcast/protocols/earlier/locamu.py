@@ -1,0 +1,79 @@
+"""The rules of LoCaMu before 0.8.0.
+
+The stages by which a tree of 0.4.0 or 0.5.0 is upgraded are not here, but in `locamu.neighbourhood` and `TreeLog`. They
+are part of a node's stored state and of its frames, and they last beyond the replay.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from msgspec.structs import replace
+
+from causalcast.protocols.earlier.subclasses import Earlier, follow
+from causalcast.protocols.locamu.neighbourhood import Neighbourhood
+from causalcast.protocols.locamu.process import TreeOrdering
+from causalcast.protocols.locamu.routing import RoutedLoCaMu
+
+if TYPE_CHECKING:
+    from causalcast.model import ProcessId, Tag
+    from causalcast.protocols.locamu.messages import Copy
+    from causalcast.protocols.locamu.routing import Route
+    from causalcast.protocols.releases import Release
+    from causalcast.protocols.stack import StackProcess
+
+
+class EarlierOrdering(TreeOrdering, Earlier):
+    """The ids of messages have no suffix."""
+
+    __slots__ = ()
+    before = (0, 8)
+
+    def _tag_of(self, copy: Copy) -> Tag:
+        return super()._tag_of(replace(copy, suffix=None))
+
+
+class EarlierNeighbourhood(Neighbourhood, Earlier):
+    """A node that has never reported counts as unheard even if it has joined below this one."""
+
+    __slots__ = ()
+    before = (0, 7)
+
+    def _is_unheard(self, peer: ProcessId) -> bool:
+        return self.above.log.links[peer].told is None
+
+
+class EarlierRouting(RoutedLoCaMu, Earlier):
+    """Fences always stand, and a former carrier leaves no tombstone."""
+
+    __slots__ = ()
+    before = (0, 6)
+
+    def _end_fences(self) -> None:
+        """Keep them."""
+
+    def _unname_the_vouched(self) -> None:
+        """Leave them named."""
+
+    def _needs_tombstone(self, path: str, topic: str) -> bool:
+        return False
+
+    def _reports_predecessor(self, voucher: ProcessId, topic: str) -> bool:
+        return False
+
+    def _may_have_carried_all(self, peer: ProcessId, path: str) -> bool:
+        return False
+
+    def _is_undrained(self, path: str, topic: str) -> bool:
+        return False
+
+    def _regreet(self, topic: str, route: Route, path: str) -> None:
+        if route.phase == "carrier":
+            self._greet(self._in_exchange(), topic, route)
+
+
+def change_rules(process: StackProcess, release: Release) -> None:
+    """Have `process` follow the rules of `release`, if it is a node of a tree."""
+    follow(process.ordering, EarlierOrdering, release)
+    follow(process.membership, EarlierNeighbourhood, release)
+    follow(process.dissemination, EarlierRouting, release)

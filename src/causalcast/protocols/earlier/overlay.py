@@ -1,0 +1,56 @@
+"""The rules of Plumtree and CPTCast before 0.10.0. Only schedules need them, since an overlay replays no inputs.
+
+They differ only with `printed=true`, where these releases departed from the listings.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from causalcast.protocols.earlier.subclasses import Earlier, follow
+from causalcast.protocols.overlay.cptcast import CPTCast
+from causalcast.protocols.overlay.history.identity import identity
+from causalcast.protocols.overlay.plumtree import Plumtree
+
+if TYPE_CHECKING:
+    from causalcast.model import ProcessId
+    from causalcast.protocols.overlay.history.identity import MessageId
+    from causalcast.protocols.port import BroadcastMessage
+    from causalcast.protocols.releases import Release
+    from causalcast.protocols.stack import StackProcess
+
+
+class EarlierPlumtree(Plumtree, Earlier):
+    """A duplicate prunes only a link of the tree."""
+
+    __slots__ = ()
+    before = (0, 10)
+
+    def _gossip(self, sender: ProcessId, message: BroadcastMessage) -> None:
+        if self._pruning is not None or sender in self._eager or identity(message) not in self._seen:
+            super()._gossip(sender, message)
+
+
+class EarlierCPTCast(CPTCast, Earlier):
+    """A duplicate prunes only a link of the tree, and such a link sends its waiting messages as payloads."""
+
+    __slots__ = ()
+    before = (0, 10)
+
+    def _again(self, sender: ProcessId, name: MessageId) -> None:
+        if self._pruning is not None or sender not in self._lazy:
+            super()._again(sender, name)
+
+    def _has(self, sender: ProcessId, name: MessageId) -> None:
+        queue = self._waiting.get(sender)
+        if queue and next(iter(queue)) == name:
+            self._dequeue(sender, queue, (name,))
+            self._release(sender, queue, as_payloads=sender not in self._lazy)
+        else:
+            super()._has(sender, name)
+
+
+def change_rules(process: StackProcess, release: Release) -> None:
+    """Have `process` follow the rules of `release`, if it is one of these protocols."""
+    follow(process.dissemination, EarlierPlumtree, release)
+    follow(process.dissemination, EarlierCPTCast, release)

@@ -1,0 +1,171 @@
+"""The rules of `tcb-dynamic` before 0.10.0. Each docstring says how the earlier releases differ from today's."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from msgspec.structs import replace
+
+from causalcast.protocols.earlier.subclasses import Earlier, follow
+from causalcast.protocols.tcb.delivery.paging import Paging
+from causalcast.protocols.tcb.delivery.repair import DotRepair, batch_of
+from causalcast.protocols.tcb.evictions import Evictions
+from causalcast.protocols.tcb.joins import Joins
+from causalcast.protocols.tcb.membership import DotMembership
+from causalcast.protocols.tcb.multicast.layer import Multicast
+from causalcast.protocols.tcb.multicast.wants import Wants
+from causalcast.protocols.tcb.ordering import TCBOrdering
+from causalcast.protocols.tcb.state.ledger import DotLedger
+from causalcast.protocols.tcb.votes import Votes
+from causalcast.protocols.tcb.wire.messages import Lacking
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+    from causalcast.model import ProcessId
+    from causalcast.protocols.port import WireMessage
+    from causalcast.protocols.releases import Release
+    from causalcast.protocols.stack import StackProcess
+    from causalcast.protocols.tcb.wire.messages import Dotted, Have, LeaveDot, PayloadId
+
+
+class EarlierMembership(DotMembership, Earlier):
+    """A graceful shutdown is reported at once. Before 0.6.0, an unknown member cannot fetch dots."""
+
+    __slots__ = ()
+    before = (0, 10)
+
+    def said_goodbye(self, peer: ProcessId) -> None:
+        self.suspect(peer)
+
+    def _receive_of_member(self, sender: ProcessId, message: WireMessage) -> None:
+        if self.rules >= (0, 6) or not isinstance(message, Lacking) or self.members.listens_to(sender):
+            super()._receive_of_member(sender, message)
+
+
+class EarlierEvictions(Evictions, Earlier):
+    """No report waits, and one with few dots carries them all. In 0.1.0, so does one with many.
+
+    Before 0.6.0, dots count as carried even if the report comes from a member that not all know.
+    """
+
+    __slots__ = ()
+    before = (0, 9)
+
+    def begin(self, name: ProcessId, *, may_wait: bool = False) -> None:
+        super().begin(name)
+
+    def _worth_carrying(self, dots: tuple[Dotted, ...]) -> tuple[Dotted, ...]:
+        _, are_too_many = batch_of(dots)
+        return super()._worth_carrying(dots) if are_too_many and self.rules >= (0, 1, 1) else dots
+
+    def _has_taken_join_of(self, name: ProcessId) -> bool:
+        return self.rules < (0, 6) or super()._has_taken_join_of(name)
+
+
+class EarlierLedger(DotLedger, Earlier):
+    """The ids of messages have no suffix."""
+
+    __slots__ = ()
+    before = (0, 8)
+
+    def learn_suffix(self, name: ProcessId) -> None:
+        """Ignore it."""
+
+
+class EarlierOrdering(TCBOrdering, Earlier):
+    """A new run replaces one that was to tell a suffix."""
+
+    __slots__ = ()
+    before = (0, 8)
+
+    def begin_run(self, number: int) -> None:
+        self._history.begin_run(self._me, number, keeps_suffix=False)
+
+
+class EarlierVotes(Votes, Earlier):
+    """A vote is never withdrawn. Before 0.6.0, every leaver counts towards the size of the group."""
+
+    __slots__ = ()
+    before = (0, 7)
+
+    def withdraw(self) -> None:
+        self.count_again()
+
+    def _left_this_side(self, leaves: list[LeaveDot], not_accused: set[ProcessId]) -> set[ProcessId]:
+        return super()._left_this_side(leaves, not_accused) if self.rules >= (0, 6) else set()
+
+
+class EarlierRepair(DotRepair, Earlier):
+    """An unknown supplier brings no dots of members under eviction, and is refused without waiting for a report."""
+
+    __slots__ = ()
+    before = (0, 6)
+
+    def causes_from(self, supplier: ProcessId) -> dict[str, int]:
+        return {}
+
+    def _may_learn_of_joins(self) -> bool:
+        return False
+
+
+class EarlierMulticast(Multicast, Earlier):
+    """That a payload is void at one member does not stand for the answers of the others."""
+
+    __slots__ = ()
+    before = (0, 6)
+
+    def _answered(self, sender: ProcessId, have: Have) -> None:
+        super()._answered(sender, replace(have, void=()))
+
+
+class EarlierWants(Wants, Earlier):
+    """The members that wait for a payload are not told when it is found void."""
+
+    __slots__ = ()
+    before = (0, 6)
+
+    def voided(self, wanted: PayloadId) -> None:
+        """Tell nobody."""
+
+
+class EarlierJoins(Joins, Earlier):
+    """A joiner needs the welcome of all members, and each welcome carries all the dots that the joiner lacks."""
+
+    __slots__ = ()
+    before = (0, 1, 1)
+
+    @property
+    def is_welcome(self) -> bool:
+        return not self.awaited
+
+    def _first_batch(self, lacking: Iterable[Dotted]) -> tuple[tuple[Dotted, ...], bool]:
+        return tuple(lacking), False
+
+
+class EarlierPaging(Paging, Earlier):
+    """There is no backlog on disk."""
+
+    __slots__ = ()
+    before = (0, 1, 1)
+
+    def mark(self) -> None:
+        """Keep all messages in memory."""
+
+
+def change_rules(process: StackProcess, old: Release, new: Release) -> None:
+    """Have `process` follow the rules of `new` in place of `old`, if it is one of `tcb-dynamic`."""
+    if not isinstance(membership := process.membership, DotMembership):
+        return
+    follow(membership, EarlierMembership, new)
+    follow(membership.evictions, EarlierEvictions, new)
+    follow(membership.ledger, EarlierLedger, new)
+    follow(membership.ordering, EarlierOrdering, new)
+    follow(membership.votes, EarlierVotes, new)
+    follow(membership.repair, EarlierRepair, new)
+    follow(membership.multicast, EarlierMulticast, new)
+    follow(membership.multicast.wants, EarlierWants, new)
+    follow(membership.joins, EarlierJoins, new)
+    follow(membership.ordering.paging, EarlierPaging, new)
+    if old < EarlierLedger.before <= new:
+        membership.ledger.learn_suffixes()

@@ -1,0 +1,70 @@
+"""The rules of VCube-PS before 0.8.0. They differ only in the parts of `vcube.recovery`."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from causalcast.protocols.earlier.subclasses import Earlier, follow
+from causalcast.protocols.vcube.recovery.borrowing import Borrowing
+from causalcast.protocols.vcube.recovery.catch_up import CatchUp
+from causalcast.protocols.vcube.recovery.repairer import Repairer
+from causalcast.protocols.vcube.vcube_ps import VCubePS
+
+if TYPE_CHECKING:
+    from causalcast.model import Gap
+    from causalcast.protocols.releases import Release
+    from causalcast.protocols.stack import StackProcess
+    from causalcast.protocols.vcube.topic import PubSubTopic
+
+
+class EarlierBorrowing(Borrowing, Earlier):
+    """Only a subscriber may publish."""
+
+    __slots__ = ()
+    before = (0, 8)
+
+    def borrow(self, name: str) -> PubSubTopic:
+        raise self._refusal(name)
+
+
+class EarlierRepairer(Repairer, Earlier):
+    """Every lapse of a link has all members asked in all topics, and nobody is invited to ask."""
+
+    __slots__ = ()
+    before = (0, 7)
+
+    @property
+    def is_selective(self) -> bool:
+        return False
+
+    def invited(self, topic: PubSubTopic, peer: int) -> None:
+        """Ignore the invitation."""
+
+    def _ask_after_lapse(self, topic: PubSubTopic, members: int, *, has_carried: bool) -> None:
+        topic.repair.has_lapsed = True
+        self.doubt(topic)
+
+    def _invite_after_lapse(self, topic: PubSubTopic, peer: int) -> None:
+        """Invite nobody."""
+
+
+class EarlierCatchUp(CatchUp, Earlier):
+    """Lost publications are skipped for one publisher at a time, and without a `Gap`."""
+
+    __slots__ = ()
+    before = (0, 5)
+
+    def _skip_reported(self, topic: PubSubTopic, lost: dict[int, int]) -> None:
+        for column, counter in lost.items():
+            self.skip(topic, {column: counter})
+
+    def _announce(self, gaps: tuple[Gap, ...]) -> None:
+        """Tell the application nothing."""
+
+
+def change_rules(process: StackProcess, release: Release) -> None:
+    """Have `process` follow the rules of `release`, if it is one of VCube-PS."""
+    if isinstance(pubsub := process.dissemination, VCubePS):
+        follow(pubsub.borrowing, EarlierBorrowing, release)
+        follow(pubsub.repairer, EarlierRepairer, release)
+        follow(pubsub.catch_up, EarlierCatchUp, release)

@@ -1,0 +1,70 @@
+"""Completing the broadcast of a publisher that has crashed in the middle of it.
+
+The publisher's *heir* is the first trusted subscriber in the order of its clusters. Every member that has the
+publisher's latest publication hands it to the heir when the publisher is suspected, and likewise each one that arrives
+later. The heir sends it to all subscribers. Earlier publications have reached everyone already, or the publisher would
+not have published again.
+
+`VCubePS` calls this part on a suspicion, and `repairer` for a publication whose publisher is gone. It has no state of
+its own: `PubSubTopic.kept` has each publisher's latest wave.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from causalcast.protocols.vcube.incarnations import SLOT_MASK
+from causalcast.protocols.vcube.messages import PUB, Handover, Publication, check_publication
+from causalcast.protocols.vcube.topology.hypercube import everyone, first_child
+
+if TYPE_CHECKING:
+    from causalcast.protocols.vcube.topic import PubSubTopic
+    from causalcast.protocols.vcube.topology.membership import VCube
+    from causalcast.protocols.vcube.vcube_ps import VCubePS
+
+
+class Heirs:
+    """Hands the publications of suspected publishers to their heirs, and acts as an heir."""
+
+    __slots__ = ("_membership", "_pubsub")
+
+    def __init__(self, pubsub: VCubePS, membership: VCube) -> None:
+        self._pubsub = pubsub
+        self._membership = membership
+
+    def hand_over(self, topic: PubSubTopic) -> None:
+        """See that the last publications of those suspected come to everyone."""
+        membership = self._membership
+        suspected = everyone(len(membership.roster)) & ~membership.correct
+        if not suspected or not topic.viewing:
+            return
+        for column, publication in sorted(topic.kept.items()):
+            if suspected >> (column & SLOT_MASK) & 1 and publication.counter > topic.finished.get(column, 0):
+                self.hand(topic, publication, column)
+
+    def hand(self, topic: PubSubTopic, publication: Publication, column: int) -> None:
+        """Give a publication of `column` to its heir, or be the heir."""
+        heir = self._heir(topic, column & SLOT_MASK)
+        if heir == self._membership.slot:
+            key = (PUB, column, publication.counter, topic.name)
+            self._pubsub.waves.spread(key, publication, None, self._membership.dimension)
+        elif heir is not None:
+            self._pubsub.send_to(heir, Handover(publication))
+
+    def _heir(self, topic: PubSubTopic, slot: int) -> int | None:
+        """The first subscriber that is relied on, in the order of the publisher's clusters."""
+        membership = self._membership
+        present = topic.relied_on(membership) & topic.view & ~(1 << slot)
+        for s in range(1, membership.dimension + 1):
+            first = first_child(slot, s, present)
+            if first is not None:
+                return first
+        return None
+
+    def receive(self, handover: Handover) -> None:
+        """Act as the heir of a publication's publisher, unless this process has already sent it to all."""
+        publication = handover.publication
+        keys = check_publication(publication, self._membership.roster)
+        topic = self._pubsub.table.get(publication.topic)
+        if topic is None or publication.counter != topic.finished.get(keys.column, 0):
+            self._pubsub.spread_publication(publication, keys, None, self._membership.dimension)
