@@ -100,12 +100,8 @@ nav:
   - Reference:
       - Look up: reference/index.md
       - Commands: reference/cli.md
-      - Options: reference/options.md
       - Python interface: reference/api.md
-      - "Data types: reference": reference/datatypes-api.md
-      - "Protocols and simulation: reference": reference/simulation-api.md
-      - Stacks: reference/protocols.md
-      - Limits: reference/limits.md
+      - Protocols and limits: reference/protocols.md
       - Experiment files and probes: reference/experiments.md
       - The store's reference: reference/store.md
       - The audit's reference: reference/audit.md

@@ -76,7 +76,7 @@ def test_every_command_is_described_and_its_help_has_no_emoji() -> None:
 
 
 def test_the_page_of_options_has_the_help_of_every_option() -> None:
-    options = page("reference/options.md")
+    options = page("reference/cli.md")
     helps = [each.help for command in commands().values() for each in command.params if each.help]
     assert len(helps) > 100
     assert [text for text in helps if " ".join(text.split()) not in options] == []
@@ -100,7 +100,7 @@ def test_stacks_take_a_line_each_and_a_name_gives_the_rest() -> None:
 def test_the_api_reference_has_every_exported_name(package: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.syspath_prepend(ROOT / "tools/scripts")
     hook = importlib.import_module("api_reference").on_page_markdown
-    text = page("reference/api.md") + page("reference/datatypes-api.md") + page("reference/simulation-api.md")
+    text = page("reference/api.md")
     exported = set(importlib.import_module(f"causalcast{package}").__all__)
     assert exported <= set(re.findall(r"(?m)^- \[`(?:\S+\.)?(\w+)`\]", text))
     assert exported <= set(re.findall(r"(?m)^### `\S+\.(\w+)`$", hook(text)))

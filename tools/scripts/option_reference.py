@@ -1,4 +1,4 @@
-"""The page of options, which `reference_tables.py` writes: each command's defaults and texts of `--help`."""
+"""The section on options, which `reference_tables.py` writes: each command's defaults and texts of `--help`."""
 
 from __future__ import annotations
 
@@ -50,4 +50,4 @@ def meanings(command: Any) -> str:
 def sections() -> str:
     """Return a section for each command, with the table of its arguments."""
     found = commands(typer.main.get_command(app), "causalcast")
-    return "\n".join(f"## `{name}`\n\n{meanings(command)}" for name, command in found)
+    return "\n".join(f"### `{name}`\n\n{meanings(command)}" for name, command in found)

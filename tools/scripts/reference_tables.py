@@ -88,7 +88,7 @@ def stacks(*, deployable: bool) -> str:
     """The stacks for services, or all others."""
     rows = [row for row in stack_rows() if (row.sockets != "experiment") == deployable]
     return table(
-        ("Stack", "What it is", "Also promises", "On sockets" if deployable else "Members"),
+        ("Name", "What it is", "Also guarantees", "On sockets" if deployable else "Members"),
         (
             (f"`{row.name}`", row.summary, promises(row), row.sockets if deployable else row.members)
             for row in sorted(rows, key=lambda row: row.sockets != "service")
@@ -107,7 +107,7 @@ def capabilities() -> str:
             return "all"
         return ", ".join(has) if len(has) <= len(lacks) else f"all but {', '.join(lacks)}"
 
-    return table(("Capability", "Stacks"), ((meaning, having(name)) for name, meaning in CAPABILITIES.items()))
+    return table(("Capability", "Protocols"), ((meaning, having(name)) for name, meaning in CAPABILITIES.items()))
 
 
 def five_systems() -> str:
@@ -237,10 +237,10 @@ def sections() -> Iterator[tuple[str, str, str]]:
     yield "research/errata.md", "the works", works()
     yield "research/simulation.md", "the faults", variants(Fault, "fault")
     yield "research/simulation.md", "the workloads", variants(AnyWorkload, "workload")
-    yield "reference/options.md", "the commands", option_reference.sections()
+    yield "reference/cli.md", "the commands", option_reference.sections()
     yield "addons/audit/trace.md", "the fields", fields("trace.TraceEvent", "Field")
     yield "addons/audit/mapping.md", "the options", fields("audit.mapping.file.MappingOptions", "Key")
-    yield "reference/limits.md", "the limits", bounds()
+    yield "reference/protocols.md", "the limits", bounds()
     yield "reference/experiments.md", "the keys of an experiment", experiment_reference.sections()
     yield "reference/experiments.md", "the probes", probes()
     experiments = {name: load(name) for name in current_names()}
