@@ -55,41 +55,22 @@ nav:
   - Add-ons:
       - MQTT across sites: addons/mqtt.md
       - Replicated data:
-          - Replicated data in Python: addons/datatypes/index.md
-          - Data types: addons/datatypes/datatypes.md
+          - Data types: addons/datatypes/index.md
           - Replicas in a web service: addons/datatypes/deploy.md
-          - Records: addons/datatypes/records.md
-          - Followers: addons/datatypes/followers.md
-          - Laptops and hubs: addons/datatypes/hubs.md
-          - Changing a data model: addons/datatypes/migrations.md
-          - Handling failures of replicas: addons/datatypes/failures.md
-          - Data for some members only: addons/datatypes/partial.md
+          - Records and migrations: addons/datatypes/records.md
+          - Followers, hubs and partial replication: addons/datatypes/partial.md
       - Store:
           - A Redis at several sites: addons/store/index.md
-          - Commands and concurrent writes: addons/store/conflicts.md
-          - One Redis that outlives a site: addons/store/exact.md
-          - Exact locks and queues: addons/store/leaders.md
-          - Streams and consumer groups: addons/store/streams.md
-          - Keys at some sites only: addons/store/placement.md
-          - Clients: addons/store/clients.md
-          - Moving in and out: addons/store/moving-in.md
-          - Deploying: addons/store/deploy.md
-          - Running: addons/store/operate.md
-          - Monitoring: addons/store/monitoring.md
-          - Backups: addons/store/backup.md
-          - Long and slow links: addons/store/long-links.md
+          - Concurrent writes: addons/store/conflicts.md
+          - Leaders: addons/store/leaders.md
+          - Placement: addons/store/placement.md
+          - Running the store: addons/store/operate.md
           - Runbook: addons/store/runbook.md
       - Audit:
           - Audit your logs: addons/audit/index.md
           - Queues and consumer groups: addons/audit/queues.md
-          - Logs as they are: addons/audit/mapping.md
           - Broadcasts: addons/audit/broadcasts.md
-          - The trace: addons/audit/trace.md
-          - Files and storage: addons/audit/inputs.md
-          - On your Spark: addons/audit/spark.md
-          - Watching: addons/audit/watch.md
-          - Traces of other systems: addons/audit/importers.md
-          - Client histories: addons/audit/histories.md
+          - Mapping your logs: addons/audit/mapping.md
   - Internals:
       - How it works: internals/index.md
       - Design: internals/design.md
@@ -98,7 +79,6 @@ nav:
       - The tcb-dynamic protocol: internals/tcb-dynamic.md
       - What is tested: internals/tested.md
   - Reference:
-      - Look up: reference/index.md
       - Commands: reference/cli.md
       - Python interface: reference/api.md
       - Protocols and limits: reference/protocols.md

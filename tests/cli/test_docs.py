@@ -140,7 +140,7 @@ def test_every_module_and_function_on_the_way_of_a_log_line_exists() -> None:
 
 
 def test_the_page_of_the_trace_names_every_field_and_event() -> None:
-    text = page("addons/audit/trace.md")
+    text = page("addons/audit/broadcasts.md")
     assert not {name for name in (*TraceEvent.__struct_fields__, *EVENTS) if f"`{name}`" not in text}
 
 
@@ -201,7 +201,7 @@ def test_every_text_that_a_page_of_symptoms_quotes_is_in_the_source(name: str, f
 
 
 @pytest.mark.parametrize("seed", [1, 2])
-@pytest.mark.parametrize("name", ["addons/datatypes/datatypes.md", "../examples/editor/README.md"])
+@pytest.mark.parametrize("name", ["addons/datatypes/index.md", "../examples/editor/README.md"])
 def test_the_sessions_in_a_page_print_what_they_show(name: str, seed: int) -> None:
     session = "\n".join(re.findall(r"(?ms)^```pycon\n(.*?)^```$", page(name)))
     with Cluster(seed) as cluster:

@@ -18,11 +18,8 @@ FIRST = {page.rpartition("/")[0]: page for page in reversed(NAVIGATION)}
 TESTED_ELSEWHERE = {"addons/mqtt.md", "guide/bus.md", "protocols/tcb.md"}
 GUIDES = {
     "addons/audit/broadcasts.md",
-    "addons/audit/histories.md",
-    "addons/audit/importers.md",
-    "addons/audit/inputs.md",
     "addons/audit/queues.md",
-    "addons/datatypes/migrations.md",
+    "addons/datatypes/records.md",
 }
 PAGES = ["README.md", *(f"docs/{page}" for page in sorted({*FIRST.values(), *GUIDES} - TESTED_ELSEWHERE))]
 

@@ -84,9 +84,8 @@ def test_the_runbook_replaces_a_dead_site_under_its_name_and_under_another(tmp_p
 
 
 @pytest.mark.parametrize(
-    ("name", "last_heading"),
-    [("leaders", "Three kinds of homes"), ("placement", "What clients see"), ("exact", "What it promises")],
+    ("name", "heading"), [("leaders", "# Leaders"), ("leaders", "## An exact store"), ("placement", "# Placement")]
 )
-def test_the_opening_example_of_a_page_of_the_store_does_what_it_says(name, last_heading, tmp_path):
+def test_the_opening_example_of_a_page_of_the_store_does_what_it_says(name, heading, tmp_path):
     page = (ROOT / f"docs/addons/store/{name}.md").read_text(encoding="utf-8")
-    carry_out(page[: page.index(f"## {last_heading}")], tmp_path)
+    carry_out(page.partition(heading)[2].partition("\n## ")[0], tmp_path)

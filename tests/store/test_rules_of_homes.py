@@ -79,9 +79,9 @@ def eviction(cluster):
 
 
 CASES = {
-    "A read at tokyo, which is cut off": lambda cluster: cut_off(cluster, "tokyo", "GET", "lock:a"),
-    "A write at tokyo, which is cut off": lambda cluster: cut_off(cluster, "tokyo", "SET", "lock:a", 1),
-    "A write at paris, which is cut off": lambda cluster: cut_off(cluster, "paris", "SET", "lock:a", 1),
+    "A read at tokyo, which is partitioned": lambda cluster: cut_off(cluster, "tokyo", "GET", "lock:a"),
+    "A write at tokyo, which is partitioned": lambda cluster: cut_off(cluster, "tokyo", "SET", "lock:a", 1),
+    "A write at paris, which is partitioned": lambda cluster: cut_off(cluster, "paris", "SET", "lock:a", 1),
     "A write after paris has stopped gracefully": lambda cluster: write_after(cluster, cluster["paris"].terminate),
     "A write after paris has crashed": lambda cluster: write_after(cluster, cluster["paris"].kill),
     "One request writes `lock:a` and `b`": lambda cluster: outcome(

@@ -16,12 +16,12 @@ if TYPE_CHECKING:
 
 REFERENCE = {
     "the results": ("audit/queues/outputs.py", "audit/broadcasts/findings/outputs.py"),
-    "the rules of entitlement": (
+    "the required deliveries": (
         "audit/broadcasts/logs/membership.py",
         "audit/broadcasts/logs/subscriptions.py",
         "audit/broadcasts/logs/faults.py",
     ),
-    "the doubts": ("audit/queues/doubts.py",),
+    "the doubts": ("audit/queues/doubts.py", "audit/queues/silent_groups.py"),
     "the monitor": ("audit/queues/monitor/watching.py",),
     "the readers": ("audit/reading/sources.py", "audit/reading/values.py", "audit/reading/storage.py"),
     "the histories": (

@@ -16,7 +16,6 @@ from marked import DOCS, keep_current, store
 
 LISTING = re.compile(r"(<!-- file: ([^\s:]+)(?::([\w,]+))? -->\n```\w*\n).*?^```$", re.DOTALL | re.MULTILINE)
 GUIDES = {
-    "addons/store/deploy.md": "deploy/README.md",
     "internals/tcb-dynamic.md": "src/causalcast/protocols/tcb/README.md",
 }
 """The pages that show a guide which is kept beside its files, each with the path of that guide."""

@@ -238,7 +238,7 @@ def sections() -> Iterator[tuple[str, str, str]]:
     yield "research/simulation.md", "the faults", variants(Fault, "fault")
     yield "research/simulation.md", "the workloads", variants(AnyWorkload, "workload")
     yield "reference/cli.md", "the commands", option_reference.sections()
-    yield "addons/audit/trace.md", "the fields", fields("trace.TraceEvent", "Field")
+    yield "addons/audit/broadcasts.md", "the fields", fields("trace.TraceEvent", "Field")
     yield "addons/audit/mapping.md", "the options", fields("audit.mapping.file.MappingOptions", "Key")
     yield "reference/protocols.md", "the limits", bounds()
     yield "reference/experiments.md", "the keys of an experiment", experiment_reference.sections()

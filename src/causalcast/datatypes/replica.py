@@ -275,6 +275,9 @@ class Replica(ReplicaBase):
 
         Every member has to answer. Raises `TimeoutError` after `timeout` seconds, without having run `function`. If
         `function` or its batch raises, nothing is changed.
+
+        If the replica is evicted before another member has the batch, the batch is lost, so run the migration again. A
+        record that is deleted concurrently comes back with only the migrated fields.
         """
         require_plain(function)
         self._require_no_batch("migrate")
@@ -409,6 +412,8 @@ class Replica(ReplicaBase):
 
         The values are read in one step of the event loop, so they are of one moment. Only its owner can read the file.
         Raises `OSError`.
+
+        If a name has values of two types, only the value that the map shows is exported.
         """
         self._require_no_batch("export")
         lines = exported(self, self.held)
@@ -420,6 +425,8 @@ class Replica(ReplicaBase):
 
         They replace the top-level values of the same names, so a load that was interrupted can be repeated. Raises
         `OSError`; and with nothing changed `FormatError`, and `NotHeldError` for a held name that is not held here.
+
+        Only the latest value of a multi-value register is kept.
         """
         self._require_no_batch("load")
         load = ExportLoad(await asyncio.to_thread(Path(file).read_bytes), str(file))

@@ -65,7 +65,7 @@ async def restored(
     try:
         if reason := await eventually(world, why_not_serving, RESTORE_S):
             raise NoReplyError(f"the restored {source} of {site}: {reason}; {world.last_exit(machine)}")
-        if "exact" in ledger.plan.features:  # docs/addons/store/backup.md: a site that is alone must be made the home
+        if "exact" in ledger.plan.features:  # docs/addons/store/operate.md: a site that is alone must be made the home
             name = (await operator.info(machine))["site"]
             await operator.command(machine, "causal", "home", ledger.plan.pattern(VOTED), name)
         yield machine

@@ -108,7 +108,7 @@ class Checks:
             seconds, _ = await ask(self._world, self._sites[0], "time")
             far_ms = 1000 * (int(seconds) + NEAR_DEADLINE_S)
             for key, value in self._contents.items():
-                # docs/addons/store/streams.md: a group's counters begin anew in a file, such as a kept copy.
+                # docs/addons/store/conflicts.md: a group's counters begin anew in a file, such as a kept copy.
                 may_be_recounted = value.type == "stream" and self._ledger.holder_lists.get(key[0])
                 if value.outlasts(far_ms) and not may_be_recounted:
                     self._ledger.unchanging[key] = value

@@ -69,6 +69,11 @@ class Follower(ReplicaBase):
     one `Change` without edits that names every top-level value. A closed follower can be entered again.
 
     What only a member can do, such as `presence`, raises `UnsupportedByFollowerError`.
+
+    A write waits 5 s for a member. If the follower's member is in a minority partition, the follower keeps reading and
+    writing, and moves to a member of the majority. If it has seen writes that only a dead member has, it cannot write
+    until that member is back or evicted. It fetches a new copy if it falls 32 MiB or 10,000 frames behind, if it has
+    writes that the group has lost, or once all its addresses belong to a new group. It reads the old copy meanwhile.
     """
 
     _host: FollowerHost
@@ -150,6 +155,9 @@ class Follower(ReplicaBase):
 
         Raises `WriteError` after 20 s at most. Unless its `delivered` is false, the batch may have been made, once, and
         may still appear.
+
+        A failed write cannot overwrite a later assignment. New items and positions get their ids at the member, so look
+        them up after the batch.
         """
         return _AsyncOnly(self._batch())
 

@@ -76,6 +76,10 @@ class Records(MutableMapping[str, _R]):
     A write raises `RecordError`, and changes nothing, if the class refuses the record or if it would be read back
     changed, other than by a conversion or in a derived field. A read raises it only if a field is missing or has
     another type.
+
+    A class that holds a list may overwrite a field of a new item without an error, if that field has its default or the
+    same value as in another item, because the value may be a copy, such as a position. SQLModel's relationships are not
+    stored, and field names that begin with `$` are reserved.
     """
 
     __slots__ = ("_call", "_defaults", "_map", "_model")
@@ -184,6 +188,9 @@ class Records(MutableMapping[str, _R]):
         value that the block has set, the edit raises `RecordError`.
 
         Raises `KeyError` if there is no such record, or if it was deleted during the block.
+
+        After concurrent assignments, a follower's edit of a text can raise `WriteError` if another edit came first.
+        Nothing was written then, so repeat the edit.
         """
         read = self._read(key)
         layout = StoredLayout(read.reader.origins, is_edit=True)

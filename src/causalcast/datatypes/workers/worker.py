@@ -65,6 +65,10 @@ def worker(  # noqa: PLR0913 - all but the first by name
     port of `listen` plus N, and a journal. Nothing is opened before entering, so the call may stand at the top of a
     module.
 
+    A worker that is recycled or killed leaves its slot to its successor. If a slot stays vacant for 5 s, a running
+    worker takes over its writes and removes it. A worker whose journal is lost copies the data from the other members,
+    or starts empty if there are none.
+
     Args:
         folder: The folder in which this machine's workers keep their data. A missing folder is created.
         listen: The `host:port` of slot 0.
@@ -101,6 +105,10 @@ class Worker(Replica):
     After an eviction the worker resynchronizes by itself, and its handles, subscribers and presence stay valid.
     Meanwhile reads show the last values, writes raise `NoRoomError`, and the methods that wait keep waiting.
     Afterwards, subscribers get one `Change` without edits that names every top-level value.
+
+    The worker then replays each of its lost batches once. A batch stays in `lost`, with a warning in the log, if it is
+    a migration, if it removes a whole value that still exists, if its position in a text is gone, if its name now has
+    another type, or if the group may have it already. The last case arises only after a disk was restored or cloned.
     """
 
     _grace_s = GRACE_S

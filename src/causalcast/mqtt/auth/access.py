@@ -75,7 +75,13 @@ def _read_passwords(path: Path) -> bytes:
 
 
 class MqttAccess:
-    """The passwords and the ACL of a node. While a file is damaged, connected clients keep their rights."""
+    """The passwords and the ACL of a node. While a file is damaged, connected clients keep their rights.
+
+    A password file with only comments admits nobody, but a single word such as `#x7Tq` counts as a password. A
+    certificate's name separates sessions only under an ACL. A device that changes its user begins a new session, and
+    its old will is withdrawn when the device publishes on that will's topic again. If an edit makes the ACL need user
+    names that a listener does not verify, the earlier ACL stays in force, and that listener admits no further client.
+    """
 
     def __init__(
         self, password_file: Path | None = None, acl_file: Path | None = None, *, allow_anonymous: bool = False

@@ -3,6 +3,8 @@
 A version is *complete* if it came by a rename, at SIGHUP, or after a rest. Until then it is a *draft*, of which only
 additions count. For example, `mosquitto_passwd -c` leaves one user in the file, and a loop then adds the others again.
 All users can log in throughout, a new one can as soon as its line is there, and an omitted one is removed at the end.
+
+On Linux with a local disk, a draft also stays a draft while its writer has the file open, for at most `LONGEST_EDIT_S`.
 """
 
 from __future__ import annotations

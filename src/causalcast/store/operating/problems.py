@@ -247,7 +247,7 @@ TABLE: Final = (
     ProblemKind(
         _slow_links,
         "Write less, or give the link more bandwidth. Look at the disk and the CPU of the other site too.",
-        "addons/store/long-links.md#when-a-link-is-full",
+        "addons/store/operate.md#long-and-slow-links",
         Alert(
             "CausalcastSiteLags",
             "warning",
@@ -361,7 +361,7 @@ TABLE: Final = (
     ProblemKind(
         _if_set("clocks_off", "its clock is seconds off that of {} of the other sites"),
         "Run NTP.",
-        "addons/store/monitoring.md",
+        "addons/store/operate.md#monitoring",
         Alert(
             "CausalcastClocksOff",
             "warning",
@@ -493,7 +493,7 @@ TABLE: Final = (
     ProblemKind(
         _if_set("rdb_last_error", "its last backup has failed: {}"),
         "Fix that, and use BGSAVE.",
-        "addons/store/backup.md",
+        "addons/store/operate.md#backups",
         Alert(
             "CausalcastBackupFailed",
             "warning",
@@ -505,7 +505,7 @@ TABLE: Final = (
     ProblemKind(
         _old_backup,
         "Use BGSAVE, and give the setting `save` a schedule.",
-        "addons/store/backup.md",
+        "addons/store/operate.md#backups",
         Alert(
             "CausalcastBackupOld",
             "warning",

@@ -44,7 +44,7 @@ class ImportUnusable(CausalcastError, ValueError):  # noqa: N818
 
 
 class ClockedEvent(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
-    """An event of a log that carries vector clocks, or that names its causes; see `docs/addons/audit/importers.md`."""
+    """An event of a log that carries vector clocks, or that names its causes; see `docs/addons/audit/broadcasts.md`."""
 
     process: str
     file: str
