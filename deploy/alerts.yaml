@@ -37,7 +37,7 @@ groups:
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.site }} takes no writes. Its disk, backlog or memory is full, or it lacks other sites."
+          summary: "{{ $labels.site }} refuses writes. Its disk, backlog or memory is full, or it lacks other sites."
       - alert: CausalcastLinkDown
         expr: causalcast_store_link_up == 0
         for: 5m
@@ -58,7 +58,7 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "The backlog of {{ $labels.site }} is over half full, or fills within a day. Bring the absent site back."
+          summary: "The backlog of {{ $labels.site }} is over half full, or fills within a day. Bring back the missing site."
       - alert: CausalcastMemoryNearlyFull
         expr: >-
           (causalcast_store_used_memory - causalcast_store_unsettled_bytes or causalcast_store_used_memory)
@@ -93,7 +93,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.site }} cannot go on with another site. Choose between them by CAUSAL RESYNC."
+          summary: "{{ $labels.site }} has a split brain with another site. Resolve it with CAUSAL RESYNC."
       - alert: CausalcastDataDiffers
         expr: causalcast_store_differing_keys > 0
         for: 1m
@@ -106,7 +106,7 @@ groups:
           unless causalcast_store_lost_commands_total == causalcast_store_lost_commands_total offset 1d
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.site }} has set writes aside. See CAUSAL LOST LIST."
+          summary: "{{ $labels.site }} has writes that the store lacks. See CAUSAL LOST LIST."
       - alert: CausalcastClocksOff
         expr: causalcast_store_clocks_off > 0
         for: 10m
@@ -118,19 +118,19 @@ groups:
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.site }} cannot write some keys. CAUSAL HOMES shows whose home is away."
+          summary: "{{ $labels.site }} cannot write some keys. CAUSAL HOMES shows which leader is missing."
       - alert: CausalcastHomesUnsettled
         expr: causalcast_store_homes_settled == 0
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "The homes at {{ $labels.site }} are changing, or it does not vote yet. It needs a site that is away."
+          summary: "The homes at {{ $labels.site }} are changing, or it does not vote yet. It needs an unreachable site."
       - alert: CausalcastPlaceUnreachable
         expr: causalcast_store_places_unreachable > 0
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.site }} cannot serve some keys. CAUSAL PLACES shows whose holders are away."
+          summary: "{{ $labels.site }} cannot serve some keys. CAUSAL PLACES shows the unreachable holders."
       - alert: CausalcastPlaceIncomplete
         expr: causalcast_store_places_incomplete > 0
         for: 30m
@@ -142,7 +142,7 @@ groups:
         for: 30m
         labels: {severity: warning}
         annotations:
-          summary: "A change of places at {{ $labels.site }} does not end. It may need a site that is away."
+          summary: "A change of places at {{ $labels.site }} does not end. It may need an unreachable site."
       - alert: CausalcastPlaceBehind
         expr: causalcast_store_places_behind > 0
         for: 1m

@@ -79,7 +79,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, site: paris}
             exp_annotations:
-              summary: "The backlog of paris is over half full, or fills within a day. Bring the absent site back."
+              summary: "The backlog of paris is over half full, or fills within a day. Bring back the missing site."
   - interval: 1m
     input_series:
       - {series: 'causalcast_store_unsettled_bytes{site="paris"}', values: 400x60 600x90}
@@ -94,7 +94,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, site: paris}
             exp_annotations:
-              summary: "The backlog of paris is over half full, or fills within a day. Bring the absent site back."
+              summary: "The backlog of paris is over half full, or fills within a day. Bring back the missing site."
   - interval: 1m
     input_series:
       - {series: 'causalcast_store_used_memory{site="paris"}', values: 500x60 950x90}
@@ -117,7 +117,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, site: paris}
             exp_annotations:
-              summary: "paris cannot go on with another site. Choose between them by CAUSAL RESYNC."
+              summary: "paris has a split brain with another site. Resolve it with CAUSAL RESYNC."
   - interval: 1m
     input_series:
       - {series: 'causalcast_store_differing_keys{site="paris"}', values: 0x60 3x90}
@@ -139,7 +139,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, site: paris}
             exp_annotations:
-              summary: "paris has set writes aside. See CAUSAL LOST LIST."
+              summary: "paris has writes that the store lacks. See CAUSAL LOST LIST."
   - interval: 1m
     input_series:
       - {series: 'causalcast_store_clocks_off{site="paris"}', values: 0x60 1x90}
@@ -217,7 +217,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, site: paris}
             exp_annotations:
-              summary: "paris cannot write some keys. CAUSAL HOMES shows whose home is away."
+              summary: "paris cannot write some keys. CAUSAL HOMES shows which leader is missing."
   - interval: 1m
     input_series:
       - {series: 'causalcast_store_places_unreachable{site="paris"}', values: 0x60 1x90}
@@ -228,7 +228,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, site: paris}
             exp_annotations:
-              summary: "paris cannot serve some keys. CAUSAL PLACES shows whose holders are away."
+              summary: "paris cannot serve some keys. CAUSAL PLACES shows the unreachable holders."
   - interval: 1m
     input_series:
       - {series: 'causalcast_store_places_behind{site="paris",peer="london"}', values: _x60 1x90}
@@ -296,7 +296,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, site: paris}
             exp_annotations:
-              summary: "The backlog of paris is over half full, or fills within a day. Bring the absent site back."
+              summary: "The backlog of paris is over half full, or fills within a day. Bring back the missing site."
   - interval: 1m
     input_series:
       - {series: 'causalcast_store_disk_bytes{site="paris"}', values: 20e9x150}
@@ -341,7 +341,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, site: paris}
             exp_annotations:
-              summary: "The homes at paris are changing, or it does not vote yet. It needs a site that is away."
+              summary: "The homes at paris are changing, or it does not vote yet. It needs an unreachable site."
   - interval: 1m
     input_series:
       - {series: 'causalcast_store_places_incomplete{site="paris"}', values: 0x60 1x90}
@@ -363,7 +363,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, site: paris}
             exp_annotations:
-              summary: "A change of places at paris does not end. It may need a site that is away."
+              summary: "A change of places at paris does not end. It may need an unreachable site."
   - interval: 1m
     input_series:
       - {series: 'causalcast_conflict{member="hq"}', values: 0x60 1x90}

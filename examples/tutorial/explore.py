@@ -1,6 +1,6 @@
 """Tries every schedule of a small case of the stack of a module: `python explore.py fifo P3`.
 
-Checks the named properties, or those that the stack promises.
+Checks the named properties, or those that the stack guarantees.
 """
 
 import sys

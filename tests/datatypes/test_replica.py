@@ -75,7 +75,7 @@ async def test_subscribers_may_write_or_fail_and_slow_readers_are_told(limits) -
         unsubscribe()
         a.counter("n").increment()
         assert heard == [1, 2, 3]
-        with pytest.raises(NoRoomError, match="not taken"):
+        with pytest.raises(NoRoomError, match="not consumed"):
             await anext(slow)
 
 

@@ -124,7 +124,7 @@ def test_the_log_says_why_a_device_dropped_out_at_a_bounded_rate(tmp_path, caplo
         for _ in range(50):
             await node.client("clone")
             await asyncio.sleep(1)
-        assert f"disconnects 'pump' at {pump}: its keep-alive has lapsed" in caplog.text
+        assert f"disconnects 'pump' at {pump}: its keep-alive has expired" in caplog.text
         assert caplog.text.count("'clone'") == incidents.LINES_PER_CLIENT
         assert (node.server.incidents["dropouts"], node.server.incidents["refusals"]) == (52, 0)
 

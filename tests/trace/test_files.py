@@ -92,7 +92,7 @@ def test_a_buffer_that_is_full_goes_to_the_file_by_itself(tmp_path: Path) -> Non
 def test_a_full_disk_is_named_with_its_path_and_what_to_do() -> None:
     writer = JsonLinesWriter("/dev/full")
     writer.write(TraceEvent("p", 1, "join"))
-    with pytest.raises(TraceWriteError, match=r"/dev/full: No space left on device; make room") as failure:
+    with pytest.raises(TraceWriteError, match=r"/dev/full: No space left on device; free some space") as failure:
         writer.flush()
     assert isinstance(failure.value, OSError)
     writer.close()
@@ -106,7 +106,7 @@ def test_a_full_disk_is_named_for_parquet_too() -> None:
 
 @pytest.mark.parametrize("kind", [JsonLinesWriter, ParquetWriter])
 def test_a_folder_that_is_not_there_is_named(kind: type[JsonLinesWriter | ParquetWriter], tmp_path: Path) -> None:
-    with pytest.raises(TraceWriteError, match=r"absent/a\.trace.*check that the folder exists"):
+    with pytest.raises(TraceWriteError, match=r"absent/a\.trace.*check that the directory exists"):
         kind(tmp_path / "absent" / "a.trace")
 
 

@@ -275,14 +275,14 @@ def test_the_watch_gets_past_deleted_records_and_a_damaged_checkpoint(broker, sp
         deletion.result()
     ship_orders_around(broker, "harmed", 250)
     anew, failure = watch_beyond(broker, "harmed", tmp_path, 250)
-    assert "no longer has: beginning anew" in anew
+    assert "no longer has: starting over" in anew
     assert "OffsetOutOfRangeException" in failure
 
     (tmp_path / "checkpoint" / "metadata").write_text("x")
     with pytest.raises(EnvironmentUnusable, match=r"remove \S+/checkpoint"):
         watch_beyond(broker, "harmed", tmp_path, 250)
     shutil.rmtree(tmp_path / "checkpoint")
-    assert "was removed: beginning anew" in watch_beyond(broker, "harmed", tmp_path, 250)[0]
+    assert "was removed: starting over" in watch_beyond(broker, "harmed", tmp_path, 250)[0]
 
     files = sorted(tmp_path.glob("findings/*.jsonl"))
     cases = [json.loads(text) for file in files for text in file.read_text().splitlines()]

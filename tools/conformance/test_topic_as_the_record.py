@@ -106,11 +106,11 @@ def test_a_topic_that_was_made_anew_gets_no_pass(shop):
     time.sleep(2)
     shop.admin.create_topics([NewTopic(shop.topic, 1)])[shop.topic].result()
 
-    with pytest.raises(InputUnusable, match="made anew"):
+    with pytest.raises(InputUnusable, match="recreated"):
         shop.audit()
     shop.publish(100, producer=Producer(shop.settings))
     shop.commit(100)
-    assert "made anew" in shop.audit().doubts[0]
+    assert "recreated" in shop.audit().doubts[0]
 
 
 def test_the_first_records_of_an_added_partition_are_owed(shop):

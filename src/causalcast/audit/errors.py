@@ -22,11 +22,11 @@ class InputUnusable(AuditError):  # noqa: N818
 
 
 class NoTraceFile(InputUnusable):
-    """A folder has no trace file in it."""
+    """A directory has no trace file in it."""
 
 
 class FolderNotShared(AuditError):  # noqa: N818
-    """A worker does not see, or may not write to, the folder where values wait between stages."""
+    """A worker does not see, or may not write to, the directory where values wait between stages."""
 
 
 class NothingJudged(InputUnusable):

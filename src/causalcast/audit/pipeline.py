@@ -56,7 +56,7 @@ if TYPE_CHECKING:
     from causalcast.audit.result import AuditResult
 
 STATE: Final = ".state"
-"""The folder in the output folder that keeps the parsed rows for a later run."""
+"""The directory in the output directory that keeps the parsed rows for a later run."""
 
 Traces: TypeAlias = Any
 """A path or URI, or several; rows, as mappings or `TraceEvent`s; a table of Arrow, pandas, Polars or Spark."""
@@ -88,9 +88,9 @@ def run_audit(  # noqa: PLR0913 - the options of the command
     """Audit traces, as `causalcast audit` does.
 
     Args:
-        sources: trace files and folders, as paths or URIs; or rows, as mappings or `TraceEvent`s; or a table of
+        sources: trace files and directories, as paths or URIs; or rows, as mappings or `TraceEvent`s; or a table of
             Arrow, pandas, Polars or Spark.
-        out: a folder or URI for `audit.json`, the Parquet files, and the parsed rows that a later run reuses.
+        out: a directory or URI for `audit.json`, the Parquet files, and the parsed rows that a later run reuses.
         report: whether `out` gets `report.html` too.
         engine: `spark` uses the session that runs in this process, or starts one; `local` needs no Java.
         master: the master URL of a session that has to be started, or the `sc://` URL of a Connect server;
@@ -101,8 +101,8 @@ def run_audit(  # noqa: PLR0913 - the options of the command
             `fifo`, `total-order` and `module:function` add further ones.
         gaps: whether imported logs with clocks have only some of their events.
         members_throughout: whether each process was a member, and a subscriber of its topics, from start to end.
-        grace: for logs with one clock, in seconds: a process is owed what was broadcast at least so long after it came
-            and before it left. For a queue: the time within which a message must be handled.
+        grace: for logs with one clock, in seconds: a process must deliver what was broadcast at least so long after it
+            came and before it left. For a queue: the time within which a message must be handled.
         across_topics: whether causal order must hold between topics too.
         wildcards: the syntax of subscriptions to patterns: `nats`, `mqtt`, `amqp`, `glob`, `none`, or `auto` for the
             first of these that a subscription has the form of.
@@ -188,7 +188,7 @@ def audit_in_session(  # noqa: PLR0913 - the options of the command
     on_guess: Callable[[str], None] | None = None,
     message_id: str | None = None,
 ) -> SessionAudit:
-    """Audit paths or a DataFrame in a session, classic or Connect, which keeps its settings and goes on afterwards.
+    """Audit paths or a DataFrame in a session, classic or Connect, which keeps its settings and stays usable.
 
     The other arguments and the errors are those of `run_audit`.
     """
@@ -225,7 +225,7 @@ def named_errors(out: str | Path | None) -> Iterator[None]:
 
 @contextlib.contextmanager
 def _state_in(out: Path | None) -> Iterator[Path | None]:
-    """Yield the locked state folder within `out`, or `None` if there is no local output folder."""
+    """Yield the locked state directory within `out`, or `None` if there is no local output directory."""
     if out is None:
         yield None
         return
@@ -333,7 +333,7 @@ class _Audit:
         return BroadcastAudit(**{each.name: getattr(self, each.name) for each in fields(self)})
 
     def listed(self, out: str | Path | None) -> _Audit:
-        """Return a copy whose `inputs` has the files of the sources. The output folder `out` is left out."""
+        """Return a copy whose `inputs` has the files of the sources. The output directory `out` is left out."""
         if self.table is not None:
             return self
         find = find_inputs if self.mapping is None else partial(find_logs, self.mapping)
@@ -436,7 +436,7 @@ def refuse_options_of_a_broadcast(
     }
     for name, value in given.items():
         if value:
-            raise InputUnusable(f"--{name} does not apply to a queue: state what it owes in [promise] of the mapping")
+            raise InputUnusable(f"--{name} does not apply to a queue: state its guarantees in [promise] of the mapping")
 
 
 def _names(given: Iterable[object]) -> frozenset[str]:

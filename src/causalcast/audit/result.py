@@ -57,14 +57,14 @@ Excuse: TypeAlias = Literal[
 UNDECIDED: Final[dict[Excuse, str]] = {
     "none-delivered": "it delivered nothing of their sender",
     "gap": "it delivered earlier and later ones of their sender",
-    "before-first": "they may have been sent before it came",
+    "before-first": "they may have been sent before it joined",
     "after-last": "they may have been sent after it left",
-    "shared-subscription": "another subscriber may have got them",
+    "shared-subscription": "another subscriber may have received them",
 }
 """The excuses that a loss would have too: the logs do not show whether the process was entitled to these messages."""
 EXCUSES: Final[dict[Excuse, str]] = UNDECIDED | {
-    "not-a-member": "by the clock it was no member then",
-    "grace-time": "sent within the grace time of its coming or leaving",
+    "not-a-member": "by the clock it was not a member then",
+    "grace-time": "they were sent within the grace time of its join or leave",
     "crashed": "it crashed",
     "evicted": "it was evicted",
     "sender-crashed": "their sender crashed or was evicted, and nobody delivered them",
@@ -136,7 +136,7 @@ class LogLine:
 
 @dataclass(frozen=True, slots=True)
 class QueueFinding(Finding):
-    """A finding on a queue. `property` is the promise, and `cause` the message that overtook `message`."""
+    """A finding on a queue. `property` is the guarantee, and `cause` the message that overtook `message`."""
 
     group: str | None = None
     topic: str | None = None
@@ -401,7 +401,7 @@ class AuditResult:
     counts: dict[str, int]
     """The number of findings of each kind, including those that `findings` leaves out."""
     findings: tuple[Finding, ...]
-    """A bounded sample of each kind, roots first. `findings.parquet` in the output folder has all findings."""
+    """A bounded sample of each kind, roots first. `findings.parquet` in the output directory has all findings."""
     quarantine: tuple[Quarantined, ...] = ()
     latency: Distribution = field(default_factory=lambda: Distribution("ms"))
     stability_delay: Distribution = field(default_factory=lambda: Distribution("ms"))
@@ -421,7 +421,7 @@ class AuditResult:
     not_judged: dict[str, str] = field(default_factory=dict)
     """The properties that the verdict says nothing about, each with the reason."""
     entitlements: tuple[Entitlement, ...] = ()
-    """By process and topic, those with missing or excused messages first; the output folder has all."""
+    """By process and topic, those with missing or excused messages first; the output directory has all."""
     entitlement_rows: int = 0
     """The number of pairs of a process and a topic, including those that `entitlements` leaves out."""
     entitlement_total: Entitlement = field(default_factory=Entitlement)
@@ -436,7 +436,7 @@ class AuditResult:
     uncompared: tuple[str, ...] = ()
     """The processes of a broadcast for which the check for loss compared nothing, though they lack messages."""
     log_doubts: tuple[str, ...] = ()
-    """Why the logs of a broadcast can get no pass: messages that may be lost, silent members, ids that begin anew."""
+    """Why the logs of a broadcast can get no pass: messages that may be lost, silent members, ids that restart."""
 
     @property
     def doubts(self) -> tuple[str, ...]:
@@ -451,7 +451,7 @@ class AuditResult:
 
     @property
     def loss_undecided(self) -> bool:
-        """Whether there is no finding, but messages are absent that may have been lost."""
+        """Whether there is no finding, but messages are missing that may have been lost."""
         if self.queue is not None:
             return self.verdict == "pass" and QUEUE_LOSS in self.not_judged
         return (

@@ -34,7 +34,7 @@ def assert_causal(  # noqa: PLR0913 - the options of the command
 ) -> AuditResult:
     """Audit rows or files in this process, without Java, and return the result if it is a pass.
 
-    The arguments are those of `run_audit`. A pass in which absent messages may have been lost gives a `UserWarning`.
+    The arguments are those of `run_audit`. A pass in which missing messages may have been lost gives a `UserWarning`.
 
     Raises:
         AssertionError: with the first findings and their pictures, or with the reason why nothing could be judged.

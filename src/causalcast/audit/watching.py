@@ -1,4 +1,4 @@
-"""The function `watch`: follows a folder or a stream, reports findings as they become certain, and gives a verdict.
+"""The function `watch`: follows a directory or a stream, reports findings as they become certain, and gives a verdict.
 
 `live.watcher` does the following. Its window can only prove a pass. In every other case `conclude` audits the whole
 trace, so the verdict always equals that of `run_audit`.
@@ -55,7 +55,7 @@ class WatchResult:
     findings: list[dict[str, Any]]
     """The findings that were shown while watching, also before a restart."""
     audit: AuditResult | None = None
-    """The audit of the whole trace, with what was owed and excused. Without one, nothing was missing or excused."""
+    """The audit of the whole trace, with the required deliveries. Without one, nothing was missing or excused."""
 
 
 def watch(  # noqa: PLR0913 - the options of the command
@@ -81,8 +81,8 @@ def watch(  # noqa: PLR0913 - the options of the command
     """Judge traces while they are written, as `causalcast watch` does.
 
     Args:
-        source: the folder that the members write to, or a streaming DataFrame of any source of Spark.
-        state: the folder from which a later call goes on. A stream needs one, and its rows are kept there.
+        source: the directory that the members write to, or a streaming DataFrame of any source of Spark.
+        state: the directory from which a later call resumes. A stream needs one, and its rows are kept there.
         until_quiet: end when no row came for so many seconds.
         stop: asked several times a second whether to end.
         on_finding: called with each finding as soon as it is certain.
@@ -139,11 +139,13 @@ def _fed(
     mapping: LogMapping | None,
     say: Callable[[str], None],
 ) -> Iterator[tuple[Path, Callable[[], float]]]:
-    """Yield the folder that a stream is written to, and `StreamFeed.quiet`."""
+    """Yield the directory that a stream is written to, and `StreamFeed.quiet`."""
     if not is_frame(frame):
-        raise InputUnusable(f"watch takes a folder or a streaming DataFrame, not a {type(frame).__name__}")
+        raise InputUnusable(f"watch takes a directory or a streaming DataFrame, not a {type(frame).__name__}")
     if state is None or "://" in str(state):
-        raise InputUnusable("a stream needs state=, a folder of this machine: its rows are kept there for the verdict")
+        raise InputUnusable(
+            "a stream needs state=, a directory on this machine: its rows are kept there for the verdict"
+        )
     from causalcast.audit.broadcasts.live.stream import TRACE, StreamFeed  # noqa: PLC0415 - needs PySpark
 
     folder = Path(state).resolve()
@@ -181,7 +183,9 @@ def conclude(
     findings_vanished = bool(shown) and not counts
     if findings_vanished and (was_lost(folder, progress.offsets, watcher.mapping) or result.events < progress.events):
         counts = dict(sorted(Counter(finding["kind"] for finding in shown).items()))
-        said.append("The findings are those shown while watching: rows that were read then are gone from the folder.")
+        said.append(
+            "The findings are those shown while watching: rows that were read then are gone from the directory."
+        )
     elif findings_vanished:
         said.append(f"Later rows, such as a crash or an eviction, excuse what was shown while watching ({len(shown)}).")
     said[:0] = [f"Inconclusive: {doubt}." for doubt in result.doubts]
@@ -201,7 +205,7 @@ def _from_what_was_shown(watcher: FolderWatcher) -> WatchResult:
 
 
 def _audited(watcher: FolderWatcher, engine: EngineName, say: Callable[[str], None]) -> AuditResult:
-    """Audit the watched folder as a whole, and try again if Spark fails the job."""
+    """Audit the watched directory as a whole, and try again if Spark fails the job."""
     window = watcher.progress.window
     attempts = Attempts(watcher.say)
     while True:

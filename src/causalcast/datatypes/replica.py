@@ -60,13 +60,13 @@ def open(  # noqa: PLR0913 - all but the first by name
 ) -> Replica:
     """Return the replica of the member `name`, to be entered with `async with`.
 
-    Entering bootstraps (founds) a new group, joins a running group, or restarts the replica from its journal.
+    Entering bootstraps a new group, joins a running group, or restarts the replica from its journal.
 
     Args:
         name: The member's name, unique among the running members.
         listen: The `host:port` to listen on.
         join: The address of a member, or a list of seed nodes that all replicas share.
-        peers: Instead of `join`: the other founding members, as a mapping of name to `host:port`.
+        peers: Instead of `join`: the other initial members, as a mapping of name to `host:port`.
         advertise: The `host:port` at which other members reach this member, if it differs from `listen`.
         journal: The file of the write-ahead log, with which this replica restarts after a crash or a `close`.
         timeout: The seconds that entering may take.
@@ -214,7 +214,7 @@ class Replica(ReplicaBase):
         Raises:
             InvalidValueError: The name has a value that every member keeps.
             TopicError: All holders of the name are gone. `anew` then starts the name without a value instead. Or the
-                holders run and cannot be dialled, as behind NAT.
+                holders run and cannot be reached, as behind NAT.
             UnsupportedByStackError: A member runs a release that cannot hold names.
         """
         self._require_no_batch("hold")
@@ -339,8 +339,8 @@ class Replica(ReplicaBase):
         """Wait until this member's writes are in its journal, if it has one, and applied at `members` members.
 
         With `machines`, the writes must also be in journals on that many machines, including this machine. The workers
-        of one folder are one machine, so with `machines=2` the writes survive the loss of any folder, whatever the
-        number of workers. A member's machine is its name without a final `-NUMBER`.
+        of one directory are one machine, so with `machines=2` the writes survive the loss of any directory, whatever
+        the number of workers. A member's machine is its name without a final `-NUMBER`.
 
         For a held name only the holders count. An earlier write to a name with fewer holders counts once all its
         holders have the write. Raises `TimeoutError` after `timeout` seconds; the writes stay, and are still being
@@ -459,7 +459,7 @@ class Replica(ReplicaBase):
         await self._host.prepare_leave(timeout)
 
     async def leave(self, timeout: float | None = None, *, force: bool = False) -> None:
-        """Leave the group for good, and close. Without `force`, first call `drop` for each held name.
+        """Leave the group permanently, and close. Without `force`, first call `drop` for each held name.
 
         If within `timeout` seconds (default 5) no other member answers and has all writes, or no other holder takes a
         held name over, the replica stays and raises `LastHolderError`.

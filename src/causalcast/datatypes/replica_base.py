@@ -80,6 +80,8 @@ class ReplicaBase(SharedMap):
 
         Raises `TokenError`, `GroupClosedError`, and `TimeoutError` after `timeout` seconds. Always set a timeout: the
         last writes of an evicted member may never arrive.
+
+        A day after that eviction the group forgets the writer, and the call returns without those writes.
         """
         self._require_no_batch("wait_for")
         cut = self._cut(token)

@@ -32,13 +32,13 @@ def run(  # noqa: PLR0913 - the options of the command
     stacks: Iterable[str] = (),
     hosts: bool = False,
 ) -> DataFrame:
-    """Sweep an experiment on your own Spark session, as `causalcast lab run` does, and return its own `results`.
+    """Run an experiment on your own Spark session, as `causalcast lab run` does, and return its `results`.
 
-    `experiment` is a bundled name or a `.toml` file. The rows go to the folder `out/NAME`, a path or a URI, and runs
+    `experiment` is a bundled name or a `.toml` file. The rows go to the directory `out/NAME`, a path or a URI, and runs
     that are there already are not repeated. The other arguments are the command's options. The audit's verdicts on
-    `traces` are the metric `findings`. The session, classic or Connect, keeps its settings and goes on afterwards.
+    `traces` are the metric `findings`. The session, classic or Connect, keeps its settings and stays usable.
     `stacks`, such as `["mine:STACK"]`, run beside the experiment's own, as with `--with`. With `hosts`, the
-    production hosts run in virtual time, and the rows go to `out/hosts/NAME`.
+    production runtime runs in virtual time, and the rows go to `out/hosts/NAME`.
 
     A cancelled sweep resumes at the next call. Your own modules are shipped as they are saved on disk, so a notebook
     cell changes nothing in them.
@@ -91,7 +91,7 @@ def events(
     `folder` is the path or URI of an experiment after `lab run --events`, such as `build/lab/NAME`. The DataFrame then
     has the columns of the trace, `run`, `seed`, and one for each parameter.
 
-    Otherwise `folder` and `more` are the files and folders of one run's trace, such as a group's `trace` and its
+    Otherwise `folder` and `more` are the files and directories of one run's trace, such as a group's `trace` and its
     `link_trace`. They are found as the audit finds them, and read once to check that each log is there once and whole.
     A line that cannot be read gives a row whose `event` is null. Executors must reach the files.
 

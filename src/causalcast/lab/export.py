@@ -95,7 +95,7 @@ def export(
     own: Iterable[UserModule],
     to: Path,
 ) -> list[str]:
-    """Write everything to the folder `to`; returns the names of the files.
+    """Write everything to the directory `to`; returns the names of the files.
 
     `content` is the experiment's file, if that is at hand. Raises `ResultsUnusableError`, before anything is written,
     if a figure has no data.

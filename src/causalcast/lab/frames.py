@@ -274,7 +274,7 @@ def _computed(expressions: Mapping[str, str]) -> list[Column]:
 
 
 def _unless(is_wrong: Column, reason: Column) -> Column:
-    """A condition that holds for every row, and fails the query at one that `is_wrong`."""
+    """A condition that holds forevery row, and fails the query at one that `is_wrong`."""
     return sql.when(is_wrong, sql.raise_error(reason)).otherwise(True)
 
 

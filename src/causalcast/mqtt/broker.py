@@ -232,13 +232,13 @@ class MqttBroker:
             session.client.refuse(PacketError(Reason.QUOTA_EXCEEDED, f"the session has ended: {why}"))
 
     def _displace(self, session: MqttSession, limit: str) -> None:
-        self._give_up(session, f"the node is at its limit of {limit}, and this client has been absent longest")
+        self._give_up(session, f"the node is at its limit of {limit}, and this client has been offline longest")
 
     def _shrink_backlog(self) -> None:
         """End the sessions that hold most, until the unacknowledged messages fit their limit. See `ABSENT_SHARE`."""
         goal = (1 - FREED_SHARE) * self._backlog_bytes
         why = f"more than {self._backlog_bytes:,} bytes wait for clients, and most for this"
-        # Of equal sessions, the one that has been absent longest comes first.
+        # Of equal sessions, the one that has been offline longest comes first.
         shares = {each: each.share_of_backlog() for each in self.sessions.absent | dict.fromkeys(self.sessions)}
         ranked = sorted(shares, key=shares.__getitem__, reverse=True)
         absent = [each for each in ranked if each.client is None]
@@ -359,7 +359,10 @@ class MqttBroker:
                 return False
             # Waiting would hold up the client's local messages for as long as the cut lasts.
             publication.reach = HERE
-            tree.report("dropped", f"is cut off and full, so {topic[:80]!r} with QoS 0 reaches only its own clients")
+            tree.report(
+                "dropped",
+                f"is partitioned and its backlog is full, so {topic[:80]!r} with QoS 0 reaches only its own clients",
+            )
         if publication.is_fleeting and publication.reach != HERE:
             publication.stamp = self._ages.stamp()
         if self._wills or not self._send(publication):
@@ -500,7 +503,9 @@ class MqttBroker:
             self.retained.put(publication)
         else:
             self.retained.put(deletion_of(publication))
-            self.tree.report("dropped", f"has no room to retain a message of {publication.topic[:80]!r}")
+            self.tree.report(
+                "dropped", f"is at its memory limit, and cannot retain a message of {publication.topic[:80]!r}"
+            )
 
     def _subscribers(self, topic: bytes, publisher: MqttSession | None) -> Subscribers:
         """Return who gets a publication now, with the options that the matching subscriptions have together."""

@@ -230,7 +230,7 @@ class MqttConnection(asyncio.Protocol):
         if self._session is None:
             self.abort()
         else:
-            why = f"its keep-alive has lapsed, since nothing has come for {self._patience_s:g} s"
+            why = f"its keep-alive has expired, because nothing has arrived for {self._patience_s:g} s"
             self._drop_out(PacketError(Reason.KEEP_ALIVE_TIMEOUT, why))
 
     def give_way(self, address: str) -> None:

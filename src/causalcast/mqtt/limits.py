@@ -31,7 +31,7 @@ HASH_ITERATIONS: Final = 2_000_000
 TAKEOVER_S: Final = 5
 """How long a client's new connection waits for the node to handle the last packets of its former one."""
 SESSIONS: Final = 20_000
-"""The most sessions, those of absent clients included. It must be above `CONNECTIONS`."""
+"""The most sessions, including those of offline clients. It must be above `CONNECTIONS`."""
 SUBSCRIPTIONS: Final = 100_000
 """The most subscriptions of all sessions together."""
 

@@ -16,11 +16,11 @@ if TYPE_CHECKING:
 
 _INCIDENTS: Final = {
     "sessions_ended": "Sessions that the node has ended, after a gap, at a limit, or through a step of its clock.",
-    "dropped": "Messages that a client, the tree or the retained values had no room for, without ending a session.",
+    "dropped": "Messages dropped at a limit of a client, the tree or the retained values, without ending a session.",
     "expired": "Messages that had expired when they came from another node.",
     "stale": "Messages with QoS 0 that were dropped, since their age was above --mqtt-qos0-max-age, or unknown.",
     "refusals": "Connections, subscriptions and publications that were refused.",
-    "dropouts": "Connections that were ended by a takeover of their session, or by a lapsed keep-alive.",
+    "dropouts": "Connections that were ended by a takeover of their session, or by an expired keep-alive.",
     "failed_saves": "Attempts to write the journal or the sessions that have failed.",
 }
 
@@ -38,7 +38,7 @@ class MqttCollector(Collector):
             yield CounterMetricFamily(f"causalcast_mqtt_{kind}", text, self._server.incidents[kind])
         for name, text, value in (
             ("clients", "Connected clients.", len(self._server.listener.clients)),
-            ("sessions", "Sessions, those of absent clients included.", len(broker.sessions)),
+            ("sessions", "Sessions, including those of offline clients.", len(broker.sessions)),
             ("subscriptions", "Subscriptions of all sessions.", broker.subscriptions),
             ("backlog_bytes", "Memory of the messages that clients have not acknowledged.", broker.ledger.size),
             ("retained_bytes", "Memory of the retained messages.", broker.retained.size),

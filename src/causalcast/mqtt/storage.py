@@ -75,7 +75,7 @@ class MqttStorage:
             restore(_read(self._database))
         except (OSError, sqlite3.Error, ValueError, LookupError, TypeError) as error:
             self._close()
-            advice = "repair its disk, or move it away to begin without sessions"
+            advice = "repair its disk, or move it elsewhere to start without sessions"
             raise MqttStorageError(f"{path} cannot be opened: {error}; {advice}") from error
 
     def _prepare(self, database: sqlite3.Connection) -> None:

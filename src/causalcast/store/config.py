@@ -114,7 +114,7 @@ def _file_name(text: str) -> str:
 
 def _folder(text: str) -> str:
     if not os.path.isdir(folder := os.path.abspath(os.path.expanduser(text))):
-        raise ValueError("argument must be a folder that exists")
+        raise ValueError("argument must be an existing directory")
     return folder
 
 
@@ -158,7 +158,7 @@ class Config:
     save: str = _setting("", _schedule)
     """The schedule of backups: pairs of seconds and changes, such as `3600 1`."""
     dir: str = _setting(".", _folder)
-    """The folder for backups. A site with a journal defaults to the journal's folder. Only `--set` changes it, not
+    """The directory for backups. By default it is that of the journal. Only `--set` changes it, not
     CONFIG SET."""
     dbfilename: str = _setting("dump.rdb", _file_name)
     """The name of the newest backup, which must end in `.rdb`. With a `redis.conf` it is `causalcast.rdb`."""
@@ -198,7 +198,7 @@ class Config:
     home_timeout: int = _setting(5000, _number(1))
     """Milliseconds that a forwarded command waits for its home or place. redis-py waits 5 s for a reply."""
     failover_timeout: int = _setting(1000, _number(100))
-    """Milliseconds without word from the leader of a home with several sites, after which a site suspects it."""
+    """Milliseconds without a message from the leader of a home with several sites, after which a site suspects it."""
     home_errors: str = _setting("homedown", _one_of("homedown", "loading"))
     """With `loading`, writes wait for an unreachable single-site home, and fail in the ways that libraries retry."""
     sentinel_masters: str = _setting("mymaster", str)

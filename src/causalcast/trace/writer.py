@@ -34,9 +34,9 @@ class TraceWriteError(CausalcastError, OSError):
 
     def __init__(self, path: Path, reason: OSError) -> None:
         if reason.errno in {errno.ENOSPC, errno.EDQUOT}:
-            advice = "make room there, or write the trace elsewhere"
+            advice = "free some space there, or write the trace elsewhere"
         else:
-            advice = "check that the folder exists and may be written to"
+            advice = "check that the directory exists and may be written to"
         super().__init__(f"cannot write the trace {path}: {reason.strerror or reason}; {advice}")
         self.path = path
         self.errno = reason.errno

@@ -99,7 +99,7 @@ def test_what_may_be_a_loss_is_no_plain_pass_and_a_finding_by_either_rule(name: 
 
     first = result.entitlements[0]
     assert (first.process, first.delivered, first.missing, first.excused) == ("cat", 50 - lost, 0, excused)
-    assert f"whether {lost} absent deliveries" in result.not_judged["P2"]
+    assert f"whether {lost} missing deliveries" in result.not_judged["P2"]
     if first.delivered:
         with pytest.raises(AssertionError, match="inconclusive: cat lacks messages"):
             assert_causal(rows)

@@ -85,7 +85,7 @@ def test_a_folder_that_cannot_be_listed_is_named(tmp_path: Path, monkeypatch: py
 def test_a_folder_that_holds_all_output_is_no_input(tmp_path: Path) -> None:
     write(tmp_path / "ab.jsonl", PAIR)
 
-    with pytest.raises(InputUnusable, match="is the folder for the output"):
+    with pytest.raises(InputUnusable, match="is the output directory"):
         find_inputs([tmp_path], without=tmp_path)
 
 

@@ -139,7 +139,7 @@ def test_what_watch_has_not_read_leaves_the_verdict_to_the_batch_audit(tmp_path:
 def test_watch_that_is_ended_before_its_first_step_has_the_verdict_of_the_batch_audit(tmp_path: Path) -> None:
     watcher = Watcher(tmp_path)
     progress = watcher.run(lambda _: None, lambda _: True)
-    with pytest.raises(InputUnusable, match="no trace file in this folder"):
+    with pytest.raises(InputUnusable, match="no trace file in this directory"):
         conclude(watcher)
 
     (tmp_path / "abc.jsonl").write_text("\n".join(lines([*PAIR, *THIRD])) + "\n")
@@ -201,7 +201,7 @@ def test_a_step_of_watch_that_was_killed_is_no_unfinished_trace(tmp_path: Path) 
 
 
 def test_no_folder_is_one_clear_line(tmp_path: Path) -> None:
-    with pytest.raises(InputUnusable, match="no such folder"):
+    with pytest.raises(InputUnusable, match="no such directory"):
         Watcher(tmp_path / "absent")
 
 

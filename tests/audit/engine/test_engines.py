@@ -84,7 +84,7 @@ def test_both_engines_write_the_same_files_on_random_histories(
     one, other = ({f.name: f.read_bytes() for f in (tmp_path / out).glob("[!.]*")} for out in ("local", "spark"))
     assert (one, len(one)) == (other, 8)
     assert steps[0] == "Starting Spark"
-    assert any("without a shared folder" in step for step in steps) != shared
+    assert any("without a shared directory" in step for step in steps) != shared
     assert any("Reading here" in step for step in steps) != shared
 
 

@@ -186,7 +186,7 @@ def test_a_guess_that_passes_disorder_says_how_to_have_order_judged(tmp_path, ca
         (tmp_path / f"{name}.log").write_text("".join(lines))
     assert run_command(["audit", str(tmp_path), "--engine", "local", "--guess", "--grace", "0"]) == 0
     said = " ".join("".join(capsys.readouterr()).split())
-    assert 'Not judged: order, since none is promised: set order to "key", "partition" or "topic"' in said
+    assert 'Not judged: order, because none is guaranteed: set order to "key", "partition" or "topic"' in said
     assert "Checking the order" not in said
 
 

@@ -82,7 +82,7 @@ def test_what_a_parallel_consumer_has_under_way_at_the_end_is_not_lost(audit, co
     [
         (FakeTopic(records(100), -1), "the broker has no commit of it"),
         (FakeTopic(records(100), 10), "it was rewound"),
-        (FakeTopic(records(100, late=500), 100), "the topic was made anew, or the clocks differ"),
+        (FakeTopic(records(100, late=500), 100), "the topic was recreated, or the clocks differ"),
     ],
 )
 def test_logs_that_the_broker_contradicts_get_no_pass(audit, fake: FakeTopic, doubt: str) -> None:

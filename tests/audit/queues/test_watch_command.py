@@ -73,7 +73,7 @@ def test_it_goes_on_from_its_checkpoint_and_keeps_the_findings_of_one_that_does_
 
     write(tmp_path / "m.toml", MAPPING + '[promise]\ndelivery="at-least-once"\n')
     assert run_command(command) == 1
-    assert "was made for another mapping: beginning anew" in capsys.readouterr().err
+    assert "was made for another mapping: starting over" in capsys.readouterr().err
     assert written(tmp_path) == ["m40", "m150"] * 2
 
 
@@ -87,7 +87,7 @@ def test_it_begins_anew_without_a_whole_checkpoint_and_keeps_the_findings(comman
     write(tmp_path / "logs" / "all.log", lines(range(100, 200), lost=150))
 
     assert run_command(command) == 1
-    assert f"{fate}: beginning anew" in capsys.readouterr().err
+    assert f"{fate}: starting over" in capsys.readouterr().err
     assert written(tmp_path) == ["m40", "m150"]
 
 
@@ -122,7 +122,7 @@ def test_it_serves_its_figures_to_prometheus(command, monkeypatch: pytest.Monkey
         ("kafka://127.0.0.1:1/logs", [], "a topic needs --state"),
         ("kafka://me:secret@127.0.0.1:1", [], "'127.0.0.1:1' is no Kafka topic"),
         ("kafka://127.0.0.1:1/logs", ["--state", "unused", "--findings-topic", "logs"], "logs is audited"),
-        (None, ["--findings-topic", "alerts"], "is a folder"),
+        (None, ["--findings-topic", "alerts"], "is a directory"),
         (None, ["--kafka-option", "secret"], "neither KEY=VALUE nor a file"),
         (None, ["--metrics", "nine"], "is no address"),
         (None, ["--silence", "-1"], "silence is -1"),

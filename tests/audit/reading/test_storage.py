@@ -59,7 +59,7 @@ def check_storage(system: fs.FileSystem, root: str, uri: str) -> None:
     assert system.get_file_info(f"{root}/run 1/out/report.html").size
     imported = run_audit(f"{uri}/import")
     assert (imported.events, imported.quarantined) == (1, 1)
-    with pytest.raises(InputUnusable, match="absent: no such file or folder"):
+    with pytest.raises(InputUnusable, match="absent: no such file or directory"):
         run_audit(f"{uri}/absent")
 
 

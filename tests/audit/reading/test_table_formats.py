@@ -56,7 +56,7 @@ def test_only_the_last_version_is_judged(tmp_path: Path, pattern: str, before, a
     result = run_audit(sorted(tmp_path.glob(pattern)) if pattern else tmp_path)
 
     assert (result.counts, [each.process for each in result.processes]) == (counts, ["ann", "b b"])
-    assert any("version 1 of a Delta table, without the other files of its folder (2)" in n for n in result.notes)
+    assert any("version 1 of a Delta table, without the other files of its directory (2)" in n for n in result.notes)
 
 
 @pytest.mark.parametrize("form", ["single", "parts", "sidecars"])

@@ -103,7 +103,7 @@ def test_a_file_that_cannot_be_loaded_whole_changes_nothing(cluster, tmp_path: P
         )
     ]
     cases = [("\n".join((header, *lines, line, end)), f"line {len(lines) + 2} of") for line in bad]
-    cases += [("", "no export"), ("{}\n" + end, "no export"), ("\n".join((header, *lines)), "cut short")]
+    cases += [("", "no export"), ("{}\n" + end, "no export"), ("\n".join((header, *lines)), "truncated")]
     for content, text in cases:
         file.write_text(content, encoding="utf-8")
         with pytest.raises(FormatError, match=text):

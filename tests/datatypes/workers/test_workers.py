@@ -453,11 +453,11 @@ def test_scaling_warns_of_nothing_and_a_lost_folder_once_at_each_machine(cluster
     shutil.rmtree(tmp_path / "b")
     cluster.advance(15)
     (silent,) = warnings()
-    assert silent.startswith("a: the machine b is silent")
+    assert silent.startswith("a: the machine b is unreachable")
     start("b", join="ab")
     cluster.advance(15)
     back, *evictions = warnings()
-    assert back == "a: the machine b is back"
+    assert back == "a: the machine b is reachable again"
     here = [line.removeprefix("a: these members were evicted: ") for line in evictions if line.startswith("a:")]
     assert sorted(", ".join(here).split(", ")) == ["b-0", "b-1", "b-2"]
     assert len(evictions) <= 4
@@ -480,6 +480,6 @@ def test_a_worker_does_not_join_another_application_on_its_port(cluster, tmp_pat
     first, second = cluster.run(start_blog())
     assert isinstance(first, OSError)
     assert isinstance(second, causalcast.JoinError)
-    assert "web-0 listens at web:7400, and does not belong to the folder" in str(second)
+    assert "web-0 listens at web:7400, and does not belong to the directory" in str(second)
     assert list(shop.group.members) == ["web-0"]
     cluster.run(shop.close())

@@ -74,7 +74,7 @@ def test_a_full_disk_ends_the_rows_and_not_the_group(tmp_path, monkeypatch):
         cluster.run(a.broadcast(b"x"))
         cluster.settle()
         assert b.untaken > before
-        with pytest.raises(TraceWriteError, match="make room"):
+        with pytest.raises(TraceWriteError, match="free some space"):
             cluster.run(a.close())
 
 

@@ -89,6 +89,6 @@ def test_a_write_is_repeated_for_as_long_as_the_slow_site_makes_progress(moves_u
     if moves_until_s == 10 * NO_PROGRESS_S:
         assert target.run_each([[[b"SET", b"key", b"value"]]]) == [None]
     else:
-        with pytest.raises(StoreError, match=r"not complete.*tokyo took nothing: BACKLOG"):
+        with pytest.raises(StoreError, match=r"incomplete.*tokyo took nothing: BACKLOG"):
             target.run_each([[[b"SET", b"key", b"value"]]])
         assert site.now == moves_until_s + NO_PROGRESS_S

@@ -141,7 +141,7 @@ def test_a_source_that_cannot_go_on_replaces_nothing(site, source):
     client = connect(source)
     client.set("k", 1)
     client.config_set("repl-backlog-size", 16_384)
-    with pytest.raises(StoreError, match="cannot go on"), followed(source, site):
+    with pytest.raises(StoreError, match=r"cannot (continue|resume)"), followed(source, site):
         client.pipeline().client_kill_filter(_type="replica").flushall().set("large", bytes(10**6)).execute()
     assert site.client.keys() == [b"k"]
 

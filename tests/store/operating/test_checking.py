@@ -81,7 +81,7 @@ def test_every_problem_has_a_tested_alert_a_real_section_and_no_harmful_remedy()
         headings = re.findall(r"(?m)^#+ (.*)", (DOCS / page).read_text(encoding="utf-8"))
         assert anchor in {"", *(each.lower().replace(" ", "-") for each in headings)}
         for advice in (kind.remedy, kind.alert.summary):
-            assert "gone for good" in advice or not re.search(r"(?i)\bevict\b|causal replace", advice)
+            assert "permanently lost" in advice or not re.search(r"(?i)\bevict\b|causal replace", advice)
 
 
 @pytest.mark.parametrize(
@@ -113,14 +113,14 @@ def test_a_certificate_is_due_in_the_last_fifth_of_its_life_and_no_more_once_it_
     authority.cert_pem.write_to_path(files.authority)
     issue(80, 10)
     machine = MachineFigures(None, [files])
-    assert problems() == ["a certificate of it expires in 240.0 hours"]
+    assert problems() == ["one of its certificates expires in 240.0 hours"]
     for days_ago, days_left in ((0.5, 0.5), (300, 20)):
         issue(days_ago, days_left)
         assert problems() == []
     issue(2, -1)
-    assert problems() == ["a certificate of it has expired"]
+    assert problems() == ["one of its certificates has expired"]
     files.chain.write_text("damaged")
-    assert problems() == ["a certificate of it has expired"]
+    assert problems() == ["one of its certificates has expired"]
 
 
 def test_a_disk_without_a_free_byte_is_a_problem_before_a_write_has_failed():

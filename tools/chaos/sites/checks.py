@@ -226,7 +226,7 @@ class Checks:
         ledger = self._ledger
         present = self._present()
         logs = (text for site in self._sites for _, text in self._world.log(site))
-        ledger.has_given_keys_back = any("gives back the keys" in text for text in logs)
+        ledger.has_given_keys_back = any("restores the keys" in text for text in logs)
         for write, story in ledger.stale_reads:
             # docs/addons/store/placement.md: a write is given up once all sites that had it are gone.
             may_be_void = ledger.holder_lists.get(write.key[0]) and not ledger.identities_are_kept
@@ -239,7 +239,7 @@ class Checks:
         """Note when a full backlog has first made a site evict another. Only the logs say that."""
         for site in self._sites:
             for at, text in self._world.log(site):
-                if "evicts it and goes on alone" in text:
+                if "evicts it and continues alone" in text:
                     self._ledger.note_possible_loss(at)
 
     def check_answers(self) -> None:

@@ -31,7 +31,7 @@ PROGRESS_S: Final = 25.0
 REPLY_S: Final = 2.5
 ARRIVAL_S: Final = 0.5
 
-_ABSTAINS: Final = re.compile("does not vote for homes before it hears from ([^,]+),")
+_ABSTAINS: Final = re.compile("does not vote for homes before it reaches ([^,]+),")
 _NOT_SERVING: Final = "ready without serving"
 _NO_ALARMS: Final = "places_here", "places_elsewhere"
 

@@ -33,7 +33,7 @@ INTERVENE_S: Final = 12.0
 RECOVERY_S: Final = 150.0
 """After all is healed, the store must be whole within this time."""
 
-_UNHEARD: Final = "no site has heard that"
+_UNHEARD: Final = "no site has acknowledged that"
 """The error of a leave whose links have failed in the last moment."""
 _FAILED_JOIN: Final = re.compile(r"JoinError|cannot join|could not join")
 

@@ -86,7 +86,7 @@ class BroadcastAudit:
                 return self._judge(self._read(engine, kept), out, take, earlier)
         except FolderNotShared as error:
             if engine.say is not None:
-                engine.say(f"Going on without a shared folder, since {error}")
+                engine.say(f"Continuing without a shared directory, because {error}")
             engine.folder = None
             with self._reach(engine):
                 return self._judge(self._read(engine, None), out, take, earlier)
@@ -252,7 +252,7 @@ class BroadcastAudit:
         if processes := uncompared(judged.entitlements):
             more = f" and {len(processes) - 1:,} more" if processes[1:] else ""
             doubts.append(
-                f"{processes[0]}{more} delivered nothing, and the logs do not show what was owed: "
+                f"{processes[0]}{more} delivered nothing, and the logs do not show what was required: "
                 "give --members-throughout or --grace, or leave P2 out of --properties",
             )
         elif lacking := judged.measures.entitlements.well_inside(judged.measures.latency.largest_magnitude):

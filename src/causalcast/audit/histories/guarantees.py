@@ -1,4 +1,4 @@
-"""What each guarantee demands of the reads of one key; Spark and the command's own process run the same code.
+"""Each guarantee constrains the reads of one key. Spark and the command's own process run the same code.
 
 A *demand* says: this read must not miss that transaction's write. The guarantees, for a read of key x in session s
 (what s *observed* are the transactions that it read from so far, with this one):

@@ -562,7 +562,7 @@ def _loss_status(terms: CheckTerms, is_undecided: str) -> str:
 
 
 def _is_duplicate(terms: CheckTerms, lines_of: Callable[[str], str] | None = None) -> str:
-    """Return the condition under which a delivery was repeated more often than the promise allows.
+    """Return the condition under which a delivery was repeated more often than the guarantee allows.
 
     `lines_of` gives the expression that counts the lines of an event, in place of the delivery's own counts.
     """

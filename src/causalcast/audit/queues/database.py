@@ -112,7 +112,9 @@ def duck_database(*, all_cores: bool = False) -> Iterator[SqlDatabase]:
         except duckdb.OutOfMemoryException as error:
             raise MemoryError(str(error)) from error
         except duckdb.IOException as error:
-            raise AuditError(f"{folder}: {str(error).splitlines()[0]}; set TMPDIR to a folder with room") from error
+            raise AuditError(
+                f"{folder}: {str(error).splitlines()[0]}; set TMPDIR to a directory with free space"
+            ) from error
 
 
 @contextlib.contextmanager

@@ -1,4 +1,4 @@
-"""Why logs without a finding may still get no pass: a promised check compared too little, or a log is damaged.
+"""Logs without a finding get no pass if a required check compared too little, or if a log is damaged.
 
 Each sentence names the cause, and what to change in the mapping or the logs.
 
@@ -6,7 +6,7 @@ Logs without a finding are inconclusive in these cases:
 
 * Without offsets, no line matches `published`, or no message of a group is in a publisher's line. Usual cause: a wrong
   pattern, or ids or topics that differ between the two sides.
-* More than half of a group's messages are not judged for loss, or for another promise. Usual cause: short logs, a
+* More than half of a group's messages are not judged for loss, or for another guarantee. Usual cause: short logs, a
   misspelt key, or a wide tolerance.
 * No line shows one end of a route. Usual cause: a missing log.
 * Only offsets order a topic of several partitions, under `order = "topic"`. Usual cause: no publisher's log.
@@ -18,7 +18,7 @@ Logs without a finding are inconclusive in these cases:
   a rotated log, or a pod that died.
 * Without a grace, a message is open for over a tenth of the logs, and only the slowest tenth of the messages took so
   long. Usual cause: one slow job beside a lost one.
-* A promised check compared nothing: no loss could show, or no two messages share their key. Usual cause: only
+* A required check compared nothing: no loss could show, or no two messages share their key. Usual cause: only
   `acknowledged` is mapped, or the key is the id.
 * journald or rsyslog says that it dropped lines. A loss in that stretch is undecided. Usual cause: a rate limit.
 * A process that is named by its file begins a message again during its own attempt, behind another prefix. Usual cause:

@@ -1,4 +1,4 @@
-"""What the audit of a queue hands on: the tables of its results, their files, and the object that `--json` prints.
+"""The audit of a queue produces tables, their files, and the object that `--json` prints.
 
 The JSON object has the attributes of the `AuditResult` and of its `queue`: `verdict`, `guess`, `compared`, `doubts`,
 `incidents`, `clues` (a list for each incident), `logs` (up to 1,000), `promise`, `events`, `processes`, `messages`,

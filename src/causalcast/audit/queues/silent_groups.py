@@ -1,15 +1,15 @@
-"""Consumer groups that may have got nothing.
+"""A log without events may belong to a consumer group that has received nothing.
 
-Unless the promise lists the groups, a group is known by its events, so one without any would be owed nothing. A log
-without events is therefore a doubt if the mapping makes a group of its lines or its path, and gives that name to no
-process with events. Nothing else is concluded from a name: with `group = "$file"`, a silent `orders-s3.log` is a group
-of its own, and with `group = "$service"` it is an idle pod of `orders`.
+Unless `[promise]` lists the groups, a group is known only by its events, so a group without events would not be
+checked. A log without events therefore makes the audit inconclusive if the mapping derives a group from its lines or
+its path, and no process with events is in that group. With `group = "$file"`, an empty `orders-s3.log` is a group of
+its own. With `group = "$service"`, it is an idle pod of `orders`.
 
-A file without an ending, such as `archive`, counts as a log only if a log with events is named like it. So `DONE` and
-`NOTES` are no logs beside `billing.log`, nor beside `billing`.
+A file without an extension, such as `archive`, counts as a log only if a log with events has a name of the same form.
+So `DONE` and `NOTES` are not logs, whether they lie beside `billing.log` or beside `billing`.
 
-Where the mapping is guessed, or takes the group from the lines of events, it makes no group of such a log. The log is
-then a doubt unless it has the name of a broker, of a process with events, or of no process, such as `error.log`.
+If the mapping is guessed, or takes the group from the lines of events, the log's name decides. The audit is then
+inconclusive unless the name is that of a broker, of a process with events, or of no process, such as `error.log`.
 """
 
 from __future__ import annotations
@@ -65,7 +65,7 @@ def doubts_on_groups(
     logs = list(account.groups_of_silent(each.path for each in unread if each.is_empty))
     services = {_words_of(process) for _, _, tally in account.spans for process in tally.periods}
     silent = {name for name, groups in logs if (is_guessed or not groups) and _may_be_consumer(name, services)}
-    advice = "name the groups that are owed the messages, with groups in [promise]"
+    advice = "name the groups that must handle the messages, with groups in [promise]"
     if is_guessed:
         if silent:
             yield f"{listed(sorted(silent))} logged no event, and may be a consumer: save the mapping, and {advice}"

@@ -164,12 +164,12 @@ class TopicSnapshot:
             if last_logged >= each.end:
                 raise InputUnusable(
                     f"the logs have the offset {each.number}/{last_logged}, but {self.source} ends before {each.end} "
-                    "there: it was made anew, or is another topic. Leave out --topic to audit the logs alone"
+                    "there: it was recreated, or is another topic. Leave out --topic to audit the logs alone"
                 )
             if after <= last_logged and len(contradictions) < 2:
                 contradictions.append(
                     f"the record {each.number}/{after} is newer than the logs, which have handled it: the topic was "
-                    "made anew, or the clocks differ. Log the time zone, or raise tolerance in [options]"
+                    "recreated, or the clocks differ. Log the time zone, or raise tolerance in [options]"
                 )
             # A partition without lines is judged from its commit. Under `latest`, a group is owed nothing older.
             begun = first_logged if first_logged >= 0 else each.committed

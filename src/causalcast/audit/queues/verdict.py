@@ -238,7 +238,7 @@ _HAS_GAPS: Final = """
     SELECT count(*) > 0 FROM first_cases WHERE kind = 'lost' AND status = 'violated' AND other IS NOT NULL
 """
 _OF_NO_ORDER: Final = (
-    'Not judged: order, since none is promised: set order to "key", "partition" or "topic" in [promise].'
+    'Not judged: order, because none is guaranteed: set order to "key", "partition" or "topic" in [promise].'
 )
 """Only a note: programs take an empty `not_judged` to mean that their whole promise was judged."""
 _OF_MARKERS: Final = (

@@ -1,13 +1,13 @@
-"""From the sources that a user names to the files that are read, with an account of every file that is not.
+"""The sources that a user names are resolved to files, and every file that is not read is accounted for.
 
-Folders are searched to any depth, and a folder such as `process=paris/` supplies a column. A file that the user names
-is read whatever its name is. If no file has the ending of a trace, all files with events are read. Otherwise the
+Directories are searched to any depth, and a directory such as `process=paris/` supplies a column. A file that the user
+names is read whatever its name is. If no file has the ending of a trace, all files with events are read. Otherwise the
 remaining files give these results:
 
 * a trace file without rows: `absent-log`, unless it is a `part-N` of a data set or was just rotated.
 * events under another name or in another syntax, such as `tokyo.log` or `tokyo.jsonl.zip`: `absent-log`.
 * unfinished: `.tokyo.jsonl`, `tokyo.jsonl.tmp`, `_temporary/`: `absent-log`.
-* other files, backups, another audit's output, folders that begin with `.` or `_`: a note.
+* other files, backups, another audit's output, directories that begin with `.` or `_`: a note.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ if TYPE_CHECKING:
 __all__ = ["WATCH_STATE", "File", "Inputs", "Unread", "find_inputs", "is_leftover", "refuse_changed"]
 
 WATCH_STATE: Final = ".causalcast-watch"
-"""The folder among the traces where `watch` keeps its state, unless another is named."""
+"""The directory among the traces where `watch` keeps its state, unless another is named."""
 _BOOKKEEPING: Final = re.compile(
     r"_SUCCESS|_(common_)?metadata|_(started|committed)_\d+|\..*\.crc|\._.*|\.DS_Store|\.causalcast-.*"
 )
@@ -57,7 +57,7 @@ _Out = TypeVar("_Out")
 
 @dataclass(frozen=True, slots=True)
 class Unread:
-    """A file or folder that is not read. If it is `suspect`, a log may be missing, and the audit cannot pass."""
+    """A file or directory that is not read. If it is `suspect`, a log may be missing, and the audit cannot pass."""
 
     path: str
     detail: str
@@ -98,18 +98,18 @@ def find_inputs(
     without: str | Path | None = None,
     examine: Callable[[ListedFile], Sniffed] | None = None,
 ) -> Inputs:
-    """List the trace files of `sources`: files or folders, as paths or URIs. Folders are searched to any depth.
+    """List the trace files of `sources`: files or directories, as paths or URIs. Directories are searched to any depth.
 
-    A file that is named itself is read whatever its name, and so are the files with events in a folder where none has
-    the name of a trace. What an audit writes to the folder `without` is left out. Logs in their own shape are
+    A file that is named itself is read whatever its name, and so are the files with events in a directory where none
+    has the name of a trace. What an audit writes to the directory `without` is left out. Logs in their own shape are
     looked for where `examine` is given, which tells their format and whether they contain `events`.
 
     Raises:
         InputUnusable: a source does not exist or cannot be read.
-        NoTraceFile: a folder has no trace file, or no file has a row.
+        NoTraceFile: a directory has no trace file, or no file has a row.
     """
     if not sources:
-        raise InputUnusable("no trace given: name at least one file or folder")
+        raise InputUnusable("no trace given: name at least one file or directory")
     search = _FileSearch(examine)
     for source in sources:
         search.add(source, None if without is None else storage.canonical(without))
@@ -162,10 +162,10 @@ class _FileSearch:
         self._tables = SourceTables()
 
     def add(self, source: str | Path, without: str | None) -> None:
-        """List one source, and sort its files into `found`, `imports` and `unread`. `without` is the output folder."""
+        """List one source, and sort files into `found`, `imports` and `unread`. `without` is the output directory."""
         root = storage.canonical(source)
         if root == without:
-            raise InputUnusable(f"{source}: is the folder for the output: give --out another, in it for example")
+            raise InputUnusable(f"{source}: is the output directory: give --out another, in it for example")
         entries = storage.listing(source)
         if without is not None and without.startswith(f"{root}/"):
             entries = [entry for entry in entries if not _is_output(entry.path, without)]
@@ -186,7 +186,7 @@ class _FileSearch:
         if not (found or imports or has_table):
             example = f"; {max(unread.values(), key=lambda each: each.suspect).detail}" if unread else ""
             endings = ", ".join(f"*.{ending}" for ending in (LOG_ENDINGS if self._examine else ENDINGS).split("|"))
-            raise NoTraceFile(f"{source}: no trace file in this folder (looked for {endings}){example}")
+            raise NoTraceFile(f"{source}: no trace file in this directory (looked for {endings}){example}")
         self.found |= found
         self.unread |= unread
 
@@ -213,7 +213,7 @@ class _FileSearch:
         """Yield a note on each Delta table."""
         for root, table in self._tables.snapshots.items():
             others = sum(not _BOOKKEEPING.fullmatch(os.path.basename(path)) for path in self._tables.left_out[root])
-            rest = f", without the other files of its folder ({others})" if others else ""
+            rest = f", without the other files of its directory ({others})" if others else ""
             yield Unread(root, f"{_printable(root)} was read as version {table.version} of a Delta table{rest}", False)
 
     def files_of(self, log: Sequence[Sniffed]) -> list[File]:
@@ -230,7 +230,7 @@ class _FileSearch:
         return rotation.mended([file for file in files if file.path not in earlier])
 
     def _visible(self, root: str, entries: Sequence[ListedFile]) -> Iterator[ListedFile]:
-        """Leave out bookkeeping, hidden folders and the output of other audits."""
+        """Leave out bookkeeping, hidden directories and the output of other audits."""
         paths = {entry.below for entry in entries}
         outputs = {at[:-1] for at in paths if at[-1:] == ("audit.json",) and (*at[:-1], "quarantine.parquet") in paths}
         for entry in entries:
@@ -243,7 +243,7 @@ class _FileSearch:
                     break
                 if depth + 1 < len(entry.below) and name.startswith((".", "_")):
                     path = "/".join((root, *entry.below[: depth + 1]))
-                    why = f"the folder's name begins with {name[0]!r}"
+                    why = f"the directory's name begins with {name[0]!r}"
                     self.unread[path] = _unread(path, why, suspect=name == "_temporary")
                     break
             else:
@@ -251,7 +251,7 @@ class _FileSearch:
 
 
 def _is_output(path: str, folder: str) -> bool:
-    """Return whether an audit with `--out folder` writes this file. The folder may contain logs too."""
+    """Return whether an audit with `--out folder` writes this file. The directory may contain logs too."""
     name = path.removeprefix(f"{folder}/").partition("/")[0]
     finished = re.sub(r"^\.(.*?)(\.\d+)?\.tmp$", r"\1", name)
     return path.startswith(f"{folder}/") and _OUTPUT.fullmatch(finished) is not None
@@ -322,7 +322,7 @@ def _otherwise_named(entry: ListedFile, name: str, *, read: bool) -> Sniffed | U
     events = sniffed is not None and sniffed.events
     resembles_a_trace = sniffed is not None and sniffed.resembles and _LOG_NAME.search(name)
     if not events and resembles_a_trace:
-        return _unread(path, "it seems to hold events in another format; convert it or move it away", suspect=True)
+        return _unread(path, "it seems to hold events in another format; convert it or move it elsewhere", suspect=True)
     why = "it holds events under no name of a trace; name it as a source too" if events else "it has no name of a trace"
     may_be_log = sniffed is not None and "." not in name and name[0] != "_"
     return replace(_unread(path, why, suspect=events), may_be_log=may_be_log)

@@ -1,4 +1,4 @@
-"""Paths and URIs behind one interface: listing, reading and uploading.
+"""Paths and URIs are listed, read and uploaded through one interface.
 
 A URI is served by the Spark session's Hadoop connector for its scheme, if there is one, and else by `pyarrow.fs`.
 
@@ -59,14 +59,14 @@ _UNSEEN: Final = ContextVar("unseen", default=False)
 
 
 class ListedFile(NamedTuple):
-    """A file of a listing. `below` is its path within the listed folder, empty where the file itself was named."""
+    """A file of a listing. `below` is its path within the listed directory, empty where the file itself was named."""
 
     path: str
     below: tuple[str, ...]
     look: Look | None
     """The size and times of the file, or `None` for a dangling link, a pipe or a device."""
     partition: tuple[tuple[str, str], ...] | None = None
-    """Columns that the log of a table gives for the file; `None` where the names of its folders do."""
+    """Columns that the log of a table gives for the file; `None` where the names of its directories do."""
 
 
 def is_remote(source: str | Path) -> bool:
@@ -129,12 +129,12 @@ def local_path(source: str | Path) -> Path:
     if found is None:
         return Path(source)
     if found[2] not in ("", "localhost"):
-        raise InputUnusable(f"{source}: a file URI has three slashes before an absolute path: file:///folder")
+        raise InputUnusable(f"{source}: a file URI has three slashes before an absolute path: file:///directory")
     return Path(unquote(found[3]))
 
 
 def canonical(source: str | Path) -> str:
-    """Return the one name under which a file or folder is known, however it was written."""
+    """Return the one name under which a file or directory is known, however it was written."""
     return str(source).rstrip("/") if is_remote(source) else os.path.realpath(local_path(source))
 
 
@@ -171,7 +171,7 @@ def read_small(path: str) -> bytes | None:
 
 
 def write_whole(path: str, content: bytes) -> None:
-    """Replace a file, and make its folder. On disk and in a bucket, nobody sees a part. Raises `InputUnusable`."""
+    """Replace a file, and make its directory. On disk and in a bucket, nobody sees a part. Raises `InputUnusable`."""
     with named_errors(path, "written"):
         if is_remote(path):
             system, inner = _locate(path)
@@ -206,24 +206,24 @@ def look_of(path: str) -> Look | None:
 
 
 def listing(source: str | Path) -> list[ListedFile]:
-    """Return the file `source`, or the files in the folder `source` at any depth, sorted.
+    """Return the file `source`, or the files in the directory `source` at any depth, sorted.
 
-    Links to folders are followed, each folder once. A URI may be a pattern, since no shell expands it.
+    Links to directories are followed, each directory once. A URI may be a pattern, since no shell expands it.
 
     Raises:
-        InputUnusable: there is no such file or folder, or it cannot be listed.
+        InputUnusable: there is no such file or directory, or it cannot be listed.
     """
     with named_errors(str(source)):
         found = _list(source)
         if found is None and _URI.match(str(source)):
             found = [entry for pattern in _alternatives(str(source)) for entry in _matching(pattern)] or None
     if found is None:
-        raise InputUnusable(f"{source}: no such file or folder")
+        raise InputUnusable(f"{source}: no such file or directory")
     return sorted(found, key=lambda entry: entry.below)
 
 
 def members_of(archive: ListedFile) -> list[ListedFile]:
-    """Return the files within an archive, as if the archive were a folder.
+    """Return the files within an archive, as if the archive were a directory.
 
     Raises:
         InputUnusable: the archive cannot be read, or is beyond the limits of `archives`.
@@ -255,7 +255,7 @@ def _unpacked(path: str, _look: Look) -> archives.Unpacked:
 
 @contextlib.contextmanager
 def output_folder(out: str | Path) -> Iterator[Path]:
-    """Yield a local folder to write to. For a remote `out` its visible files are uploaded when the block ends.
+    """Yield a local directory to write to. For a remote `out` its visible files are uploaded when the block ends.
 
     Raises:
         InputUnusable: a remote `out` cannot be written to; this is tried before the block begins.
@@ -287,7 +287,7 @@ def _list(source: str | Path) -> list[ListedFile] | None:
 
 
 def _list_local(source: Path) -> list[ListedFile] | None:
-    """Return the files of a local file or folder, or `None` if the path does not exist."""
+    """Return the files of a local file or directory, or `None` if the path does not exist."""
 
     def refuse(error: OSError) -> None:
         raise error
@@ -311,7 +311,7 @@ def _list_local(source: Path) -> list[ListedFile] | None:
 
 
 def _list_remote(uri: str) -> list[ListedFile] | None:
-    """Return the files of a remote file or folder, or `None` if the URI does not exist."""
+    """Return the files of a remote file or directory, or `None` if the URI does not exist."""
     system, inner = _locate(uri)
     info = system.get_file_info(inner)
     if info.type != fs.FileType.Directory:

@@ -44,7 +44,7 @@ class SourceTables:
         roots = dict(self._around(source, entries)) | listed
         for root, kind in roots.items():
             if kind != DELTA and not any(_within(root, other) for other in roots if roots[other] == DELTA):
-                raise InputUnusable(f"{root}: is {kind}, whose folder has deleted rows too: {delta.THROUGH_SPARK}")
+                raise InputUnusable(f"{root}: is {kind}, whose directory has deleted rows too: {delta.THROUGH_SPARK}")
         plain = {storage.canonical(entry.path) if roots and not entry.below else entry.path: entry for entry in entries}
         current: list[ListedFile] = []
         for root in (root for root, kind in roots.items() if kind == DELTA):

@@ -1,4 +1,4 @@
-"""The rules for one row: the meaning of each value, in whatever type a writer gave it, and why a row is unusable.
+"""These rules give the meaning of each value in a row, whatever its type, and say why a row is unusable.
 
 All formats share these rules and their messages. `tables` applies the same rules to whole columns.
 

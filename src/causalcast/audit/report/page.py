@@ -268,8 +268,8 @@ def _sentence(result: AuditResult, groups: Sequence[FindingsOfKind]) -> str:
         if 0 < roots < total:
             said += f" {plural(roots, 'root')} {'explains' if roots == 1 else 'explain'} all of them."
     if result.loss_undecided:
-        absent = plural(result.entitlement_total.undecided, "absent delivery", "absent deliveries")
-        said += f" {absent} may have been owed."
+        absent = plural(result.entitlement_total.undecided, "missing delivery", "missing deliveries")
+        said += f" {absent} may have been required."
     if result.not_judged:
         said += f" Not judged: {', '.join(result.not_judged)}."
     if result.quarantined:

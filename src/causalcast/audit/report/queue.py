@@ -30,10 +30,10 @@ FINDINGS_SHOWN: Final = 2
 """The most findings of each kind on a terminal."""
 LOST_SHOWN: Final = 20
 MEANINGS: Final = {
-    "lost": "A group never handled a message that it was owed.",
+    "lost": "A group never handled a message that it had to handle.",
     "overdue": "A message was not handled within the grace.",
     "aborted": "A group handled a message whose publishing was aborted.",
-    "duplicate": "A group handled a message more often than the promise allows.",
+    "duplicate": "A group handled a message more often than the guarantee allows.",
     "overlap": "Two consumers of one group worked on one message at the same time.",
     "concurrent": "A group worked on two messages of one key, partition or topic at the same time.",
     "out-of-order": "A group handled a message after the next one of its key, partition or topic.",

@@ -25,7 +25,7 @@ MEANINGS: Final[dict[FindingKind, str]] = {
     "duplicate": "A process delivered one message more than once.",
     "not-broadcast": "A process delivered a message that nobody's log says was broadcast.",
     "altered": "A message was delivered otherwise than it was broadcast.",
-    "undelivered": "A process that was entitled to a message never delivered it.",
+    "undelivered": "A process never delivered a message that it had to deliver.",
     "tag-mismatch": "The tag a message carried orders it otherwise than the logs do.",
     "stable-order": "A process reported a message stable too early, twice, or out of causal order.",
     "unstable": "A message never became stable at a process.",

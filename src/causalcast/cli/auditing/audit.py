@@ -39,7 +39,7 @@ QUARANTINED_SHOWN: Final = 5
 EngineOption = Annotated[
     Literal["spark", "local"] | None,
     typer.Option(
-        help="`local` needs no Java, and is quicker for traces that fit this machine's memory. "
+        help="`local` needs no Java, and is faster for traces that fit this machine's memory. "
         "Default: spark if it is installed."
     ),
 ]
@@ -89,7 +89,9 @@ KafkaOption = Annotated[
 
 @as_private_as("traces")
 def audit(  # noqa: PLR0913, PLR0917 - the options of the command
-    traces: Annotated[list[str], typer.Argument(metavar="TRACE...", help="Trace files or folders, as paths or URIs.")],
+    traces: Annotated[
+        list[str], typer.Argument(metavar="TRACE...", help="Trace files or directories, as paths or URIs.")
+    ],
     json: Annotated[bool, typer.Option("--json", help="Print one JSON object and nothing else.")] = False,
     out: Annotated[
         str | None, typer.Option(metavar="DIR", help="Write report.html, audit.json and all findings there.")
@@ -109,7 +111,7 @@ def audit(  # noqa: PLR0913, PLR0917 - the options of the command
     ] = False,
     engine: EngineOption = None,
     stack_name: Annotated[
-        str | None, typer.Option("--stack", help="Check what this stack promises. Name your own as module:NAME.")
+        str | None, typer.Option("--stack", help="Check what this stack guarantees. Name your own as module:NAME.")
     ] = None,
     properties: Annotated[
         str,

@@ -45,7 +45,9 @@ def history(
     ] = None,
     model: Annotated[
         Literal["causal-convergence", "causal-memory", "reliable-broadcast"] | None,
-        typer.Option(help="What the system promises. Default: causal-convergence; for broadcasts reliable-broadcast."),
+        typer.Option(
+            help="What the system guarantees. Default: causal-convergence; for broadcasts reliable-broadcast."
+        ),
     ] = None,
     initial: Annotated[
         str | None, typer.Option(metavar="VALUE", help="What every key holds at the start; nil for nothing.")

@@ -38,7 +38,7 @@ class Format(StrEnum):
 def import_(  # noqa: PLR0913, PLR0917 - one argument an option
     source: Annotated[Format, typer.Argument(metavar="FORMAT", help="What wrote the logs.")],
     files: Annotated[list[Path], typer.Argument(metavar="FILE...", help="The logs of one run.")],
-    out: Annotated[Path, typer.Option(metavar="DIR", help="A new or empty folder for the import.")],
+    out: Annotated[Path, typer.Option(metavar="DIR", help="A new or empty directory for the import.")],
     regex: Annotated[
         str | None, typer.Option(metavar="REGEX", help="shiviz: matches an event; needs `(?<host>)` and `(?<clock>)`.")
     ] = None,
@@ -62,9 +62,9 @@ def import_(  # noqa: PLR0913, PLR0917 - one argument an option
         bool, typer.Option("--gaps", help="The logs are incomplete: check the order of the logged events.")
     ] = False,
 ) -> None:
-    """Turn logs of other systems into a folder that `causalcast audit` can read.
+    """Turn logs of other systems into a directory that `causalcast audit` can read.
 
-    Unusable rows are skipped and reported. An audit of the folder then fails, because their events are
+    Unusable rows are skipped and reported. An audit of the directory then fails, because their events are
     unknown. Exit status: 0 imported, 2 nothing could be imported.
 
     Examples:

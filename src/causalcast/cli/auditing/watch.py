@@ -53,7 +53,8 @@ def watch(  # noqa: PLR0913, PLR0917 - the options of the command
     folder: Annotated[
         str,
         typer.Argument(
-            metavar="TRACE_DIR", help="The folder that the members write to; for a queue also kafka://HOST:PORT/TOPIC."
+            metavar="TRACE_DIR",
+            help="The directory that the members write to; for a queue also kafka://HOST:PORT/TOPIC.",
         ),
     ],
     until_quiet: Annotated[
@@ -61,7 +62,7 @@ def watch(  # noqa: PLR0913, PLR0917 - the options of the command
         typer.Option(metavar="SECONDS", min=1.0, help="Exit after this long without a new line. Default: at Ctrl-C."),
     ] = None,
     state: Annotated[
-        Path | None, typer.Option(metavar="DIR", help="Where to keep the state. Default: in the folder itself.")
+        Path | None, typer.Option(metavar="DIR", help="Where to keep the state. Default: in the directory itself.")
     ] = None,
     crashed: Annotated[
         list[str] | None,

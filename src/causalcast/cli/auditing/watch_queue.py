@@ -77,11 +77,11 @@ def follow_queue(
     if topic is None:
         if options.findings_topic is not None or options.kafka_option:
             raise CommandError(
-                f"{source} is a folder: --findings-topic and --kafka-option need {SCHEME}HOST:PORT/TOPIC", 2
+                f"{source} is a directory: --findings-topic and --kafka-option need {SCHEME}HOST:PORT/TOPIC", 2
             )
         state = state_folder(Path(source), state)
     elif state is None:
-        raise CommandError("a topic needs --state DIR, a folder for the checkpoint and the findings", 2)
+        raise CommandError("a topic needs --state DIR, a directory for the checkpoint and the findings", 2)
     else:
         require("watching a topic", "audit", "pyspark", "pandas")
     watcher = QueueWatcher(mapping, terms, state, stop, lambda cases: _show(cases, mapping), _say)

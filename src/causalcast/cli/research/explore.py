@@ -90,7 +90,7 @@ def explore(  # noqa: PLR0913 - one parameter per option
         ),
     ] = "",
     properties: Annotated[
-        str, typer.Option(metavar="P,...", help="The properties to check. Default: those that the stack promises.")
+        str, typer.Option(metavar="P,...", help="The properties to check. Default: those that the stack guarantees.")
     ] = "",
     prompt: Annotated[
         str,

@@ -11,5 +11,5 @@ import typer
 def local_only(path: Path | None) -> Path | None:
     """Refuse a URI. As a path it would silently become a local folder with a name such as `s3a:`."""
     if path is not None and re.match(r"[A-Za-z][A-Za-z0-9+.-]+:/", str(path)):
-        raise typer.BadParameter(f"{path.parts[0]}// is a URI, and this is written to a local folder only")
+        raise typer.BadParameter(f"{path.parts[0]}// is a URI, and this is written to a local directory only")
     return path

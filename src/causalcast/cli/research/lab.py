@@ -61,7 +61,7 @@ Results = Annotated[
     str | None,
     typer.Option(
         metavar="DIR",
-        help="Summaries of full runs, in a folder or at a URI. Default: ./results, then those in the package.",
+        help="Summaries of full runs, in a directory or at a URI. Default: ./results, then those in the package.",
     ),
 ]
 Json = Annotated[bool, typer.Option("--json", help="Print one JSON object and nothing else.")]
@@ -123,13 +123,13 @@ def run(  # noqa: PLR0913, PLR0917 - the options of the command
         typer.Option(metavar="URL", help="A Spark master instead of this machine: spark://HOST:7077, sc://HOST"),
     ] = None,
     out: Annotated[
-        str, typer.Option(metavar="DIR", help="A folder or URI for the runs. A sweep resumes from it.")
+        str, typer.Option(metavar="DIR", help="A directory or URI for the runs. A sweep resumes from it.")
     ] = OUT,
     traces: Annotated[bool, typer.Option("--traces", help="Keep the trace of each run, and audit it.")] = False,
     events: Annotated[
         bool, typer.Option("--events", help="Keep each run's events and frames, for `causalcast measure` and Spark.")
     ] = False,
-    save: Annotated[str | None, typer.Option(metavar="DIR", help="Also write the summary to this folder.")] = None,
+    save: Annotated[str | None, typer.Option(metavar="DIR", help="Also write the summary to this directory.")] = None,
     results: Results = None,
     json: Json = False,
     cpu_limit: Annotated[
@@ -148,7 +148,7 @@ def run(  # noqa: PLR0913, PLR0917 - the options of the command
         ),
     ] = None,
     hosts: Annotated[
-        bool, typer.Option("--hosts", help="Run the production hosts in virtual time, in place of the simulator.")
+        bool, typer.Option("--hosts", help="Run the production runtime in virtual time, in place of the simulator.")
     ] = False,
     sockets: Annotated[
         bool, typer.Option("--sockets", help="Run real members on Spark's executors, and compare with the simulator.")
@@ -377,7 +377,7 @@ def compare(
     if bool(experiments) == everything:
         raise CommandError("name experiments (`causalcast lab list`), or give --all, not both", 2)
     if results is not None and "://" not in results and not os.path.isdir(results):
-        raise CommandError(f"there is no folder {results}: give --results DIR, where the summaries are", 2)
+        raise CommandError(f"there is no directory {results}: give --results DIR, where the summaries are", 2)
     if out is not None:
         require("lab compare --out", "lab", *NEEDED_FOR_PAGES)
     asked = experiments or current_names()

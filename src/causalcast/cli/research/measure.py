@@ -33,7 +33,9 @@ COMPILED_FROM_ROWS: Final = 50_000
 def measure(
     sources: Annotated[
         list[str],
-        typer.Argument(metavar="PATH...", help="The folder of a sweep, or the files and folders of one run's trace."),
+        typer.Argument(
+            metavar="PATH...", help="The directory of a sweep, or the files and directories of one run's trace."
+        ),
     ],
     by: Annotated[
         str | None,
@@ -41,7 +43,7 @@ def measure(
             metavar="COLUMN,...", help="Group by these columns. Default: the parameters of a sweep that vary."
         ),
     ] = None,
-    out: Annotated[str, typer.Option(metavar="DIR", help="A folder or URI for the tables and measure.html.")] = OUT,
+    out: Annotated[str, typer.Option(metavar="DIR", help="A directory or URI for the tables and measure.html.")] = OUT,
     master: Annotated[
         str | None,
         typer.Option(metavar="URL", help="A Spark master instead of this machine: spark://HOST:7077, sc://HOST"),

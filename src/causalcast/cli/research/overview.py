@@ -79,7 +79,9 @@ class RunOverview(Probe):
         if (copies := found["copies_per_delivery"]) is not None:
             yield "copies", f"{copies:,.2f} sent for each delivery"
         if self._before_last_join:
-            early = f"{self._before_last_join:,} broadcasts preceded the last join, and later members are not owed them"
+            early = (
+                f"{self._before_last_join:,} broadcasts preceded the last join, and later members need not deliver them"
+            )
             # Only those who join by a fault are outside of `members`, and the flag does not wait for them.
             helps = len(self._simulator.roster) == len(self._simulator.members)
             yield "joins", early + "; --after-joins waits for all" * helps

@@ -85,7 +85,7 @@ def simulate(  # noqa: PLR0913, PLR0917 - the options of the command
         typer.Option(metavar="FILE", help="Check a small run. If it violates a property, write the schedule there."),
     ] = None,
     properties: Annotated[
-        str, typer.Option(metavar="P,...", help="The properties for --check. Default: those that the stack promises.")
+        str, typer.Option(metavar="P,...", help="The properties for --check. Default: those that the stack guarantees.")
     ] = "",
     json: Annotated[bool, typer.Option("--json", help="Print one JSON object and nothing else.")] = False,
     replay: Annotated[
@@ -350,6 +350,6 @@ def _sink(folder: Path | None) -> Iterator[JsonLinesWriter | None]:
     try:
         folder.mkdir(parents=True, exist_ok=True)
     except OSError as error:
-        raise CommandError(f"cannot make the folder {folder}: {error.strerror}", 2) from error
+        raise CommandError(f"cannot create the directory {folder}: {error.strerror}", 2) from error
     with JsonLinesWriter(folder / TRACE_FILE) as writer:
         yield writer

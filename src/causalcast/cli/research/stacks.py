@@ -122,7 +122,7 @@ def stacks(
     json: Annotated[bool, typer.Option("--json", help="Print one JSON object and nothing else.")] = False,
     name: Annotated[str | None, typer.Argument(metavar="[NAME]", help="One stack, with its costs and source.")] = None,
 ) -> None:
-    """List the five systems and the other protocol stacks, or show what one promises and costs.
+    """List the five systems and the other protocol stacks, or show what one guarantees and costs.
 
     A stack is named with `--stack` in the other commands. The properties P1 to P8 are explained below the table.
     """

@@ -84,7 +84,7 @@ def parse(payload: bytes, decode: Callable[[bytes], Batch] = _decode) -> Batch:
     if not 1 <= version <= VERSION:
         raise VersionError("a batch", version, VERSION)
     if payload[:_BODY_AT] != _header(_MARKER, version, crc32(body)):
-        raise FormatError(f"a batch of {len(payload):,} bytes is cut short or damaged; check the member that sent it")
+        raise FormatError(f"a batch of {len(payload):,} bytes is truncated or damaged; check the member that sent it")
     try:
         return decode(body)
     except (ValueError, RecursionError, msgspec.DecodeError) as error:

@@ -54,7 +54,7 @@ def check_options(
 ) -> None:
     """Raise `TypeError` or `InvalidValueError` for an option that a replica cannot have."""
     if taken := sorted(OWN_OPTIONS & options.keys()):
-        raise TypeError(f"a replica keeps its own state and takes its own events; leave out {', '.join(taken)}")
+        raise TypeError(f"a replica keeps its own state and consumes its own events; leave out {', '.join(taken)}")
     if checked_integer(history, "a number of batches") < 0:
         raise refusal(history, "a number of batches", "0 or more")
     for seconds in durations:

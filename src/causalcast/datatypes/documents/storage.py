@@ -534,4 +534,4 @@ def _decoded(content: bytes, kind: type[_T]) -> _T:
 
 
 def _damaged(reason: str) -> FormatError:
-    return FormatError(f"the replica's state is cut short or damaged ({reason}); join again with a new journal")
+    return FormatError(f"the replica's state is truncated or damaged ({reason}); join again with a new journal")

@@ -49,7 +49,7 @@ class Changes:
     def put(self, change: Change) -> None:
         if len(self._waiting) >= MAX_WAITING_CHANGES:
             self._waiting.clear()
-            self.end(NoRoomError(f"{MAX_WAITING_CHANGES:,} changes were not taken; call changes() and read again"))
+            self.end(NoRoomError(f"{MAX_WAITING_CHANGES:,} changes were not consumed; call changes() and read again"))
         elif self._end is None:
             self._waiting.append(change)
             self._ready.set()

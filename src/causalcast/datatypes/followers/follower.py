@@ -113,8 +113,8 @@ class Follower(ReplicaBase):
     def age(self) -> float:
         """The seconds since the copy was last known to have all that a majority of the group's machines had.
 
-        It stays below 10 while all is well. It grows while this follower or its member is cut off, and is infinite
-        until a member that is in touch with a majority has served. Any thread may read it.
+        It stays below 10 while all is well. It grows while this follower or its member is partitioned, and is infinite
+        until a member that reaches a majority has served. Any thread may read it.
         """
         return self._host.age_s
 

@@ -261,7 +261,7 @@ class FollowerHost(DocumentOwner):
                     backoff.reset()
                 elif not self._has_warned and time.monotonic() - self._writes.served_at > SEND_S:
                     self._has_warned = True
-                    _log.warning("%s goes on trying, since %s", self.name, self.problem)
+                    _log.warning("%s keeps trying, because %s", self.name, self.problem)
                 await backoff.pause()
         except (JoinError, VersionError) as error:
             self.fail(error)
@@ -358,7 +358,7 @@ class FollowerHost(DocumentOwner):
         if await self._search.find_current():
             self._writes.pause()
             await poll_until(lambda: not self._writes.awaits_answers, deadline=time.monotonic() + PONG_S)
-            link.end(f"{link.peer} is cut off from its group")
+            link.end(f"{link.peer} is partitioned from its group")
         await asyncio.sleep(STALE_S)
 
     async def _keep_pinging(self, link: ClientLink) -> None:

@@ -120,7 +120,7 @@ class Holder:
             except TimeoutError:
                 raise LastHolderError(
                     f"no other holder has taken {name!r:.80} over from {group.name} within {seconds:g} s: "
-                    "leave again when one is back, or with force=True to give up what it lacks"
+                    "leave again when one is back, or with force=True to discard what it lacks"
                 ) from None
 
     async def replicated(self, quorum: Quorum, after: int) -> None:

@@ -165,7 +165,7 @@ class ExportLoad:
         if header.version != VERSION:
             raise VersionError(source, header.version, VERSION)
         if lines[-1].replace(b" ", b"") != _END:
-            raise FormatError(f"{source} is cut short: its last line is not {_END.decode()}; nothing was loaded")
+            raise FormatError(f"{source} is truncated: its last line is not {_END.decode()}; nothing was loaded")
         self.values = len(lines) - 2
         self.held = header.held
 

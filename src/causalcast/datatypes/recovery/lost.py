@@ -54,7 +54,7 @@ class LostBatch(msgspec.Struct, frozen=True):
     dot: Dot
     """The member that wrote the batch, which may be another member, and the batch's number there."""
     id: str
-    """A text that is the same at every member that lists this batch, and differs for every other batch."""
+    """A text that is the same at every member that lists this batch, and differs forevery other batch."""
     certain: bool
     """If false, the group may have the batch: nobody could prove either."""
     time: float

@@ -62,13 +62,13 @@ class Reporter:
         absent = set(map(machine_of, silent)) - heard
         for machine in sorted(absent - self._absent):
             _log.warning(
-                "%s: the machine %s is silent, and what it lacks is kept; if it is gone for good, call evict(%r)",
+                "%s: the machine %s is unreachable, and its writes are buffered; if it is lost, call evict(%r)",
                 here,
                 machine,
                 machine,
             )
         for machine in sorted(self._absent & heard):
-            _log.warning("%s: the machine %s is back", here, machine)
+            _log.warning("%s: the machine %s is reachable again", here, machine)
         self._absent = absent
         self._report_stuck(here, {each: seconds for each, seconds in silent.items() if machine_of(each) in heard})
         if self._evicted and time.monotonic() - self._last_eviction >= BURST_S:
@@ -86,5 +86,7 @@ class Reporter:
     def _report_stuck(self, here: str, silent: dict[str, float]) -> None:
         stuck = {member_name(each) for each, seconds in silent.items() if seconds >= STUCK_S}
         if new := stuck - self._stuck:
-            _log.warning("%s: these members are silent although their machine runs: %s", here, ", ".join(sorted(new)))
+            _log.warning(
+                "%s: these members are unreachable although their machine runs: %s", here, ", ".join(sorted(new))
+            )
         self._stuck = stuck

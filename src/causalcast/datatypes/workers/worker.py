@@ -70,7 +70,7 @@ def worker(  # noqa: PLR0913 - all but the first by name
     or starts empty if there are none.
 
     Args:
-        folder: The folder in which this machine's workers keep their data. A missing folder is created.
+        folder: The directory in which this machine's workers keep their data. A missing directory is created.
         listen: The `host:port` of slot 0.
         join: The address of slot 0 of each other machine. The list may include this machine. The very first start waits
             for all listed machines.
@@ -82,8 +82,8 @@ def worker(  # noqa: PLR0913 - all but the first by name
 
     Raises:
         GroupClosedError: On entering, if the worker still waits 5 s after the program has caught SIGTERM or SIGINT.
-        JoinError: On entering, if an application with another folder has one of these ports.
-        JournalError: On entering, if the folder belongs to another machine. All other errors are those of `open`.
+        JoinError: On entering, if an application with another directory has one of these ports.
+        JournalError: On entering, if the directory belongs to another machine. All other errors are those of `open`.
     """
     check_options(history, observe, (compare_every, timeout, catch_up), followers, options)
     if taken := sorted({"name", "journal", "peers"} & options.keys()):
@@ -100,7 +100,7 @@ def worker(  # noqa: PLR0913 - all but the first by name
 
 
 class Worker(Replica):
-    """A replica in a slot of a folder, which `worker` creates. A closed worker can be entered again.
+    """A replica in a slot of a directory, which `worker` creates. A closed worker can be entered again.
 
     After an eviction the worker resynchronizes by itself, and its handles, subscribers and presence stay valid.
     Meanwhile reads show the last values, writes raise `NoRoomError`, and the methods that wait keep waiting.
@@ -191,7 +191,7 @@ class Worker(Replica):
         await super().hold(name, anew=anew)
 
     async def leave(self, timeout: float | None = None, *, force: bool = False) -> None:
-        """Leave the group, and free the slot. The next worker that takes it joins afresh."""
+        """Leave the group, and free the slot. The next worker that takes it joins as a new member."""
         if not force and (host := self._open_host()) is not None:
             await host.prepare_leave(timeout)
         await self._leave(timeout, force=force)
@@ -275,13 +275,13 @@ class Worker(Replica):
             await host.finished.wait()
             if not host.reopens:
                 return
-            _log.warning("%s is out of its group, and opens again", host.group.name)
+            _log.warning("%s was evicted from its group, and reopens", host.group.name)
             await host.group.close()
             while self._host is host:
                 try:
                     await self._open(slot)
                 except (JoinError, JournalError, OSError) as error:
-                    _log.error("%s cannot open again, and goes on trying: %s", host.group.name, error)
+                    _log.error("%s cannot open again, and keeps trying: %s", host.group.name, error)
                     await asyncio.sleep(ATTEMPT_PAUSE_S)
                 except CausalcastError as error:
                     _log.error("%s cannot open again: %s", host.group.name, error)

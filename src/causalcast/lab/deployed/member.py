@@ -139,7 +139,7 @@ class RealMember:
                 return call()
             self._tasks[1:] = [asyncio.create_task(self._work_off())]
         if len(self._waiting) >= MOST_WAITING:
-            raise OverflowError(f"{MOST_WAITING:,} messages of {self.name} wait for room: send fewer")
+            raise OverflowError(f"{MOST_WAITING:,} messages of {self.name} are blocked by backpressure: send fewer")
         self._waiting.append(call)
         return None
 

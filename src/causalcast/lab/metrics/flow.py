@@ -98,10 +98,10 @@ class Latency(Probe):
         Metric(
             "stability_delay_ns",
             "ns",
-            "from a broadcast to the news that it is stable, at each application",
+            "from a broadcast to the report that it is stable, at each application",
             distribution=True,
         ),
-        Metric("deliveries", "messages", "messages taken by members or subscribers other than their sender"),
+        Metric("deliveries", "messages", "messages consumed by members or subscribers other than their sender"),
     )
     tallies = ("_times", "_latency", "_stability")
 

@@ -67,7 +67,7 @@ class MetadataBytes(Probe):
     """
 
     metrics: ClassVar = (
-        Metric("metadata_bytes", "B", "bytes beside the payload of each copy, its frame included", distribution=True),
+        Metric("metadata_bytes", "B", "bytes besides the payload of each copy, its frame included", distribution=True),
     )
     tallies = ("_bytes",)
 

@@ -45,7 +45,7 @@ class Redundancy(Probe):
     metrics: ClassVar = (
         Metric("rmr", "copies", "relative message redundancy of a broadcast: copies / (receivers - 1) - 1"),
         Metric("rmr_acknowledged", "copies", "the same, each acknowledgement counted as a copy"),
-        Metric("reliability", "%", "share of the processes there at the end that have a broadcast"),
+        Metric("reliability", "%", "share of the final members that have a broadcast"),
         Metric("last_delivery_ns", "ns", "from a broadcast to its last delivery", distribution=True),
     )
     tallies = ("_sent_at",)
@@ -113,7 +113,7 @@ class Links(Probe):
     """
 
     metrics: ClassVar = (
-        Metric("members", "processes", "processes that are there"),
+        Metric("members", "processes", "current members"),
         Metric("neighbours", "links", "neighbours of a process"),
         Metric("arcs", "arcs", "arcs in the view of a process, where views are made of arcs"),
         Metric("links", "links", "links of a process"),

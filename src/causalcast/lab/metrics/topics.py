@@ -321,7 +321,7 @@ class Reception(_OfTopics):
         Metric(
             "taken_before",
             "publications",
-            "taken by a process since its last publication, when it publishes",
+            "messages that a process has consumed between two of its publications",
             distribution=True,
         ),
     )

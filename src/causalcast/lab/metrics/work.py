@@ -84,7 +84,7 @@ class Operations(_Work):
     unit = "operations"
     metrics: ClassVar = (
         Metric(
-            "delivery_operations", "operations", "from a receive to each delivery it brings about", distribution=True
+            "delivery_operations", "operations", "from a receive to each delivery that it causes", distribution=True
         ),
         Metric(
             "released_operations",
@@ -114,7 +114,7 @@ class Cpu(_Work):
     unit = "cpu_ns"
     metrics: ClassVar = (
         Metric(
-            "delivery_cpu_ns", "ns", "from a receive to each delivery it brings about", repeats=False, distribution=True
+            "delivery_cpu_ns", "ns", "from a receive to each delivery that it causes", repeats=False, distribution=True
         ),
         Metric(
             "released_cpu_ns",

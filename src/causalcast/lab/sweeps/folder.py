@@ -183,7 +183,7 @@ class SweepFolder:
         if not found:
             raise EnvironmentUnusable(
                 f"Spark's executors do not share {self.path} with the driver: give --out a URI that all reach, such "
-                "as s3a://BUCKET/lab, or a shared folder"
+                "as s3a://BUCKET/lab, or a shared directory"
             )
         return found
 
@@ -206,7 +206,7 @@ class SweepFolder:
     def results_of_0_4(self, spark: SparkSession) -> DataFrame:
         """Return the rows of all probes in `runs/`. No index names the runs, so each must be there in one version."""
         if not any(file.below[:1] == ("runs",) for file in storage.listing(self.path)):
-            raise ResultsUnusableError(f"{self.path} has no finished sweep: give a folder NAME of `lab run --out`")
+            raise ResultsUnusableError(f"{self.path} has no finished sweep: give a directory NAME of `lab run --out`")
         rows = self._read(spark, "runs", f"key string, parameters string, seed long, {records.PROBE_COLUMNS}")
         found = rows.select("key", "parameters", "seed").distinct().collect()
         if len({(run.parameters, run.seed) for run in found}) < len(found):

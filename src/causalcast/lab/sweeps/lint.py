@@ -143,4 +143,4 @@ def of_faults(spec: RunSpec, seeds: Sequence[int]) -> Iterator[str]:
         layout = spec.layout(seed)
         for groups in (fault.groups for fault in layout.faults if isinstance(fault, Partition)):
             if not any(0 < len(group) < len(layout.roster) for group in groups):
-                yield "run.faults: a partition separates nobody; name the members or regions of one side in `groups`"
+                yield "run.faults: a partition separates nobody; list the members or regions to isolate in `groups`"

@@ -41,6 +41,6 @@ def _limit(fault: Fault, chosen: Stack) -> tuple[float, str] | None:
             return ABSENCE_S, "its members find each other again in another way"
         return None
     if isinstance(fault, Cut | Flap):
-        return SILENCE_S, "its members close a silent connection, and may route around it"
+        return SILENCE_S, "its members close an unresponsive connection, and may route around it"
     # The silence counts from the last heartbeat before the fault.
-    return (GRACE_S - HEARTBEAT_S, "its members may evict a silent peer") if chosen.evicts else None
+    return (GRACE_S - HEARTBEAT_S, "its members may evict an unreachable peer") if chosen.evicts else None

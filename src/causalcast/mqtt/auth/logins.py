@@ -113,4 +113,4 @@ class MqttLogins:
 
     def _revoke(self, connection: MqttConnection) -> None:
         self.forget(connection)
-        connection.fail(PacketError(Reason.NOT_AUTHORIZED, "its password holds no longer"))
+        connection.fail(PacketError(Reason.NOT_AUTHORIZED, "its password is no longer valid"))

@@ -170,7 +170,7 @@ def _separator_of_numbers(where: str, line: str) -> str | None:
 
 
 def read_churn(path: str | os.PathLike[str]) -> ChurnTrace:
-    """A churn trace from the columns `time_s`, `process` and `event`. Raises `InvalidModelError`."""
+    """Return the churn trace in a file with the columns `time_s`, `process` and `event`. Raises `InvalidModelError`."""
     lines = read_lines(path, advice=CHURN_ADVICE)
     separator, header, rows = _table(lines, lambda row, _: set(_CHURN_COLUMNS) <= set(map(column_name, row)))
     header = list(map(column_name, header))

@@ -39,7 +39,7 @@ class Model(msgspec.Struct, frozen=True, tag_field="model", forbid_unknown_field
 
 
 class Constant(Model, frozen=True, tag="constant"):
-    """Always the same time."""
+    """A delay that is always the same."""
 
     delay_ns: int
 
@@ -54,7 +54,7 @@ class Constant(Model, frozen=True, tag="constant"):
 
 
 class Uniform(Model, frozen=True, tag="uniform"):
-    """Any multiple of the tick from `low_ns` to `high_ns`, both included, equally likely."""
+    """A delay that is uniformly distributed over the ticks from `low_ns` to `high_ns`, inclusive."""
 
     low_ns: int
     high_ns: int
@@ -77,9 +77,10 @@ class Uniform(Model, frozen=True, tag="uniform"):
 
 
 class Normal(Model, frozen=True, tag="normal"):
-    """Normally distributed, and 0 where that would be negative (de Araujo 2019, section 4.5.1: mean 100, deviation 25).
+    """A normally distributed delay, in which negative draws become 0.
 
-    Kinderman and Monahan's ratio of uniforms, as `random.normalvariate` has it.
+    De Araujo 2019, section 4.5.1, uses a mean of 100 and a deviation of 25. The method is Kinderman and Monahan's ratio
+    of uniforms, as in `random.normalvariate`.
     """
 
     mean_ns: int
@@ -124,7 +125,7 @@ class Weibull(Model, frozen=True, tag="weibull"):
 
 
 class Exponential(Model, frozen=True, tag="exponential"):
-    """Times between the events of a Poisson process, at most `limit` times the mean (Younes 2023, section 8.1.1).
+    """The intervals of a Poisson process, truncated at `limit` times the mean (Younes 2023, section 8.1.1).
 
     As in the thesis, `mean_ns` is the mean before that truncation: with a limit of 4, 1.8 % above the one after it.
     """
@@ -159,7 +160,7 @@ DELAY_FORMS: Final = ", ".join(form for _, form, _, _ in _PARAMETERS.values())
 
 
 def parse_delay(text: str) -> Delay:
-    """A model from its short form, times in milliseconds: `uniform:5:15`, `weibull:10`."""
+    """Return the distribution for a short form in milliseconds, such as `uniform:5:15` or `weibull:10`."""
     name, *words = text.split(":")
     if name not in _PARAMETERS:
         raise InvalidModelError(f"no model of time is called {name!r}; use one of {DELAY_FORMS}, times in ms")

@@ -61,7 +61,7 @@ def read_regions(path: str | os.PathLike[str], *, unit: str | None = None, round
 
 
 def read_matrix(path: str | os.PathLike[str]) -> Matrix:
-    """A matrix from a file as Younes 2023 has it: N rows of N whole microseconds.
+    """Return the matrix in a file of N rows of N whole microseconds, which is the format of Younes 2023.
 
     Warns if most are below 1 ms, as when the file has milliseconds. Raises `InvalidModelError`.
     """

@@ -37,7 +37,7 @@ class Losses:
         self._states: dict[tuple[ProcessId, ProcessId], tuple[int, bool]] = {}
         """For each link, the time of its latest attempt, and whether that attempt was lost."""
         if self._timeout_ns is not None and network.loss == 1 and not network.conditions:
-            raise InvalidModelError("with a loss of 1, links that retransmit do so for ever: use a partition instead")
+            raise InvalidModelError("with a loss of 1, links that retransmit do so forever: use a partition instead")
 
     def arrival(self, sender: ProcessId, receiver: ProcessId, time_ns: int) -> int | None:
         """When a copy that is sent now arrives, which is `time_ns` without loss; `None` if never."""

@@ -156,8 +156,8 @@ class Target:
                 give_up = time.monotonic() + NO_PROGRESS_S
             elif time.monotonic() >= give_up:
                 raise StoreError(
-                    f"the copy is not complete, since {self.server.title} has had no room for {NO_PROGRESS_S:g} s, in "
-                    f"which {', '.join(sites)} took nothing: {refusal(replies)}; then copy again"
+                    f"the copy is incomplete, since the backlog of {self.server.title} has been full for "
+                    f"{NO_PROGRESS_S:g} s, in which {', '.join(sites)} took nothing: {refusal(replies)}; copy again"
                 )
             if self._report.is_due():
                 self._report.say(f"waiting for {', '.join(sites)} to catch up, since the backlog is full")

@@ -206,7 +206,7 @@ class _Shard:
     def _offset_in(self, info: dict[str, str]) -> int:
         """Return the master's offset in its INFO. Raises `StoreError` if that counts another stream than the feed's."""
         if self.feed.history.decode() not in {info["master_replid"], info["master_replid2"]}:
-            raise StoreError(f"{self.master.title} cannot go on, since it has restarted with other data")
+            raise StoreError(f"{self.master.title} cannot continue, because it has restarted with other data")
         return int(info["master_repl_offset"])
 
     def lag(self) -> tuple[int, float]:
@@ -578,7 +578,7 @@ def _finish(shards: list[_Shard], source: Running, target: Target, report: Repor
         shard.check_upstream()
     if not was_quiet or writes != [shard.writes for shard in shards]:
         report.record(
-            source.title, "is still taking writes, and those from now on do not arrive; stop its writers first"
+            source.title, "is still receiving writes, and those from now on do not arrive; stop its writers first"
         )
 
 

@@ -172,7 +172,7 @@ class ReplicationFeed:
         wants_snapshot = offset < 0
         if not isinstance(reply, bytes) or (wants_snapshot and len(reply.split()) != 3):
             raise StoreError(
-                f"{self._server.title} takes no replica: {reply!s}; "
+                f"{self._server.title} accepts no replica: {reply!s}; "
                 "allow its user PSYNC and REPLCONF, or import without --follow"
             )
         return reply.split()
@@ -232,7 +232,7 @@ class ReplicationFeed:
             if answer != b"CONTINUE":
                 # A new snapshot might be that of an empty Redis, and must not replace what clients may use by now.
                 raise StoreError(
-                    f"{self._server.title} cannot go on where the link broke, since it has restarted or its "
+                    f"{self._server.title} cannot resume where the link broke, because it has restarted or its "
                     "repl-backlog-size is too small; empty the store and follow again"
                 )
             self.history = renamed[0] if renamed else self.history

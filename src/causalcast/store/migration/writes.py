@@ -204,13 +204,13 @@ def difference(original: Found, copy: Found, slack_ms: int = 0) -> str:
     if copy is None:
         return "is missing from the copy: it was refused, evicted or removed there, or is new at the source"
     if (original.value.kind, original.value.content) != (copy.value.kind, copy.value.content):
-        return problem or "differs from its copy: it was written at one side since"
+        return problem or "differs from its copy: one of the two was written since"
     if _work_of(original.value) != _work_of(copy.value):
-        return problem or "has other consumer groups than its copy: they were used at one side since"
+        return problem or "has other consumer groups than its copy: one of the two was read since"
     if abs((original.deadline or 0) - (copy.deadline or 0)) > slack_ms:
-        return "has another deadline than its copy"
+        return "has a different TTL than its copy"
     if original.value.field_deadlines != copy.value.field_deadlines:
-        return "has other deadlines of fields than its copy"
+        return "has different field TTLs than its copy"
     return problem
 
 

@@ -105,7 +105,7 @@ def _unfit(info: Info) -> Iterator[str]:
 def _refused_writes(info: Info) -> Iterator[str]:
     if info.get("accepts_writes") == "0" and info.get("loading") != "1":
         code = info.get("write_refusal")
-        yield f"refuses writes with -{code}" if code else "takes no writes, since its disk or backlog is full"
+        yield f"refuses writes with -{code}" if code else "refuses writes, because its disk or backlog is full"
 
 
 def _unsettled_homes(info: Info) -> Iterator[str]:
@@ -153,7 +153,11 @@ def _full_disk(info: Info) -> Iterator[str]:
 def _due_certificate(info: Info) -> Iterator[str]:
     if info.get("certificate_due") == "1":
         hours = (_number(info, "certificate_expires_at") - _number(info, NOW)) / 3600
-        yield f"a certificate of it expires in {hours:,.1f} hours" if hours > 0 else "a certificate of it has expired"
+        yield (
+            f"one of its certificates expires in {hours:,.1f} hours"
+            if hours > 0
+            else "one of its certificates has expired"
+        )
 
 
 def _old_backup(info: Info) -> Iterator[str]:
@@ -166,8 +170,8 @@ _RUNBOOK: Final = "addons/store/runbook.md#"
 SITE_DOWN: Final = f"{_RUNBOOK}a-site-is-down"
 _NO_LEADER: Final = f"{_RUNBOOK}a-home-has-no-leader"
 _RECOVERY: Final = f"{_RUNBOOK}replay-lost-writes"
-_WAIT: Final = "Wait, and bring back the sites that are away."
-URL_REMEDY: Final = "If it runs, give its URL and password as they are from here."
+_WAIT: Final = "Wait, and bring back the unreachable sites."
+URL_REMEDY: Final = "If it runs, pass the URL and password by which this machine reaches it."
 
 TABLE: Final = (
     ProblemKind(
@@ -198,7 +202,7 @@ TABLE: Final = (
     ),
     ProblemKind(
         _starting,
-        "Wait, or read its log. It may need a site that is away.",
+        "Wait, or read its log. It may need an unreachable site.",
         SITE_DOWN,
         Alert(
             "CausalcastSiteNotReady",
@@ -222,14 +226,14 @@ TABLE: Final = (
     ),
     ProblemKind(
         _refused_writes,
-        "Raise maxmemory for -OOM, and make room on its disk for -MISCONF. Else bring back the sites that are away.",
+        "Raise maxmemory for -OOM, and free disk space for -MISCONF. Otherwise bring back the unreachable sites.",
         f"{_RUNBOOK}writes-are-refused",
         Alert(
             "CausalcastWritesRefused",
             "critical",
             "2m",
             "causalcast_store_accepts_writes == 0",
-            "{{ $labels.site }} takes no writes. Its disk, backlog or memory is full, or it lacks other sites.",
+            "{{ $labels.site }} refuses writes. Its disk, backlog or memory is full, or it lacks other sites.",
         ),
     ),
     ProblemKind(
@@ -258,7 +262,7 @@ TABLE: Final = (
     ),
     ProblemKind(
         _filling_backlog,
-        "Bring back the sites that are away, or raise the limit. Evict only a site that is gone for good.",
+        "Bring back the unreachable sites, or raise the limit. Evict only a permanently lost site.",
         f"{_RUNBOOK}the-backlog-is-full",
         Alert(
             "CausalcastBacklogFilling",
@@ -267,7 +271,7 @@ TABLE: Final = (
             f"causalcast_store_backlog_bytes / causalcast_store_backlog_limit > {BACKLOG_SHARE}\n"
             f"or causalcast_store_unsettled_bytes / causalcast_store_unsettled_limit > {BACKLOG_SHARE}\n"
             f"or (causalcast_store_backlog_full_seconds > 0) < {BACKLOG_WARNING_S}",
-            "The backlog of {{ $labels.site }} is over half full, or fills within a day. Bring the absent site back.",
+            "The backlog of {{ $labels.site }} is over half full, or fills within a day. Bring back the missing site.",
         ),
     ),
     ProblemKind(
@@ -311,7 +315,7 @@ TABLE: Final = (
     ),
     ProblemKind(
         _if_set("voters_gone", "{} of the voters of its homes are no longer in the store, so fewer sites may fail"),
-        "Start them again, or give their places in CAUSAL HOMES to other sites.",
+        "Start them again, or replace them with other sites in CAUSAL HOMES.",
         f"{_RUNBOOK}replace-a-dead-site",
         Alert(
             "CausalcastVoterGone",
@@ -323,18 +327,18 @@ TABLE: Final = (
     ),
     ProblemKind(
         _if_set("causal_conflict", "{}"),
-        "Choose the side to keep, and use CAUSAL RESYNC at the other.",
+        "Choose the partition to keep, and run CAUSAL RESYNC in the other.",
         f"{_RUNBOOK}split-brain",
         Alert(
             "CausalcastSitesInConflict",
             "critical",
             "1m",
             "causalcast_store_causal_conflict == 1",
-            "{{ $labels.site }} cannot go on with another site. Choose between them by CAUSAL RESYNC.",
+            "{{ $labels.site }} has a split brain with another site. Resolve it with CAUSAL RESYNC.",
         ),
     ),
     ProblemKind(
-        _if_set("causal_difference", "has other data after the same writes: {}"),
+        _if_set("causal_difference", "has different data after the same writes: {}"),
         "Find the site that is wrong, and use CAUSAL RESYNC there.",
         f"{_RUNBOOK}two-sites-have-different-data",
         Alert(
@@ -355,7 +359,7 @@ TABLE: Final = (
             "",
             "causalcast_store_lost_commands_total > 0\n"
             "unless causalcast_store_lost_commands_total == causalcast_store_lost_commands_total offset 1d",
-            "{{ $labels.site }} has set writes aside. See CAUSAL LOST LIST.",
+            "{{ $labels.site }} has writes that the store lacks. See CAUSAL LOST LIST.",
         ),
     ),
     ProblemKind(
@@ -379,7 +383,7 @@ TABLE: Final = (
             "critical",
             "2m",
             "causalcast_store_homes_unreachable > 0",
-            "{{ $labels.site }} cannot write some keys. CAUSAL HOMES shows whose home is away.",
+            "{{ $labels.site }} cannot write some keys. CAUSAL HOMES shows which leader is missing.",
         ),
     ),
     ProblemKind(
@@ -391,7 +395,7 @@ TABLE: Final = (
             "warning",
             "10m",
             "causalcast_store_homes_settled == 0",
-            "The homes at {{ $labels.site }} are changing, or it does not vote yet. It needs a site that is away.",
+            "The homes at {{ $labels.site }} are changing, or it does not vote yet. It needs an unreachable site.",
         ),
     ),
     ProblemKind(
@@ -403,7 +407,7 @@ TABLE: Final = (
             "critical",
             "2m",
             "causalcast_store_places_unreachable > 0",
-            "{{ $labels.site }} cannot serve some keys. CAUSAL PLACES shows whose holders are away.",
+            "{{ $labels.site }} cannot serve some keys. CAUSAL PLACES shows the unreachable holders.",
         ),
     ),
     ProblemKind(
@@ -427,12 +431,12 @@ TABLE: Final = (
             "warning",
             "30m",
             "causalcast_store_places_changing > 0",
-            "A change of places at {{ $labels.site }} does not end. It may need a site that is away.",
+            "A change of places at {{ $labels.site }} does not end. It may need an unreachable site.",
         ),
     ),
     ProblemKind(
         _if_set("places_wait_for", "applies no writes, since it lacks one of {}"),
-        "Connect the two sites. Evict only a site that is gone for good.",
+        "Connect the two sites. Evict only a permanently lost site.",
         f"{_RUNBOOK}a-site-waits-for-a-missing-write",
         Alert(
             "CausalcastPlaceBehind",
@@ -480,7 +484,7 @@ TABLE: Final = (
     ),
     ProblemKind(
         _if_set("causal_exposure", "whoever reaches its port for sites can join, and has all data"),
-        "Give the sites --secret-file, in the steps that need no stop.",
+        "Give the sites --secret-file in a rolling restart.",
         "operate/security.md",
         Alert(
             "CausalcastAnyoneCanJoin",

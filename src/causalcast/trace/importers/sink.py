@@ -55,7 +55,7 @@ def write_import(items: Iterable[Item], folder: Path) -> Imported:
     would be empty is left out.
 
     Raises:
-        ImportUnusable: the folder is not empty, or nothing in the input could be used.
+        ImportUnusable: the directory is not empty, or nothing in the input could be used.
         TraceWriteError: a file cannot be written.
     """
     try:
@@ -64,7 +64,7 @@ def write_import(items: Iterable[Item], folder: Path) -> Imported:
     except OSError as error:
         raise TraceWriteError(folder, error) from error
     if occupied:
-        raise ImportUnusable(folder, "the folder is not empty; name a new one, so that no two imports mix")
+        raise ImportUnusable(folder, "the directory is not empty; name a new one, so that no two imports mix")
     imported = Imported()
     with ExitStack() as stack:
         files = _Files(folder, stack)

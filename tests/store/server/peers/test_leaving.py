@@ -25,5 +25,5 @@ def test_a_site_that_is_killed_while_it_leaves_goes_on_leaving():
         cluster.kill("tokyo")
         cluster["tokyo"].start()
         cluster.advance(10)
-        assert any("goes on leaving" in text for _, text in cluster["tokyo"].log)
+        assert any("continues to leave" in text for _, text in cluster["tokyo"].log)
         assert (cluster["tokyo"].exit_status, sites_at(cluster, "paris")) == (0, 2)

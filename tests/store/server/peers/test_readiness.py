@@ -112,7 +112,7 @@ def test_a_voter_waits_no_longer_for_a_witness_that_is_evicted(tmp_path, caplog)
         await sites.kill("paris")
         await sites.kill("tokyo")
         await asyncio.gather(sites.start("paris"), sites.start("london"))
-        await clock.until(lambda: "paris does not vote for homes before it hears from tokyo" in caplog.text)
+        await clock.until(lambda: "paris does not vote for homes before it reaches tokyo" in caplog.text)
         assert not unready(sites, "paris")
         london = await sites.dial("london")
         assert await london("CAUSAL EVICT tokyo") == "OK"

@@ -176,7 +176,7 @@ def test_a_store_is_founded_from_a_backup_and_from_a_killed_journal_which_stay_a
     assert (_run(line), loaded(tmp_path / "out.rdb")) == (0, expected)
     cluster.sites.clear()
     (tmp_path / "lima.journal.restoring").touch()
-    with pytest.raises(RunError, match="was cut short"):
+    with pytest.raises(RunError, match="was interrupted"):
         cluster.add("lima")
     lima = cluster.add("lima", "--restore=paris.journal")
     assert (contents(lima.port), unchanged(), (tmp_path / "lima.journal.restoring").exists()) == (

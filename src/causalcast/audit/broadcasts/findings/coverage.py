@@ -26,7 +26,7 @@ class Coverage:
     stability_owed: bool = True
     gone: frozenset[str] = frozenset()
     undecided: int = 0
-    """The number of absent deliveries that may have been owed."""
+    """The number of missing deliveries that may have been required."""
     topics_apart: bool = False
     """Whether there are several topics, and each was judged by itself."""
 
@@ -41,7 +41,7 @@ class Coverage:
         if not self.deliveries:
             found |= dict.fromkeys(("P1", "P3") if self.broadcasts else ("P1", "P2", "P3"), "no row is a delivery")
         if self.undecided:
-            number = "1 absent delivery was" if self.undecided == 1 else f"{self.undecided:,} absent deliveries were"
+            number = "1 missing delivery was" if self.undecided == 1 else f"{self.undecided:,} missing deliveries were"
             found["P2"] = f"the logs do not show whether {number} owed"
         if not self.tags:
             found["P4"] = "no broadcast carries a tag"

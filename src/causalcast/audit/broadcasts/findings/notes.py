@@ -83,8 +83,8 @@ def notes(
     why = {
         "crashed": "their obligations end with their logs",
         "evicted": "their obligations end with their logs and with the eviction",
-        "left": "they owe nothing after they left",
-        "joined late": "they owe what was broadcast after their join, as far as the logs tell",
+        "left": "they need deliver nothing after they left",
+        "joined late": "they must deliver what was broadcast after their join, as far as the logs tell",
     }
     if known.clock.rules.members_throughout:
         why = {"crashed": why["crashed"]}
@@ -98,7 +98,7 @@ def notes(
     if holes := [process for process, member in members.items() if member.holes]:
         unproven = total.excused.get("incomplete-log", 0)
         yield (
-            f"Rows are missing or in doubt in the logs of {listed(holes)}: what is absent there proves nothing, "
+            f"Rows are missing or in doubt in the logs of {listed(holes)}: what is missing there proves nothing, "
             f"so {unproven} messages that they do not show as delivered are not held against them."
         )
     yield from _membership_notes(known.clock, total)
@@ -124,7 +124,7 @@ def _membership_notes(clock: Clock, total: Entitlement) -> Iterator[str]:
         advice = "or, if the logs have one clock, --grace SECONDS"
         if rules.grace is not None:
             advice = "or a shorter --grace, with a time in each broadcast and row of membership"
-        yield f"To have absent messages judged as lost, give --members-throughout {advice}."
+        yield f"To have missing messages judged as lost, give --members-throughout {advice}."
     for syntax in sorted(set(subscriptions.syntaxes.values())):
         patterns = [name for name, read_as in subscriptions.syntaxes.items() if read_as == syntax]
         yield f"Read as patterns, as with --wildcards {syntax}: {listed(patterns)}."

@@ -1,4 +1,4 @@
-"""What an audit leaves in its output folder, and the object that `--json` prints.
+"""The audit of a broadcast produces the files in its output directory, and the object that `--json` prints.
 
 The JSON object, which `--out` also writes to `audit.json`, has these keys:
 
@@ -11,14 +11,14 @@ The JSON object, which `--out` also writes to `audit.json`, has these keys:
 * `findings`: up to 200 findings, each with `property`, `kind`, `process`, `message`, `cause`, `detail`, `root`,
   `culprit` and `explains`. A mapping adds `file` and `line`.
 * `lost`: the lost messages, with a mapping.
-* `entitlements`, `entitlement_total`: what was owed and excused.
+* `entitlements`, `entitlement_total`: the required and the excused deliveries.
 * `latency`, `stability_delay`, `payload_bytes`, `overhead_bytes`, `transport`: the measurements of the report.
 
 A row of `entitlements` has `process`, `topic`, `owed`, `delivered`, `missing`, `excused` by excuse, and `undecided`.
 The JSON has up to 1,000 such rows, those with missing messages first.
 
 `--out` also writes complete Parquet tables: `findings`, `quarantine`, `processes`, `entitlements`, `metrics` and
-`timeline`. All files are written atomically, and the folder may lie among the traces.
+`timeline`. All files are written atomically, and the directory may lie among the traces.
 """
 
 from __future__ import annotations

@@ -59,7 +59,7 @@ _FIRST_SEGMENT: Final = 10**7
 """Added to the number in a rotated name. The readers then take it for a date, which rises, and not for a count."""
 TRIGGER: Final = "1 second"
 _AS_JSON: Final = """to_json(struct(*), map('timestampFormat', "yyyy-MM-dd'T'HH:mm:ss.SSSSSSXXX"))"""
-_NOT_SHARED: Final = "give a state folder that Spark's driver sees under the same path"
+_NOT_SHARED: Final = "give a state directory that Spark's driver sees under the same path"
 
 
 class StreamFeed:

@@ -174,7 +174,9 @@ class RowWindow:
         begins_late = bool(np.isin(rows.event[order[:1]], (JOIN, SUBSCRIBE)).all())
         may_owe_forgotten = last == 0 and self.forgotten and not begins_late
         if may_owe_forgotten:
-            self._require_batch(f"{process}: its log appeared after messages that it may owe were forgotten")
+            self._require_batch(
+                f"{process}: its log appeared after messages that it may have to deliver were discarded"
+            )
         self.last_seq[process] = max(last, int(rows.seq.max()))
         self._number(process, rows, order)
         gone = ~self._beyond(rows, self.completed)
@@ -295,7 +297,7 @@ class RowWindow:
         missing = (view.owed | view.owed_to_the_end) & (view.position == 0)
         passed = missing & _before_deliveries(view) if missing.any() else missing
         if passed.any():  # a finding whatever comes, so waiting for it would only keep all later rows
-            self._require_batch(f"{view.process}: it went on without a message that it owes")
+            self._require_batch(f"{view.process}: it continued without a message that it must deliver")
         mark |= missing & ~passed
         if topic.stability and view.log is not None:
             reported = np.zeros(topic.messages + 1, dtype=bool)

@@ -1,4 +1,4 @@
-"""What is wrong with the logs themselves, whatever the system did.
+"""The logs themselves can be incomplete or damaged, whatever the system did.
 
 Each of these is an `absent-log` finding. The rest of the logs is still judged:
 

@@ -1,27 +1,27 @@
-"""Who was a member when, and which messages a process is therefore entitled to.
+"""These rules decide when a process was a member, and which messages it therefore had to deliver.
 
-A log decides membership only up to happens-before, so entitlement is judged by what every observer of the logs
-must agree on. Per topic, a process has *intervals* of membership in its own log: from its start, or from a
-`join` (and `subscribe`, once any process in the trace subscribes) to a `leave`, `unsubscribe` or `evict`, or
-to its end. In an interval it is entitled to message `m` of origin `o` when both hold:
+Logs determine membership only up to happens-before, so a delivery is required only if every execution with these logs
+requires it. For each topic, a process has *intervals* of membership in its own log. An interval begins at the start of
+the log or at a `join`, and also needs a `subscribe` once any process in the trace subscribes. It ends at a `leave`,
+`unsubscribe` or `evict`, or with the log. In an interval, the process must deliver message `m` of origin `o` if both of
+these conditions hold:
 
-*joined before.* The interval reaches back to the start of the log; or the process's first broadcast in the
-interval is in the past of `m`, so the join happened before the broadcast; or it delivered, in the interval, an
-earlier message of `o`: who reaches a member once has it in view from then on.
+*It had joined.* The interval reaches back to the start of the log. Or the process's first broadcast in the interval is
+in the past of `m`, so that the join happened before `m`. Or the process delivered an earlier message of `o` in the
+interval, because a sender that has reached a member keeps that member in its view.
 
-*not gone by then.* The interval is still open when the log ends and the process neither crashed nor was
-evicted; or `m` is in the past of something that the process delivered or broadcast in the interval, and, for an
-evicted process, `m` does not come after the eviction.
+*It had not left yet.* The interval is still open when the log ends, and the process neither crashed nor was evicted. Or
+`m` is in the past of a message that the process delivered or broadcast in the interval, and, for an evicted process,
+`m` does not come after the eviction.
 
-Both hold in every execution with these logs in which the process was a member from before the broadcast until
-after it, as far as messages can tell; where they cannot, the process is excused, so a correct system never fails
-for who happened to join late. A process that never appears to join or leave was a member from start to end.
+Where the logs cannot show both conditions, the process is excused, so a correct system never fails because a process
+joined late. A process that never appears to join or leave was a member from start to end.
 
-The user's `AuditRules` add to this: with a grace time the clock shows either condition too, and with
-`members_throughout` each process has one interval, from start to end, in every topic that it ever has to do with.
+The user's `AuditRules` extend these rules. With a grace time, the clock can also show either condition. With
+`members_throughout`, each process has one interval from start to end, in every topic that it ever uses.
 
 A process has crashed if its last `crash` row has no later `recover`, or if the user says so. A message of a crashed or
-evicted sender is owed only if some other process delivered it. After a crash without an eviction, `unstable` is not
+evicted sender is required only if some other process delivered it. After a crash without an eviction, `unstable` is not
 judged. A process that joins late may have received messages in a state transfer, which no log shows, so tags and
 stability reports that such a transfer would explain are excused.
 """

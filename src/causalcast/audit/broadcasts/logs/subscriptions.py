@@ -1,4 +1,4 @@
-"""Which topics the subscriptions of a trace stand for: names, and patterns in the syntax of a broker.
+"""A subscription in a trace names a topic, or a pattern in the syntax of a broker.
 
 The `topic` of a `subscribe` or `unsubscribe` may be a pattern:
 

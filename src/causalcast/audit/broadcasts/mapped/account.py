@@ -237,7 +237,7 @@ class MappingAccount:
             if line:
                 detail = (
                     f"{self.paths[file]}:{line} seems to be an event, but no line of the file has one in "
-                    f"{self.mapping.spelled('event')}: add its field to the mapping, or move the file away"
+                    f"{self.mapping.spelled('event')}: add its field to the mapping, or move the file elsewhere"
                 )
                 yield LogFinding("absent-log", None, None, None, "", detail)
         for first in _merged(odd):

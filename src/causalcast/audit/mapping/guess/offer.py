@@ -84,7 +84,7 @@ def add_offer(error: InputUnusable, offer: str) -> None:
             "Logs in their own shape need a mapping. Check this guess, then audit by it with --guess, "
             "or save it and give it with --mapping FILE:"
         )
-        reason = re.sub(r": no trace file in this folder .*", ": the files are not causalcast traces", str(error))
+        reason = re.sub(r": no trace file in this directory .*", ": the files are not causalcast traces", str(error))
         error.args = (f"{reason.rstrip('.')}. {advice}",)
         error.offer = offer
 

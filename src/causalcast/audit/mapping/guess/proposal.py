@@ -180,12 +180,12 @@ def _id_selectors(reading: Reading) -> list[str]:
 
 def _promises(system: GuessedSystem) -> Iterator[str]:
     if system.promise is not None:
-        yield "\n[promise]  # say what your queue promises"
+        yield "\n[promise]  # say what your queue guarantees"
         for key, value in system.promise.items():
             yield f"{key} = {as_toml(value)}" + (f"  # {_HINTS[key]}" if key in _HINTS else "")
         yield _OF_A_QUEUE
         return
-    yield "\n[options]  # keep what your system promises"
+    yield "\n[options]  # keep what your system guarantees"
     if system.grace is None:
         yield "members_throughout = true  # all ran and subscribed from start to end; else: grace = SECONDS"
         yield "# window = true  # the logs are cut at both ends; needs grace"

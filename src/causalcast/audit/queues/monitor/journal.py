@@ -62,7 +62,7 @@ class FindingsJournal:
     def begin_anew(self, reason: str | None) -> None:
         """Discard the checkpoint, and say why if there was one."""
         if reason is not None:
-            self._say(f"The checkpoint in {self._folder} {reason}: beginning anew. The findings so far stay there.")
+            self._say(f"The checkpoint in {self._folder} {reason}: starting over. The findings so far stay there.")
         shutil.rmtree(self.checkpoint, ignore_errors=True)
         self.checkpoint.mkdir()
         prefixes = (file.name.partition("-")[0] for file in self.findings.glob("*.jsonl"))

@@ -57,7 +57,7 @@ class MonitorTerms:
         )
         if mapping.promise.groups is None and checks.has_groups and checks.has_publisher:
             raise InputUnusable(
-                f"{mapping.name}: a stream cannot know which groups are owed a message: "
+                f"{mapping.name}: a stream cannot know which groups must handle a message: "
                 'add groups = ["GROUP"] to [promise], or groups = { TOPIC = ["GROUP"] }'
             )
         checks = replace(checks, deadline=round(grace * MICROS))

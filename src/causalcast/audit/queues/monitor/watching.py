@@ -1,6 +1,6 @@
-"""`causalcast watch` for a queue: follows a folder in this process, or a Kafka topic on Spark.
+"""`causalcast watch` for a queue: follows a directory in this process, or a Kafka topic on Spark.
 
-Spark's file source never reads a file twice, so it cannot follow logs that grow. A folder is polled as that of a
+Spark's file source never reads a file twice, so it cannot follow logs that grow. A directory is polled as that of a
 broadcast is, and since its lines are then in this process, one window judges them here.
 
 Beside the audit's findings, the monitor reports what keeps it from judging, as undecided:
@@ -22,9 +22,9 @@ From Kafka, each record's `value` is a line. A mapping may use `$key`, `$topic`,
 from Maven Central, unless `PYSPARK_SUBMIT_ARGS` has `--jars` or `--packages`. `--findings-topic` refuses any audited
 topic. After a failure a finding may be sent again, with the same key.
 
-Two tasks share the messages. With `order`, `one_at_a_time` or `offset` in the mapping, and for a folder, one task has
-them all. A task holds at most 1,000,000 waiting lines, 100,000 lines of messages that may yet be withdrawn, and 400,000
-entries for each check of neighbours.
+Two tasks share the messages. With `order`, `one_at_a_time` or `offset` in the mapping, and for a directory, one task
+has them all. A task holds at most 1,000,000 waiting lines, 100,000 lines of messages that may yet be withdrawn, and
+400,000 entries for each check of neighbours.
 """
 
 from __future__ import annotations
@@ -71,7 +71,7 @@ if TYPE_CHECKING:
     from causalcast.audit.queues.monitor.terms import MonitorTerms
 
 PERIOD: Final = 1.0
-"""Seconds from one step on a folder to the next."""
+"""Seconds from one step on a directory to the next."""
 TRIGGER_SECONDS: Final = 5
 """Seconds from one step on a topic to the next."""
 RECORDS_IN_A_STEP: Final = 400_000
@@ -87,7 +87,7 @@ _RECORDS_GONE: Final = ("Some data may have been lost", "OffsetOutOfRangeExcepti
 
 
 class _FolderCheckpoint(msgspec.Struct):
-    """The checkpoint of a folder."""
+    """The checkpoint of a directory."""
 
     step: int
     offsets: str
@@ -130,10 +130,10 @@ class QueueWatcher:
     figures: MonitorFigures = field(default_factory=MonitorFigures)
 
     def follow_folder(self, folder: Path) -> None:
-        """Judge the logs in a folder while they grow.
+        """Judge the logs in a directory while they grow.
 
         Raises:
-            InputUnusable: the folder cannot be listed, or another watch uses the state.
+            InputUnusable: the directory cannot be listed, or another watch uses the state.
         """
         terms = replace(self.terms, buckets=1)
         with self._journal(str(folder.resolve())) as journal:

@@ -121,7 +121,7 @@ def _config_set(client: Client, args: Arguments) -> Reply:
     if len(given) < len(args[2::2]):
         raise ReplyError("ERR CONFIG SET failed - duplicate parameter")
     if given.pop("dir", None) not in {None, os.fsencode(engine.config.dir)}:
-        raise ReplyError("ERR CONFIG SET failed (possibly related to argument 'dir') - start with --set dir=FOLDER")
+        raise ReplyError("ERR CONFIG SET failed (possibly related to argument 'dir') - start with --set dir=DIRECTORY")
     password = given.pop("requirepass", None)
     engine.config.update({name: text.decode("latin-1") for name, text in given.items()})
     if password is not None:

@@ -172,10 +172,10 @@ def _replace(client: Client, args: Arguments) -> Reply:
         raise ReplyError(f"ERR the change needs {absent}, which cannot be reached: bring it back, or use CAUSAL EVICT")
     for place in engine.places.directory.listing(old) if not forced else ():
         if not engine.places.directory.present(place):
-            raise ReplyError(f"ERR no holder of '{shown(place.pattern)}' is left: add FORCE to begin it anew, empty")
+            raise ReplyError(f"ERR no holder of '{shown(place.pattern)}' is left: add FORCE to recreate it empty")
     for site in engine.sites.others() if not forced else ():
         if member_name(site) == old and site not in engine.sites.connected() and engine.sites.link(site).relayed_by:
-            raise ReplyError(f"ERR {old} runs, and only its link to this site is down: mend that link, or add FORCE")
+            raise ReplyError(f"ERR {old} runs, and only its link to this site is down: repair that link, or add FORCE")
     is_dead_member = old in map(member_name, engine.sites.others()) and old not in engine.peers.reachable_names()
     evicted = _begin_eviction(engine, old, forced=forced) if is_dead_member else None
 

@@ -276,7 +276,7 @@ class Sentinel:
 
     def _present_master(self, client: Client, name: bytes) -> _Nominee:
         if not self._can_tell(client, name):
-            why = "has not heard from all others yet" if self._is_fit else "cannot serve"
+            why = "has not reached all other sites yet" if self._is_fit else "cannot serve"
             raise ReplyError(f"IDONTKNOW this site {why}; ask another, or again")
         self._used |= _bit(name) | _bit(_ANY_NAME)
         return self._master_among(self._nominees(self._sites.connected()), name)

@@ -64,7 +64,9 @@ class HomeRouter:
         if all(map(self._is_here, homes)):
             return None
         if len(homes) > 1:
-            raise ReplyError(f"CROSSHOME the keys have different homes ({', '.join(sorted(homes))}): write them apart")
+            raise ReplyError(
+                f"CROSSHOME the keys have different homes ({', '.join(sorted(homes))}): write them separately"
+            )
         home = homes.pop()
         if not client.id:
             raise ReplyError(f"CROSSHOME {self._name} takes {home} for the home: give all the same --home")

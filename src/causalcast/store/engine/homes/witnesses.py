@@ -89,7 +89,7 @@ class Witnesses:
         if self.awaited and is_late and not self._has_warned:
             self._has_warned = True
             logger.warning(
-                "%s does not vote for homes before it hears from %s, since a disk that was restored from a snapshot "
+                "%s does not vote for homes before it reaches %s, since a disk that was restored from a snapshot "
                 "looks like one after a crash: bring that site back, or use CAUSAL EVICT",
                 self._name,
                 " or ".join(map(member_name, self.awaited)),

@@ -125,7 +125,9 @@ class Outbox:
             self.dropped += 1
             if not self._warned:
                 self._warned = True
-                logger.warning("published messages reach only this site's subscribers, since another site is away")
+                logger.warning(
+                    "published messages reach only this site's subscribers, because another site is unreachable"
+                )
 
 
 def _weight(publish: Publish) -> int:

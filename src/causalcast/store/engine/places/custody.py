@@ -323,7 +323,7 @@ class Custody:
             self.look_at_files()
             raise ReplyError(f"ERR {error}") from None
         logger.warning(
-            "no holder of '%s' is left, so %s gives back the keys in %s", shown(source.pattern), self._name, file
+            "no holder of '%s' is left, so %s restores the keys from %s", shown(source.pattern), self._name, file
         )
         return Beginning(beginning_id, label.digest)
 

@@ -53,9 +53,9 @@ class PlaceDuties:
             if givers := [name for name in map(member_name, self._places.present(place)) if name != self._name]:
                 return f"it waits for the keys of '{shown(place.pattern)}' from {' or '.join(givers)}"
             if self._custody.age_of_copy(place.pattern):
-                return f"it has kept the keys of '{shown(place.pattern)}', and has yet to give them back"
+                return f"it has kept the keys of '{shown(place.pattern)}', and has not restored them yet"
             if not place.holders and set(sites.others()) <= set(sites.connected()):
-                return f"it makes the place '{shown(place.pattern)}'"
+                return f"it is creating the place '{shown(place.pattern)}'"
         return ""
 
     def causal_fields(self) -> dict[str, int]:

@@ -114,7 +114,7 @@ def metrics_of(figures: dict[str, Any]) -> Iterator[Metric]:
             metric.add_sample(metric.name + "_total" * (kind == "counter"), {"site": figures["site"], **labels}, value)
         return metric
 
-    undecided = "1 during a split brain, in which an operator must choose a side with CAUSAL RESYNC."
+    undecided = "1 during a split brain, in which an operator must choose a partition with CAUSAL RESYNC."
     yield family("causal_conflict", "gauge", undecided, [({}, bool(figures["causal_conflict"]))])
     is_ready = not (figures["loading"] or figures["unready"])
     yield family("ready", "gauge", "1 while the site serves all that it is listed for.", [({}, is_ready)])

@@ -106,7 +106,7 @@ def _sections(engine: Engine, figures: dict[str, Any], status: Status) -> Iterat
     in_memory = f"{_size(figures['unsettled_bytes'])} of {_size(figures['unsettled_limit'])}"
     yield _table(
         "Backlog",
-        f"{_size(used)} of {_size(limit)} ({used / limit:.0%}) is kept on disk for absent sites, "
+        f"{_size(used)} of {_size(limit)} ({used / limit:.0%}) is kept on disk for unreachable sites, "
         f"and {in_memory} in memory.",
     )
     request = [b"causal", b"homes"]

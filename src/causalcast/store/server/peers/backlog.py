@@ -119,6 +119,6 @@ class BacklogPolicy:
         elif self._config.backlog_policy == "evict" and len(others) == 1 and not group.evicted:
             other = others[0]
             if other in silent and other != self._evicted and self._is_at_bound():
-                logger.warning("the backlog for %s is full, so %s evicts it and goes on alone", other, group.name)
+                logger.warning("the backlog for %s is full, so %s evicts it and continues alone", other, group.name)
                 self._evicted = other
                 group.evict(other)

@@ -231,7 +231,9 @@ class Backups:
         """Write a backup to `path`. A failure is logged, and kept for INFO."""
         try:
             if await asyncio.to_thread(_is_foreign, path):
-                raise FileExistsError(errno.EEXIST, "no site wrote that file; move it away, or set dbfilename or dir")
+                raise FileExistsError(
+                    errno.EEXIST, "no site wrote that file; move it elsewhere, or set dbfilename or dir"
+                )
             async with self._spooled(path.parent) as (merge, moment):
                 pieces = merge.pieces(moment.second, {SITE: self._mark} | moment.rules.fields())
                 path = await _in_thread(partial(self._write, path), pieces)

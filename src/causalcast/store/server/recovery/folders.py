@@ -119,7 +119,7 @@ def collect_previous(journal: Path, given_up: Sequence[Gap] = ()) -> None:
         rename(previous, folder.journal)
     except OSError as error:
         raise StoreError(
-            f"cannot move {previous} into a folder: {error.strerror}; make room, or move it away"
+            f"cannot move {previous} into a directory: {error.strerror}; free some space, or move it elsewhere"
         ) from None
     with contextlib.suppress(OSError):  # not every file system has links
         previous.symlink_to(folder.journal.relative_to(journal.parent))

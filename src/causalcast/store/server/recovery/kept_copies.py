@@ -121,7 +121,7 @@ class KeptCopies:
                 with_keys = [claim for claim in claims if any(_claimed_names(_databases(replica), claim))]
                 self.keep(replica, with_keys, former.unconfirmed)
         except (JournalError, StoreError) as error:
-            logger.error("the keys that have got a place meanwhile cannot be set aside: %s", error)
+            logger.error("the keys that were given a place meanwhile cannot be saved: %s", error)
             self._keep_previous_journal(former.identity)
 
     def _keep_previous_journal(self, identity: str) -> None:
@@ -150,7 +150,7 @@ class KeptCopies:
                 publish(path, _with_trailer(chain([header], _records(databases, names))))
             except OSError as error:
                 raise StoreError(
-                    f"cannot keep the keys of '{shown(claim.pattern)}' in {path}: {error.strerror}; make room there"
+                    f"cannot keep the keys of '{shown(claim.pattern)}' in {path}: {error.strerror}; free some space"
                 ) from None
             self._labels.pop(str(path), None)
             logger.info("%s has the keys of '%s' until a holder has shown them", path, shown(claim.pattern))

@@ -124,7 +124,9 @@ class LostWrites:
                     known = content.find(quoted(line).encode()) >= 0
                 if not known:
                     self._append([line])
-                    logger.warning("the batches %s were given up; only the previous journal has their writes", text)
+                    logger.warning(
+                        "the batches %s are no longer stored; only the previous journal has their writes", text
+                    )
 
     async def entries(self) -> AsyncIterator[Entries]:
         """Yield the whole entries in groups, which another thread reads. Raises `ReplyError`."""
@@ -205,7 +207,7 @@ class LostWrites:
                 with contextlib.suppress(OSError):
                     os.truncate(self.path, self._synced_bytes)
             raise StoreError(
-                f"cannot list lost writes in {self.path}: {error.strerror}; mend that disk, and start the site again"
+                f"cannot list lost writes in {self.path}: {error.strerror}; repair that disk, and start the site again"
             ) from None
 
     def _append(self, lines: list[Arguments]) -> None:
