@@ -3,7 +3,8 @@
 `experiment` loads a file in the terms of `model`. `sweeps` makes runs of the experiment, measures them by `metrics`,
 and keeps their rows and a summary; `steps` does these in order. `verdicts` compares the summary with the cited works,
 and `reports` and `export` show the outcome. `run`, `results` and `events` are for a Spark session of your own, and
-`frames` has the works' metrics over events. Spark, Arrow and Matplotlib are imported only by what needs them.
+`frames` has the works' metrics over events. `earlier` reads the sweeps of old releases. Spark, Arrow and
+Matplotlib are imported only by what needs them.
 """
 
 from __future__ import annotations

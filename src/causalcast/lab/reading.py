@@ -14,6 +14,7 @@ from causalcast.audit.reading import formats, storage
 from causalcast.audit.reading.sources import find_inputs
 from causalcast.audit.reading.spark_rows import is_legible
 from causalcast.lab import frames
+from causalcast.lab.earlier import results_of_0_4
 from causalcast.lab.errors import ResultsUnusableError
 from causalcast.lab.sweeps import folder
 from causalcast.lab.sweeps.records import EVENT_COLUMNS, EVENT_SCALARS
@@ -56,7 +57,7 @@ def read_results(
         there = folder.SweepFolder(source)
         index = index or there.index(folder.RESULTS)
         if index is None:
-            return there.results_of_0_4(spark)
+            return results_of_0_4(there, spark)
         _refuse_incomplete(there, index, partial=partial)
         there.check(spark, index.runs)
         return there.results(spark, index.runs)

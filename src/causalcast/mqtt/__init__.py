@@ -20,4 +20,5 @@ MQTT 3.1.1 (OASIS 2014). Sections and chapters are those of MQTT 5.0.
 | `retained`, `copier`, `messages` | retained messages, and what nodes say to each other |
 | `incidents`, `metrics` | what the operator is told |
 | `records`, `storage` | the file beside the journal that keeps sessions and retained messages |
+| `earlier` | the stored forms of earlier releases |
 """

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from causalcast.mqtt.filters import TopicIndex
 from causalcast.mqtt.limits import DELETIONS
-from causalcast.mqtt.messages import HERE, UP, MqttPublication
+from causalcast.mqtt.messages import HERE, MqttPublication
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -124,17 +124,14 @@ class RetainedMessages:
         """Return the values and deletions that this node's clients have published, in causal order."""
         return [each for each in self._by_topic.values() if each.is_own]
 
+    def of_unknown_origin(self) -> list[MqttPublication]:
+        """Return the values and deletions whose `is_own` is not recorded, in causal order."""
+        return [each for each in self._by_topic.values() if each.is_own is None]
+
     def amend(self, publication: MqttPublication) -> None:
         """Replace a value or deletion by one with the same content. Its place in the order stays."""
         self._by_topic[publication.topic] = publication
         self._amended[publication.topic] = None
-
-    def find_own(self, *, is_leaf: bool) -> None:
-        """Mark the values of releases up to 0.8.0 that no other node can have sent. This takes O(topics)."""
-        reaches = (HERE, UP) if is_leaf else (HERE,)
-        for each in [*self._by_topic.values()]:
-            if each.is_own is None and each.reach in reaches:
-                self.amend(replace(each, is_own=not each.topic.startswith(LINK_TOPICS)))
 
     def confine(self, *, had_prefix: bool) -> None:
         """Make all values and deletions local, since the node's prefix changes. This takes O(topics).

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Final, TypeAlias
 import msgspec
 
 from causalcast import CausalcastError
+from causalcast.mqtt.earlier import upgrade_file
 from causalcast.mqtt.messages import MqttPublication, encode
 from causalcast.mqtt.packets import SubscriptionOptions
 from causalcast.mqtt.records import BrokerRecords, SavedDelivery, SavedNode, SavedSession
@@ -91,7 +92,7 @@ class MqttStorage:
             database.execute("BEGIN")
             database.execute("DELETE FROM messages WHERE message NOT IN (SELECT message FROM deliveries)")
             if version < FORMAT:
-                _upgrade(database)
+                upgrade_file(database)
 
     def add(self, changes: BrokerRecords) -> None:
         """Encode `changes` now, for the next `write`."""
@@ -122,19 +123,6 @@ class MqttStorage:
         if self._database is not None:
             with contextlib.suppress(sqlite3.Error):
                 self._database.close()
-
-
-def _upgrade(database: sqlite3.Connection) -> None:
-    """Turn format 1 into 2. There a session's record had its subscriptions, so each save wrote them all."""
-    database.execute("CREATE TABLE subscriptions (session, filter, options, PRIMARY KEY (session, filter))")
-    database.execute("ALTER TABLE deliveries ADD COLUMN identifiers DEFAULT x''")
-    for row, state in database.execute("SELECT * FROM sessions").fetchall():
-        *head, subscriptions, received, position = msgspec.msgpack.decode(state)
-        database.execute("REPLACE INTO sessions VALUES (?, ?)", (row, encode((*head, received, position))))
-        for pattern, byte in dict(subscriptions).items():
-            options = encode(SubscriptionOptions.decode(byte))
-            database.execute("INSERT INTO subscriptions VALUES (?, ?, ?)", (row, pattern, options))
-    database.execute("PRAGMA user_version = 2")
 
 
 def _read(database: sqlite3.Connection) -> BrokerRecords:

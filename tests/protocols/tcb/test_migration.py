@@ -11,8 +11,8 @@ from msgspec.structs import replace
 from causalcast.model import Delivered, Event, SnapshotError, Stable
 from causalcast.model.view import View
 from causalcast.protocols import STACKS
+from causalcast.protocols.earlier.fixed_tcb import message_of, snapshot_of
 from causalcast.protocols.stack import ProcessState
-from causalcast.protocols.tcb.migration import message_of, snapshot_of
 from causalcast.simulation.world.steps import Broadcast, JoinStep
 from causalcast.simulation.world.world import World
 from tests.protocols.tcb.worlds import SEEDS, STACK, judged, others

@@ -497,7 +497,8 @@ def _details(chosen: Experiment, path: str, found: Summary) -> RunDetails | None
     if not has_rows and not Path(path, "runs").is_dir():
         return None
     require("lab export", "lab", *NEEDED)
-    from causalcast.lab.sweeps import stored  # noqa: PLC0415 - see `list_`
+    from causalcast.lab.earlier import details_of_0_4  # noqa: PLC0415 - see `list_`
+    from causalcast.lab.sweeps import stored  # noqa: PLC0415
     from causalcast.spark.session import spark_session  # noqa: PLC0415
 
     details = None
@@ -507,7 +508,7 @@ def _details(chosen: Experiment, path: str, found: Summary) -> RunDetails | None
                 details = stored.details(spark, path, chosen, found)
         except AuditError as error:
             raise CommandError(str(error), error.exit_code) from error
-    return details or stored.details_of_0_4(Path(path), chosen, found)
+    return details or details_of_0_4(Path(path), chosen, found)
 
 
 def _warn_if_unsound(experiment: str, chosen: Experiment, found: Summary) -> None:

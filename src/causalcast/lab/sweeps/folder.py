@@ -179,7 +179,7 @@ class SweepFolder:
         with jobs.named_failures():
             writer = rows.write.options(compression="zstd", maxRecordsPerFile=0)
             writer.parquet(target if storage.is_remote(target) else f"file:{target}")
-            found = self._receipts(self._read(rows.sparkSession, f"rows/batch={batch}", records.COLUMNS), f"'{batch}'")
+            found = self._receipts(self.read(rows.sparkSession, f"rows/batch={batch}", records.COLUMNS), f"'{batch}'")
         if not found:
             raise EnvironmentUnusable(
                 f"Spark's executors do not share {self.path} with the driver: give --out a URI that all reach, such "
@@ -201,19 +201,7 @@ class SweepFolder:
         named = [{"run": run.key, "batch": run.batch, "probe": mark} for run in runs for mark in run.probes]
         wanted = as_frame(spark, pa.Table.from_pylist(named))
         rows = self._rows_of(spark, runs).where("probe is not null")
-        return self._described(rows.join(wanted.hint("broadcast"), ["run", "batch", "probe"]), runs)
-
-    def results_of_0_4(self, spark: SparkSession) -> DataFrame:
-        """Return the rows of all probes in `runs/`. No index names the runs, so each must be there in one version."""
-        if not any(file.below[:1] == ("runs",) for file in storage.listing(self.path)):
-            raise ResultsUnusableError(f"{self.path} has no finished sweep: give a directory NAME of `lab run --out`")
-        rows = self._read(spark, "runs", f"key string, parameters string, seed long, {records.PROBE_COLUMNS}")
-        found = rows.select("key", "parameters", "seed").distinct().collect()
-        if len({(run.parameters, run.seed) for run in found}) < len(found):
-            raise ResultsUnusableError(f"{self.path} has runs of several versions of its experiment: repeat `lab run`")
-        runs = [KeptRun(run.key, msgspec.json.decode(run.parameters), run.seed) for run in found]
-        rows = rows.where("metric != ''").withColumnRenamed("key", "run")
-        return self._described(rows, runs)
+        return self.described(rows.join(wanted.hint("broadcast"), ["run", "batch", "probe"]), runs)
 
     def events(self, spark: SparkSession, runs: Sequence[KeptRun]) -> DataFrame:
         """Return the events of the runs, with `run`, `seed` and the parameters."""
@@ -223,7 +211,7 @@ class SweepFolder:
             for file in (f"{self.path}/events/run={run.key}/events.parquet" for run in runs):
                 if storage.look_of(file) is None:
                     raise ResultsUnusableError(f"{file} is missing: repeat `lab run --events`")
-            rows = self._read(
+            rows = self.read(
                 spark,
                 "events",
                 f"{records.EVENT_COLUMNS}, {records.NOTED_COLUMNS}, run string",
@@ -249,18 +237,19 @@ class SweepFolder:
         for run in runs:
             file = f"{self.path}/traces/{run.key}.parquet"
             if run.key not in earlier or storage.look_of(file) is None:
-                rows = self._read(spark, f"rows/batch={run.batch}", records.COLUMNS)
+                rows = self.read(spark, f"rows/batch={run.batch}", records.COLUMNS)
                 trace = rows.where(f"run = '{run.key}' and {_OF_TRACE}")
                 table = as_table(trace.select(*TraceEvent.__struct_fields__))
                 pq.write_table(table, content := io.BytesIO(), compression="zstd")
                 storage.write_whole(file, content.getvalue())
 
-    def _read(self, spark: SparkSession, below: str, columns: str, **options: str) -> DataFrame:
+    def read(self, spark: SparkSession, below: str, columns: str, **options: str) -> DataFrame:
+        """Return the Parquet files in the directory `below`, without skipping a damaged or missing one."""
         reader = spark.read.schema(columns).options(ignoreCorruptFiles=False, ignoreMissingFiles=False, **options)
         return reader.parquet(storage.for_spark(f"{self.path}/{below}"))
 
     def _rows(self, spark: SparkSession) -> DataFrame:
-        return self._read(spark, "rows", f"{records.COLUMNS}, batch string")
+        return self.read(spark, "rows", f"{records.COLUMNS}, batch string")
 
     def _rows_of(self, spark: SparkSession, runs: Sequence[KeptRun]) -> DataFrame:
         rows = self._rows(spark)
@@ -276,7 +265,7 @@ class SweepFolder:
             receipts[name, key] = Committed(key, name, msgspec.json.decode(text, type=records.RunReceipt))
         return list(receipts.values())
 
-    def _described(self, rows: DataFrame, runs: Sequence[KeptRun]) -> DataFrame:
+    def described(self, rows: DataFrame, runs: Sequence[KeptRun]) -> DataFrame:
         """Rows of probes in the columns of `results`."""
         table = _table_of(runs, _OF_RESULTS)
         verdicts = pa.array([run.verdict or None for run in runs], pa.string())

@@ -5,8 +5,7 @@ algorithm for a fixed group, which is the stack `tcb`, is in `ordering.fixed_tcb
 
 The modules, from the top down. An import contract keeps this order.
 
-* Entry points: `stack` is the entry in the registry, `protocol` is what a host may call, and `migration` converts a
-  process of the fixed stack.
+* Entry points: `stack` is the entry in the registry, and `protocol` is what a host may call.
 * The core: `ordering` tags and delivers dots and finds them stable. `membership`, with `joins` and `evictions`, acts on
   the dots that change who is a member. These four call each other, because a change of members is a dot: the ordering
   delivers the dot to the membership, and the membership answers with dots of its own.

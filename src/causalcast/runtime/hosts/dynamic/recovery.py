@@ -6,7 +6,6 @@ lifecycle, links and rows, and the rules by which earlier releases wrote their i
 
 from __future__ import annotations
 
-from collections import deque
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -18,12 +17,12 @@ from causalcast.model import (
     Lost,
     MembershipChanged,
     Message,
-    StateTransferError,
 )
 from causalcast.protocols.releases import CURRENT, Release
 from causalcast.runtime.hosts.dynamic import lost
 from causalcast.runtime.hosts.state import State
 from causalcast.runtime.journal import inputs
+from causalcast.runtime.journal.earlier.inputs import GivenStates
 from causalcast.runtime.journal.journal import JournalError
 from causalcast.runtime.journal.lifecycle import WAS_EVICTED, RejoinState
 from causalcast.runtime.journal.threads import in_thread
@@ -45,8 +44,7 @@ class HostRecovery:
 
     def __init__(self, host: DynamicHost) -> None:
         self._host = host
-        self._given: deque[bytes | None] = deque()
-        """In the replay of a journal of 0.1.0: the results of `give_state` that the process has yet to ask for."""
+        self._given = GivenStates()
 
     async def read_rows(self) -> None:
         """Load the rows of the journal's snapshot in another thread.
@@ -104,20 +102,10 @@ class HostRecovery:
             host.undone.append(Delivered(Message(payload, tag, topic)))
         return entry.time_ns, host.sent(tag, topic, b"")._replace(payload_bytes=len(payload))
 
-    def _give_again(self) -> bytes | None:
-        """In the replay of a journal of 0.1.0, return the next recorded result of `give_state`."""
-        host = self._host
-        if not self._given:
-            return None
-        state = self._given.popleft()
-        if state is None:
-            raise StateTransferError(f"{host.name} could not give its state")
-        return state
-
     def give_as_first_release(self, state: bytes | None) -> None:
         """Repeat that `give_state` returned `state` under 0.1.0, which sent that inside the protocol."""
-        self._given.append(state)
-        self._host.protocol.send_state_from(self._give_again)
+        self._given.add(state)
+        self._host.protocol.send_state_from(lambda: self._given.take(self._host.name))
 
     def complete(self, past: RecoveredSteps | None) -> RecoveredSteps | None:
         """Prepare protocol and links to go on, and return the steps for the trace. Raises `JournalError`."""

@@ -1,4 +1,9 @@
-"""This module converts a journal of `tcb` into one of `tcb-dynamic`. `protocols.tcb.migration` converts the process."""
+"""This module converts a journal of the fixed stack `tcb` into one of `tcb-dynamic`, when a member opens it as such.
+
+The launch of a group replays the old journal without sockets, and passes the resulting snapshot to `convert`.
+`protocols.earlier.fixed_tcb` converts the process. One transaction replaces the contents, so the file is always
+a whole journal of one of the two stacks.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +17,7 @@ from msgspec.structs import replace
 from causalcast import protocols
 from causalcast.model import Roster, SnapshotError
 from causalcast.model.view import ViewState
-from causalcast.protocols.tcb.migration import message_of, snapshot_of
+from causalcast.protocols.earlier.fixed_tcb import message_of, snapshot_of
 from causalcast.runtime.journal.database import JournalError, JournalFile, JournalHeader, explain
 from causalcast.runtime.journal.lifecycle import Lifecycle
 from causalcast.runtime.journal.snapshot import DynamicHostState, QueuedMessage, decode_state

@@ -1,4 +1,6 @@
-"""Migration: a process of `tcb` continues as a founder of `tcb-dynamic`, with the same dots and tags.
+"""A process of the fixed stack `tcb` continues as a founder of `tcb-dynamic`, with the same dots and tags.
+
+`runtime.journal.earlier.fixed_tcb` calls this module when it converts a journal.
 
 Every member converts its own state, and its messages that are not acknowledged yet. `tcb` may have dropped the payload
 of an unstable message. Such a *payloadless* message stays in the graph and is never handed on. A member that lacks it
