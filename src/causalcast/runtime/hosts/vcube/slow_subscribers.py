@@ -55,24 +55,34 @@ class SlowSubscribers:
             queued = range(parts[0].start, parts[-1].stop)
             mark = self._marks.get(topic)
             marks[topic] = mark if mark is not None and mark[0] in queued else (queued[-1], now)
-            # A queue that moves is worth no further connection.
-            is_stalled = now - marks[topic][1] >= SUSPECT_S
-            slow = []
-            for child in children:
-                behind = [] if self._is_slow(child, mesh, now) else inventory.behind(child, topic)
-                if len(behind) > 1:
-                    probed = behind[:_PROBED_SUBSCRIBERS]
-                    if is_stalled and isinstance(mesh, SparseMesh):
-                        for peer in probed:
-                            mesh.need(peer)
-                    behind = [peer for peer in probed if self._is_slow(peer, mesh, now)]
-                slow += behind or [child]
+            # Publications that are acknowledged in time are worth no probe.
+            if now - marks[topic][1] >= SUSPECT_S:
+                for child in children:
+                    self._examine(child, inventory.behind(child, topic), mesh, now)
+            slow = [peer for child in children for peer in self._slow_of(child, inventory.behind(child, topic))]
             found.append(Unacknowledged(topic, queued[-1], len(queued), tuple(map(identity_of, slow))))
         self._marks = marks
         return found
 
-    def _is_slow(self, peer: ProcessId, mesh: Mesh, now: float) -> bool:
-        """Add a sample of the link to `peer`, probe it for the next one, and return the verdict so far."""
+    def _examine(self, child: ProcessId, behind: list[ProcessId], mesh: Mesh, now: float) -> None:
+        self._sample_link(child, mesh, now)
+        if len(behind) > 1 and not self._is_slow(child):
+            for peer in behind[:_PROBED_SUBSCRIBERS]:
+                if isinstance(mesh, SparseMesh):
+                    mesh.need(peer)
+                self._sample_link(peer, mesh, now)
+
+    def _slow_of(self, child: ProcessId, behind: list[ProcessId]) -> list[ProcessId]:
+        """Return the slow ones of `child` and those `behind` it. Without evidence, that is the child."""
+        if child not in self._shares or self._is_slow(child):
+            return [child]
+        return (behind if len(behind) == 1 else [*filter(self._is_slow, behind)]) or [child]
+
+    def _is_slow(self, peer: ProcessId) -> bool:
+        return peer in self._shares and self._shares[peer][0] > _SLOW_SHARE
+
+    def _sample_link(self, peer: ProcessId, mesh: Mesh, now: float) -> None:
+        """Add a sample of the link to `peer`, and probe it for the next one."""
         share, count, then = self._shares.get(peer, (0.0, 0, -1.0))
         link = mesh.links[peer]
         if then != now and (link.connected or link.unacknowledged):
@@ -80,4 +90,3 @@ class SlowSubscribers:
             is_slow = bool(link.unacknowledged) or link.monitor.is_queued(now)
             share += (is_slow - share) * max(1 / (count + 1), _WEIGHT)
             self._shares[peer] = (share, count + 1, now)
-        return share > _SLOW_SHARE
