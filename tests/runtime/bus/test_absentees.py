@@ -11,6 +11,7 @@ LONE_HOST = SimpleNamespace(
     peers=SimpleNamespace(reachable=tuple),
     missing=(),
     split_off={},
+    mesh=SimpleNamespace(unreached_seeds={}),
     gives_joiners_its_backlog=True,
     address_of=lambda _: None,
     settings=SimpleNamespace(own_address=None),

@@ -11,6 +11,7 @@ connection does not show that, since a proxy closes connections too. These do:
 | It was evicted over `LONG_EVICTED_S` ago | no | yes |
 
 A member of the same deployment that runs in a second group, after a split brain, counts as one that was just evicted.
+So does each seed while the bus has reached none of its list, even if other members have come and gone.
 
 An acknowledgement shows only that one member has a publication. For example, two buses share a network link that is
 down, and a deploy closes both. Each acknowledges the other's publications, and the members behind the link never get
@@ -104,7 +105,8 @@ class Absentees:
     def _absentees(self, host: BaseHost) -> dict[ProcessId, _Absentee]:
         now = time.monotonic()
         evicted = {name: _Absentee(self._addresses[name], now - at) for name, at in self._given_up.items()}
-        evicted |= {name: _Absentee(address, 0.0) for name, address in host.split_off.items()}
+        apart = {**{str(address): address for address in host.mesh.unreached_seeds}, **host.split_off}
+        evicted |= {name: _Absentee(address, 0.0) for name, address in apart.items()}
         return evicted | {name: _Absentee(host.address_of(name), host.evicted_s(name)) for name in host.recipients}
 
     def watch_close(self, host: BaseHost, *, waits: bool) -> Callable[[], set[ProcessId]]:
@@ -117,7 +119,8 @@ class Absentees:
         missing = host.missing
         cut_at = began - max((host.heard_s(peer) or 0.0 for peer in missing), default=0.0)
         heard = [peer for peer in host.peers.reachable() if self._joined_at.get(member_name(peer), cut_at) <= cut_at]
-        missed = {*missing, *self._given_up, *host.split_off}
+        seeds = (str(address) for address, has_refused in host.mesh.unreached_seeds.items() if not has_refused)
+        missed = {*missing, *self._given_up, *host.split_off, *seeds}
 
         def missed_by_last() -> set[ProcessId]:
             staying = [peer for peer in heard if not host.has_said_goodbye(peer)]
