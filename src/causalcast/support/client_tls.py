@@ -1,4 +1,8 @@
-"""This module makes the TLS context of a port for Redis or MQTT clients, which takes up renewed files."""
+"""The TLS context of a port for Redis or MQTT clients.
+
+The commands that open such a port make it. Each new connection uses the current certificate files, so a renewal needs
+no restart.
+"""
 
 from __future__ import annotations
 

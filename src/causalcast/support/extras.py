@@ -1,4 +1,7 @@
-"""The optional parts of the package, and the error for one that is not installed. Every layer may import it."""
+"""The optional parts of the package, and the error for one that is not installed.
+
+A feature calls `require` before it imports an optional library, so that the user gets the command that installs it.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""This module tells how far a peer is behind this member, in writes and in seconds. It has no input or output."""
+"""The lag of a peer behind this member, in writes and in seconds.
+
+A group's host and the store's replication each keep a `Lag` of what they have sent, and ask it about each peer's
+acknowledged position. Its memory is bounded by `MAX_ENTRIES`. The module does no I/O.
+"""
 
 from __future__ import annotations
 

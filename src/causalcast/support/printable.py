@@ -1,4 +1,7 @@
-"""This module keeps names, keys and the words of peers from forging lines of a log or steering a terminal."""
+"""Escaping of control characters, so that names, keys and peers' texts cannot forge log lines or control a terminal.
+
+Modules that log such text call `printable` on it, or get their logger from `logger_named`.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""This module reads files that hold secrets, and notices when they are replaced."""
+"""Reading files that contain secrets, and detecting that they were replaced.
+
+The transport, the MQTT broker and the store read their keys and passwords through this module. No error message shows
+the content of a file.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The version of the installed package. Every layer may import it."""
+"""The version of the installed package, which journals, traces and results record."""
 
 from __future__ import annotations
 

@@ -1,8 +1,8 @@
 """This module replaces files so that a reader, a kill or a loss of power finds the old file or the new one, whole.
 
-A new file is written as a *draft* beside its place. The draft is synced and renamed, and then the folder is synced:
-without that last step, a loss of power could bring the old file back after success was reported.
-All functions block, and raise `OSError`.
+A new file is written as a *draft* beside its place. The draft is synced and renamed, and then the directory is synced:
+without that last step, a loss of power could bring the old file back after success was reported. All functions block,
+and raise `OSError`.
 """
 
 from __future__ import annotations

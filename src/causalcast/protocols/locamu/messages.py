@@ -1,4 +1,7 @@
-"""The wire messages of LoCaMu."""
+"""The wire messages of LoCaMu: those of the dissemination, of the membership, and of routed trees.
+
+Tags and the order of fields are the wire format, and journals store them too.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""A node of a tree as its host sees it: topics on top of a dissemination that keeps causal order, and `locamu`."""
+"""A node of a tree as its host or the simulator drives it, and the registry's entry for `locamu`.
+
+The dissemination layer already delivers in causal order. So `TreeOrdering` owns only the numbering of the node's own
+messages and its subscriptions, by which it filters deliveries. `LoCaMuProcess` adds the snapshot of all three layers.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""`RowIndex` finds the rows of one topic, so that a subscription does not walk the rows of all the others."""
+"""An index from each topic to its rows, where a row is the sequence of one origin's messages in one topic.
+
+`routing` owns it, so that a subscription does not scan the rows of all other topics. It may list more rows than exist,
+and is not stored.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""TCB, tagged causal broadcast over the graph of dots, with causal stability.
+"""TCB for a fixed group, the stack `tcb`: tagged causal broadcast over the graph of dots, with causal stability.
 
 Source: Younes 2023, algorithms 8 (client) and 9 (middleware), with the phantoms of 10 and 11; sections 4.4, 4.5,
 5.3, 5.4. Keeps P1 to P6, and P7 in its own terms: the graph has what is not stable yet. Per message on the wire:

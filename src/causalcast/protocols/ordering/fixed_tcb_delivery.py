@@ -11,7 +11,7 @@ dots of its immediate predecessors. Per process: a node per message that waits o
 | algorithm 5, deliver | `TCB._deliver` |
 
 Departures from the print: those of `tcb`; and tags compare exactly, for which the print has no means once a dot has
-left its graph. To make them, the vector of a delivered message is kept until all members were heard to have it. Nobody
+left its graph. To make them, the vector of a delivered message is kept until all members have acknowledged it. Nobody
 sends phantoms here, so a member that never broadcasts keeps these vectors from being dropped.
 """
 

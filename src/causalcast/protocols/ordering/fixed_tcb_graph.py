@@ -1,4 +1,8 @@
-"""What `tcb` sends, the nodes of its graph, and the graph as it is written down."""
+"""The wire messages of the fixed TCB, the nodes of its graph of dots, and the stored form of that graph.
+
+The other `fixed_tcb` modules and `protocols.tcb` build on these definitions. Tags and the order of fields are the wire
+format and the stored format.
+"""
 
 from __future__ import annotations
 

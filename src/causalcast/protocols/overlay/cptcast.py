@@ -50,7 +50,7 @@ Departures from the print:
   an announcement also says what has come behind it, so that both sides acknowledge what both have. Beyond `BACKLOG` the
   queue is sent as payloads.
 * The announcement timer may find nobody left to ask; a link whose announcement goes unanswered for two periods of
-  `STUCK_NS` is given up for another neighbour.
+  `STUCK_NS` is replaced by one to another neighbour.
 
 An announcement of `cptcast` also says which messages have arrived meanwhile, because it blocks its link for a round
 trip. Both sides then drop from their queues what both have. Otherwise a group on links of 20 ms would fall back to

@@ -1,9 +1,9 @@
 """R-broadcast: everyone passes each message on to all neighbours, once.
 
-Source: Nédelec 2018, algorithm 1. Keeps P1, and P2 while no link breaks with messages on it. Causal on a static
-overlay of FIFO links only (Nédelec 2018, Theorem 1; Friedman and Manor): a new link is a shortcut, so on a growing
-overlay it breaks P3 (Nédelec 2018, figure 3), and is here as the control that a checker must catch. Per message on the
-wire: its dot, on every link, once or twice. Per process: a window of numbers per origin heard of lately (see `seen`).
+Source: Nédelec 2018, algorithm 1. Keeps P1, and P2 while no link breaks with messages on it. Causal on a static overlay
+of FIFO links only (Nédelec 2018, Theorem 1; Friedman and Manor): a new link is a shortcut, so on a growing overlay it
+breaks P3 (Nédelec 2018, figure 3), and is here as the control that a checker must catch. Per message on the wire: its
+dot, on every link, once or twice. Per process: a window of numbers per recently active origin (see `seen`).
 
 | Printed | Here |
 |---|---|

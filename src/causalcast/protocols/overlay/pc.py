@@ -2,7 +2,7 @@
 
 Source: Nédelec 2018, algorithms 2 and 3 (sections 3.2 and 3.3), figures 4 to 6. Keeps P1, P2 and P3, with constant
 metadata per message and no waiting at the receiver. Per message on the wire: its dot, on every safe link, once or
-twice. Per link that is added: a ping of a few hops and a pong. Per process: a count per origin heard of lately, the
+twice. Per link that is added: a ping of a few hops and a pong. Per process: a count per recently active origin, the
 messages of the last minutes, and a buffer per link that is not safe yet.
 
 | Printed | Here |

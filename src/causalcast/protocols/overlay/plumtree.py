@@ -1,10 +1,10 @@
 """Plumtree: payloads along a tree embedded in the overlay, announcements on its other links.
 
-Source: Dias 2020, sections 2.3 and 3.4.2, after Leitao, Pereira and Rodrigues, "Epidemic broadcast trees" (SRDS
-2007). Keeps P1 and P2; orders nothing. Per message on the wire: its payload once a process and its identity on every
-other link. Per process: a window of numbers per origin heard of lately (`seen`), the messages of the last minutes to
-answer a GRAFT with, and who announced what is missing. A payload that arrives more than `timeout_ms` after its
-announcement is asked for again, so a congested link may carry it several times.
+Source: Dias 2020, sections 2.3 and 3.4.2, after Leitao, Pereira and Rodrigues, "Epidemic broadcast trees" (SRDS 2007).
+Keeps P1 and P2; orders nothing. Per message on the wire: its payload once a process and its identity on every other
+link. Per process: a window of numbers per recently active origin (`seen`), the messages of the last minutes to answer a
+GRAFT with, and who announced what is missing. A payload that arrives more than `timeout_ms` after its announcement is
+asked for again, so a congested link may carry it several times.
 
 Dias 2020 prints Plumtree's handlers as part of CPTCast. Without CPTCast's queues and link memory they are:
 

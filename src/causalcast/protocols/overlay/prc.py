@@ -1,11 +1,11 @@
 """PRC-broadcast: each link carries each message once, so a process may forget a message that came over every link.
 
-Source: Dias 2020, sections 3.4 and 3.4.1: algorithms 1 to 10, the exchange of alpha, beta, pi and rho, after
-Nedelec, Molli and Mostefaoui, "Causal broadcast: how to forget?" (OPODIS 2018), with pure eager flooding. Keeps P1, P2
-and P3. Per message on the wire: its dot, on every safe link, once each way; where it would go back to whom it came from
-an acknowledgement goes. Per link that is added: a search, four control messages over a safe way. Per process: the
-messages expected, each with the links it is expected from, empty at rest; a buffer of names per link that is not safe
-yet; and, for recovery (see `safelinks`), the messages of the last minutes and a count per origin heard of lately.
+Source: Dias 2020, sections 3.4 and 3.4.1: algorithms 1 to 10, the exchange of alpha, beta, pi and rho, after Nedelec,
+Molli and Mostefaoui, "Causal broadcast: how to forget?" (OPODIS 2018), with pure eager flooding. Keeps P1, P2 and P3.
+Per message on the wire: its dot, on every safe link, once each way; where it would go back to whom it came from an
+acknowledgement goes. Per link that is added: a search, four control messages over a safe way. Per process: the messages
+expected, each with the links it is expected from, empty at rest; a buffer of names per link that is not safe yet; and,
+for recovery (see `safelinks`), the messages of the last minutes and a count per recently active origin.
 
 | Printed | Here |
 |---|---|

@@ -2,7 +2,7 @@
 
 In print every duplicate prunes (Dias 2020, section 3.4.2). The links over which one message comes second can all go,
 since those over which it came first span the group. That is false of two messages at once: each prunes another link of
-the same cycle, which splits the tree. Those who are severed wait for a timer and all graft, which makes new cycles.
+the same cycle, which splits the tree. The severed processes wait for a timer and all graft, which makes new cycles.
 
 Here every message has a rank, a hash of its identity, and so the same at all processes. A message *leads* if none that
 came in this period or the last has a lower rank. Only duplicates of the latest leader prune. Of concurrent leaders the

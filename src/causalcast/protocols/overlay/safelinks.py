@@ -13,9 +13,9 @@ makes it safe in one of three ways:
 * A process that joins through a neighbour has delivered nothing: the link to its contact is safe at once. The contact's
   counts become its own, so that all that was before is old to it, and the link back is safe too. It also gets the
   latest messages that the contact keeps, or nobody could catch up from a group of newcomers.
-* Where no safe way is found, the other side says what it has, a count per origin heard of lately, and is sent what it
+* Where no safe way is found, the other side says what it has, a count per recently active origin, and is sent what it
   lacks (anti-entropy). This is what finds again what a crashed process took with it, and joins halves that were apart.
-  It costs bytes in proportion to the origins heard of lately, once a link; section 3.2 of Nédelec 2018 rejects it as
+  It costs bytes in proportion to the recently active origins, once a link; section 3.2 of Nédelec 2018 rejects it as
   the rule.
 
 `pc` and `prc` map the printed handlers to the methods here. Asking what the other side has, and skipping, are ours.

@@ -1,8 +1,9 @@
 """The search for a way of safe links between two processes that have just become neighbours (Dias 2020, DISCOVERY).
 
-Dias 2020 floods the whole overlay from one end, and back from the other. Here both ends flood at once, and only so
-far that each reaches about `REACH` processes; who hears of both knows a way. Two random sets of that many out of 10,000
-have about six in common, and about a thousand messages are sent instead of twice the links of the overlay.
+Dias 2020 floods the whole overlay from one end, and back from the other. Here both ends flood at once, and only so far
+that each reaches about `REACH` processes; a process that both floods reach knows a way. Two random sets of that many
+out of 10,000 have about six in common, and about a thousand messages are sent instead of twice the links of the
+overlay.
 
 | Printed | Here |
 |---|---|
@@ -10,7 +11,7 @@ have about six in common, and about a thousand messages are sent instead of twic
 | algorithm 3, flood; algorithm 4, receive DISCOVERY | `Search.seek` |
 | traversals | `Search.traversals` |
 
-To ask the other end what it has instead (see `safelinks`) costs two messages with a count per origin heard of lately:
+To ask the other end what it has instead (see `safelinks`) costs two messages with a count per recently active origin:
 less, in bytes too, than those thousand messages, unless the origins are thousands. So with fewer than `FEW_ORIGINS`
 nothing is searched for, and the exchange over safe ways serves the links whose way the membership knows.
 

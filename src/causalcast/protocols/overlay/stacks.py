@@ -1,4 +1,8 @@
-"""Stacks for groups too large to know all members: partial views, session links, constant metadata per message."""
+"""The registry's entries for the overlays, with the guarantees and costs of each.
+
+These stacks serve groups that are too large for a member to know all others. They use partial views and session links,
+and their metadata for each message has a constant size.
+"""
 
 from __future__ import annotations
 

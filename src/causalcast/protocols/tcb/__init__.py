@@ -10,7 +10,7 @@ The modules, from the top down. An import contract keeps this order.
   the dots that change who is a member. These four call each other, because a change of members is a dot: the ordering
   delivers the dot to the membership, and the membership answers with dots of its own.
 * `votes` counts majorities, and `forks` compares two histories.
-* Folders that know nothing of the core: `snapshots` writes a process down and installs a joiner's state, `multicast`
+* Packages that know nothing of the core: `snapshots` writes a process down and installs a joiner's state, `multicast`
   takes payloads to some members only, and `delivery` handles spans, pages, gaps, relays and the host's events.
 * `state` is what all of them share: `members` says who is there, and the `ledger` says which dots this process has. The
   ledger consists of the `graph` of unstable dots, the `vectors` of what each member has, the own `contexts`, the

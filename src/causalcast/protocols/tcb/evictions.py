@@ -10,20 +10,21 @@ unless it is decided together with x. Its own dots are then carried like those o
 
 A report leaves out what an earlier report has carried, but only if it follows the join of that report's sender. For
 example, x admits j during a split, and j evicts x. After the split, a gets j's report first, and reports in turn. If a
-left out the join, b would decide on x without ever hearing of j, and would drop all that a has delivered.
+left out the join, b would decide on x without ever learning of j, and would drop all that a has delivered.
 
 Cost: evicting k members at once among n takes k * n reports, which every member keeps until they are stable. Two rules
 keep them small, as a restart of all members without journals needs:
 
 1. A report carries no report that is in its own past. Whoever lacks that one fetches it. Otherwise the reports of a
    member that dies next would travel inside the reports on it, and their size would multiply with each death.
-2. While several evictions are open, a member answers goodbyes and the reports of others only every `REPORT_NS`, one
-   after another. Only the first of such a series has a context of up to n dots. A single eviction is answered at once.
+2. While several evictions are open, a member answers graceful shutdowns and the reports of others only every
+   `REPORT_NS`, one after another. Only the first of such a series has a context of up to n dots. A single eviction is
+   answered at once.
 
 Rule 1 alone is not enough. A report that still waits for a cause is not in that past, so it is carried, with all that
-it carries. When a group gives way, its members say goodbye about one message delay apart. If each goodbye were reported
-at once, many reports would wait, and their size would multiply with each such delay. By rule 2 most members have ended
-before they report anything.
+it carries. When a group resolves a split brain by closing, its members shut down about one message delay apart. If each
+shutdown were reported at once, many reports would wait, and their size would multiply with each such delay. By rule 2
+most members have ended before they report anything.
 
 Source: ours; `docs/internals/tcb-dynamic.md` is the specification. Younes 2023 has no evictions, so there nothing
 becomes stable once a member has crashed.

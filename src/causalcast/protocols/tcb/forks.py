@@ -1,4 +1,4 @@
-"""The comparison of two members whose histories may have forked, and the verdict on who gives way.
+"""The comparison of two members whose histories may have forked, and the verdict on which one resyncs.
 
 Each member sends the other a `HistorySummary`, and `examine`s the summary that it gets for evidence against *itself*.
 `verdict` takes both `Findings`, and applies three tests in order. A member A fails a test against a member B if:
@@ -10,10 +10,10 @@ Each member sends the other a `HistorySummary`, and `examine`s the summary that 
    an earlier state. Run numbers grow with each start (`digests`), so the newer run is the one that reused dot numbers.
 3. A has fewer dots than B knows A to have had.
 
-The first test that either member fails decides. If only one member fails that test, that member gives way. If both fail
+The first test that either member fails decides. If only one member fails that test, that member resyncs. If both fail
 test 1, they are in conflict, and an operator decides. If both fail a later test, or neither fails any although the
-histories differ, a member gives way if the other has all its messages. If each lacks some, they are in conflict. If
-neither lacks any, the member with the higher name gives way.
+histories differ, a member resyncs if the other has all its messages. If each lacks some, they are in conflict. If
+neither lacks any, the member with the higher name resyncs.
 
 A summary may be old when it is examined. That is safe, since everything that the summary is compared with only grows:
 two members that never went back in time always agree, unless one has evicted the other. Source: ours.

@@ -1,4 +1,7 @@
-"""The stack of Younes 2023, chapter 6: `tcb` whose members come and go."""
+"""The registry's entry for `tcb-dynamic`: TCB with members that join and leave (Younes 2023, chapter 6).
+
+It states the stack's layers, wire messages, guarantees and costs.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""An `Inventory` answers a host's questions about all topics of a process of VCube-PS. It changes nothing."""
+"""Read-only queries about all topics of a VCube-PS process.
+
+The host gets an `Inventory` from `VCubePS.inventory`, for its status and to decide whether it can close without a loss.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""What publish/subscribe processes say to each other (de Araujo 2019, section 5.5.1), and what of it cannot be."""
+"""The wire messages of VCube-PS and SRPT (de Araujo 2019, section 5.5.1), and their validation.
+
+Tags and the order of fields are the wire format, and journals store them too. A receiver calls the `check_` functions,
+which raise `ProtocolViolationError` for a message that no correct member sends.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Stacks whose layers carry topics themselves."""
+"""The process of a stack whose dissemination layer handles topics and causal order itself: VCube-PS and SRPT.
+
+Other stacks run one process for each topic. Here, `TopicProcess` and `TopicOrdering` only pass the host's calls on to
+that one layer, and keep no state.
+"""
 
 from __future__ import annotations
 

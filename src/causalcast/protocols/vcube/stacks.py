@@ -1,4 +1,7 @@
-"""The stacks of de Araujo 2019, for the registry."""
+"""The registry's entries for the protocols of de Araujo 2019, with the guarantees and costs of each.
+
+The classes here bind the trees of `broadcast` to the wire messages of each ordering.
+"""
 
 from __future__ import annotations
 

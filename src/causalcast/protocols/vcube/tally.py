@@ -1,4 +1,7 @@
-"""What a publish/subscribe process counts for the experiments of de Araujo 2019, chapter 5."""
+"""The counters of a VCube-PS process for the experiments of de Araujo 2019, chapter 5.
+
+`VCubePS` increments them, and the laboratory's probes read them. They influence no decision, and are not stored.
+"""
 
 from __future__ import annotations
 

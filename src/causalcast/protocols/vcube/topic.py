@@ -2,8 +2,8 @@
 
 Source: de Araujo 2019, section 5.5.1 and algorithm 4 (UPDATE, CHECKDELIVERY, CHECKCB), corrected.
 
-* A change of a subscription has a number; of two about one process the later counts, whatever arrives first. As
-  printed UPDATE forgets the numbers of those who left, and an old SUB record brings them back.
+* A change of a subscription has a number; of two changes by one process, the later one wins in any order of arrival. As
+  printed UPDATE forgets the numbers of members that have left, and an old SUB record brings them back.
 * `last` stands for `last_delvs` and `first_rec` in one: the counter up to which publications of a publisher are
   delivered here or were before the subscription. With it CHECKCB (lines 95 to 98) waits for exactly what surely comes.
 * A waiting publication is filed under one that it misses, instead of scanning all at every delivery.

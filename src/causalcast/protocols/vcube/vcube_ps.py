@@ -27,9 +27,10 @@ or below is from before the subscription, and is dropped; what is above surely c
 
 **Departures from the print**, each with the schedule in the errata. CHECKCB's rule of the first message from a
 publisher loses causal order or waits for ever, see above. A process that counts as a subscriber before its own view is
-complete delays what it is to send on until it is. Who has left and forgotten its view declines what is sent to it, and
-the sender takes the next of the cluster. Acknowledgements of a SUB carry what each process says of itself, not views
-of others. The barrier is made when the application publishes, from what it has taken (Younes 2023, section 3.7.1).
+complete delays what it is to send on until it is. A process that has left and forgotten its view declines what is sent
+to it, and the sender takes the next of the cluster. Acknowledgements of a SUB carry what each process says of itself,
+not views of others. The barrier is made when the application publishes, from what it has taken (Younes 2023, section
+3.7.1).
 
 **Waves of several publications** are ours. With `wave_bytes`, the publications that have queued while a wave was on its
 way travel as the next one: the last carries the others (`Publication.earlier`). Such a wave is kept, handed over and

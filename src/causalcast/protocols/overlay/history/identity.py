@@ -1,4 +1,7 @@
-"""The identity of a message, whichever ordering it belongs to: a stream and a number there."""
+"""The identity of a message in an overlay, whichever ordering it belongs to: a stream, and a number within it.
+
+The dissemination layers use it to detect duplicates, and to name a message in announcements and acknowledgements.
+"""
 
 from __future__ import annotations
 

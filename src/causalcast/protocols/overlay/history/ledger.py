@@ -1,4 +1,9 @@
-"""What has been delivered here: a count per origin, and the latest messages to send again."""
+"""The record of what a member of an overlay has delivered: a count for each origin, and the latest messages.
+
+`safelinks` owns one `Ledger`. It compares the counts with a new neighbour's, and retransmits the messages that the
+neighbour lacks. `retention` has the bounds. Invariant: each origin's messages are recorded in the order of their
+numbers, so one count stands for all of them.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Which messages have been here, by origin, where they may arrive in any order."""
+"""Duplicate detection for protocols whose messages arrive in any order: `flood` and `plumtree`.
+
+Each origin has a sliding window of message numbers. An origin that stays silent for two periods is forgotten, which
+bounds the memory.
+"""
 
 from __future__ import annotations
 

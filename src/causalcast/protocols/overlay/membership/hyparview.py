@@ -1,10 +1,10 @@
 """HyParView: a small active view of mutual neighbours, and a larger passive view to replace them from.
 
-Source: Dias 2020, sections 2.2.1 and 4.2.1, after Leitao, Pereira and Rodrigues, "HyParView: a membership protocol
-for reliable gossip-based broadcast" (DSN 2007). Active view log10(n) + 1, passive view 6 times that, for n = 10,000,
-since no member knows n; JOIN walks at random for 6 steps and leaves its name in a passive view after 3; NEIGHBOR with
-high priority from who has no neighbour left; SHUFFLE of 3 active and 4 passive names. Per process: both views, and as
-many lost peers as passive ones.
+Source: Dias 2020, sections 2.2.1 and 4.2.1, after Leitao, Pereira and Rodrigues, "HyParView: a membership protocol for
+reliable gossip-based broadcast" (DSN 2007). Active view log10(n) + 1, passive view 6 times that, for n = 10,000, since
+no member knows n; JOIN walks at random for 6 steps and leaves its name in a passive view after 3; NEIGHBOR with high
+priority from a process that has no neighbour left; SHUFFLE of 3 active and 4 passive names. Per process: both views,
+and as many lost peers as passive ones.
 
 Dias 2020 describes the two views and prints no handlers, so this table goes by HyParView's messages.
 
@@ -21,11 +21,11 @@ Dias 2020 describes the two views and prints no handlers, so this table goes by 
 Departures from the paper, each for an overlay that stays or becomes one:
 
 * A contact answers a JOIN, so the joiner knows when it is in; one that is not in itself refuses, and is asked again.
-* Who ends a walk, and whoever asks to be a neighbour, counts as one only when the other has agreed.
+* The process at the end of a walk, like one that asks to be a neighbour, becomes one only when the other has agreed.
 * Peers whose link failed are remembered, as many as fit the passive view, and one is asked again now and then with high
   priority: two halves of a broken network have nobody else to find each other by.
-* Who is parted with for the sake of another is told of one who has room: the joiner, or whom the other side parts with.
-  So making room does not partition the overlay.
+* A neighbour that is dropped to make room is told of a process that has room: the joiner, or the neighbour that the
+  other end drops. So making room does not partition the overlay.
 * Every `mix_every`-th round asks a passive peer with high priority: where all joined at once through one contact,
   views can be full and closed, and nothing else would open them.
 * A process around which nothing changes for `quiet_rounds` stops shuffling until something does, and only looks for

@@ -1,4 +1,7 @@
-"""What processes of HyParView say to each other."""
+"""The wire messages of HyParView, which `hyparview` sends and handles.
+
+Their tags and the order of their fields are the wire format.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,9 @@
-"""What memberships that know only a part of the group have in common: a view of neighbours over session links."""
+"""The base of the membership layers that know only a part of the group: a view of neighbours over session links.
+
+`Overlay` owns the set of neighbours and the state of the join, and reports changes to the dissemination layer.
+`hyparview` and `arcs` decide who the neighbours are. Invariant: the relation of neighbours is symmetric, apart from
+messages in transit.
+"""
 
 from __future__ import annotations
 

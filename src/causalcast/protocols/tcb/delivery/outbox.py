@@ -1,4 +1,8 @@
-"""The events of a member's application, in order. A joiner's events are deferred until its own join is complete."""
+"""The queue of events from a process to its application.
+
+The ordering, the membership and the multicast layer emit all events through one `EventOutbox`. It defers a joiner's
+events until the join is complete. Invariant: the host gets the events in the order in which they were emitted.
+"""
 
 from __future__ import annotations
 

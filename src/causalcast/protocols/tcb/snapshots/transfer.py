@@ -1,4 +1,8 @@
-"""The ledger in a state transfer: the check of a `Transfer` before any of it is taken over, and its installation."""
+"""The ledger's part in the state transfer to a joiner.
+
+`joins` calls this module to extend a `Transfer` at the contact, and to validate and install it at the joiner. The
+validation comes first, so a malformed transfer changes nothing.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""The graph of dots of `tcb-dynamic`: the dots that have arrived and are still needed, and those that are awaited."""
+"""The graph of dots of one process: the dots that have arrived and are still needed, and those that are awaited.
+
+The `ledger` owns the graph, and the ordering decides on delivery from it. `DotGraph` states its invariants.
+"""
 
 from __future__ import annotations
 

@@ -1,6 +1,7 @@
-"""The table of members of one process of `tcb-dynamic`: who is there, who is sent broadcasts, and who is listened to.
+"""The table of members of one process: who is present, who is sent broadcasts, and whose messages are accepted.
 
-The table only answers questions. `membership` and its parts change it when dots are delivered.
+All parts of the process read it. The membership, with `joins` and `evictions`, changes it, and `repair` marks the
+members that must fetch. `MemberTable` states its invariants.
 """
 
 from __future__ import annotations

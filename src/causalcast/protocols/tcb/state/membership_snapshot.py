@@ -1,4 +1,7 @@
-"""The format in which the membership of `tcb-dynamic` is written down. Tags and the order of fields must stay."""
+"""The stored form of the membership and its parts, within the snapshot of a process.
+
+Each part makes and restores its own struct. Tags and the order of fields are the stored format, and must stay.
+"""
 
 from __future__ import annotations
 

@@ -1,23 +1,23 @@
 """Causal aggregation that goes on when members crash.
 
-Source: de Araujo 2019, section 6.2.2.1, leaves it open; this is ours. Algorithm 2 has no acknowledgements, and nothing
-here adds any: while nobody is suspected not a byte more is sent. Who is suspected is skipped where trees are built: the
-next of its cluster serves all of it, and where nobody of a cluster is trusted its members are sent everything
-themselves. What was lost with one that crashed is found by comparison. Whoever is told of a suspicion tells all others
-how far it has come (`Had`); who lacks some of that asks for it (`Lacking`), and is sent it (`Again`). What comes from
-one that is suspected already goes from its receiver to all.
+Source: de Araujo 2019, section 6.2.2.1, leaves it open; this is ours. Algorithm 2 has no acknowledgements, and this
+adds none: while no member is suspected, no further byte is sent. Trees skip a suspected member, and the next member of
+its cluster serves the whole cluster. If no member of a cluster is trusted, each is sent everything directly. Messages
+that were lost with a crashed member are found by comparison. A process that is told of a suspicion sends its counts to
+all others (`Had`). A process that lacks some of those messages asks for them (`Lacking`), and is sent them (`Again`). A
+message from a member that is already suspected goes from its receiver to all.
 
-So a message that a live process has when it hears of the last crash is offered by it to everyone; one that comes later
-has come along a tree without the crashed, or goes to all.
+So a live process offers to everyone each message that it has when it learns of the last crash. A later message has
+either come along a tree without the crashed members, or goes to all.
 
-Keeps P1, and P2 under crashes in any number and under wrong suspicions, for those who live, if all of them are told of
-each crash at last. Per suspicion n-2 messages of n counts by each process, and the messages that somebody lacks. Per
-process the last messages of each member, `RECENT` to twice as many: who lacks more of one member waits for ever.
+Keeps P1. Keeps P2 for the surviving members under any number of crashes and wrong suspicions, if all of them eventually
+learn of each crash. A suspicion costs each process n-2 messages of n counts, and the retransmissions. Each process
+keeps between `RECENT` and twice as many of each member's latest messages. A process that lacks more waits forever.
 
-Once anything of this has happened to a process, a message that it knows and that comes again is sent on again: two who
-suspect different members build different trees, and it may be relied on for more clusters than before. These shrink
-from hop to hop, so that this ends. What is delayed for a child is let go when views change, and when what it waits for
-has come and is not to go to that child from here.
+After any of these events, a process also forwards duplicates. Two members with different suspicions build different
+trees, so the second sender may rely on it for more clusters than the first. The clusters shrink from hop to hop, so the
+forwarding ends. A message that is delayed for a child is released when views change, and when its predecessor has
+arrived and is not to be sent to that child from here.
 """
 
 from __future__ import annotations

@@ -3,8 +3,8 @@
 Source: de Araujo 2019, algorithm 2 (sections 4.3 and 4.4). A process delays a message for one child while it is itself
 still to receive, and to send to that child, a message that the delayed one names. When that comes, all that it frees
 goes to the child in one packet, of at most 1,500 bytes with a header of 20. No timers: the child could not have
-delivered what was delayed. Keeps P1 and P2 while nobody crashes; `aggregating_repair` is for those who do. Per
-broadcast at most n-1 packets. Per process: a count per member, and the messages delayed.
+delivered what was delayed. Keeps P1 and P2 while nobody crashes; `aggregating_repair` tolerates crashes. Per broadcast
+at most n-1 packets. Per process: a count per member, and the messages delayed.
 
 `AggregatingTree` is over one tree per source, `AggregatingSingleTree` over one for all (section 4.5.6).
 

@@ -1,7 +1,7 @@
 """Causal delivery by what changed: the ordering under causal aggregation.
 
 Source: de Araujo 2019, algorithm 2 (CO_BROADCAST, CHECKDELIVERY) with Birman's compression (section 3.3.3), and causal
-barriers in index of vectors (sections 2.2.3 and 6.2.1). A message names some of the messages before it: with
+barriers in place of vectors (sections 2.2.3 and 6.2.1). A message names some of the messages before it: with
 `ChangedVector` the last of each member whose entry changed since its source's last broadcast, with `DirectBarrier`
 those that no other one of them follows. In both, the source's own previous message goes without saying: its counter
 names it. A message is delivered after all that it names; what those name was before them.

@@ -4,15 +4,16 @@ Source: de Araujo 2019, section 6.2.2.1, leaves it open; the acknowledged waves 
 `waves`). The source numbers its messages, and knows one to be everywhere when its wave is acknowledged. It tells all
 members up to which number that is so, with its next message or when the next round of the diagnosis begins. Until then
 each keeps the message.
-If its source is suspected meanwhile, all who keep it hand it to one heir, the first trusted member in the order of the
-source's clusters, which brings it to everyone; if the heir is suspected, to the next.
+If its source is suspected meanwhile, every member that keeps the message hands it to one *heir*, which sends it to
+everyone. The heir is the first trusted member in the order of the source's clusters. If the heir is suspected too, the
+next one takes over.
 
-Keeps P1, and P2 under crashes in any number and under wrong suspicions, if those who crash are suspected at last. Per
-broadcast n-1 copies and n-1 acknowledgements, n-1 short messages per burst; per suspected member one copy more. Per
+Keeps P1, and P2 under crashes in any number and under wrong suspicions, if each crashed member is eventually suspected.
+Per broadcast n-1 copies and n-1 acknowledgements, n-1 short messages per burst; per suspected member one copy more. Per
 process: a count per member, and the messages that are not known to be everywhere.
 
-With `sparse` that number goes down the source's tree, so that no member speaks to all. Who suspects a child tells
-the next of its cluster all numbers that it knows.
+With `sparse` that number goes down the source's tree, so that no member sends to all. A member that suspects a child
+tells the next member of that cluster all numbers that it knows.
 
 `RepairedSingleTree` has one tree for all sources: every source hands its messages to the first trusted member.
 """

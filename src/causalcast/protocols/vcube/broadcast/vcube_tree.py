@@ -1,9 +1,9 @@
 """Dissemination over VCube's trees, one per source.
 
-Source: de Araujo 2019, section 2.4.1. The source sends to the first member of each of its clusters; who receives from a
-parent sends on to the first members of those of its clusters that lie within the parent's cluster it is in. Keeps P1
-and P2 while nobody crashes; `repaired_tree` is for those who do. Per broadcast n-1 messages, at most log2(n) by one
-process, over at most log2(n) hops. Keeps nothing.
+Source: de Araujo 2019, section 2.4.1. The source sends to the first member of each of its clusters. A member that
+receives the message from a parent forwards it to the first member of each of its own clusters that lie within the
+parent's cluster. Keeps P1 and P2 while nobody crashes; `repaired_tree` tolerates crashes. A broadcast takes n-1
+messages, at most log2(n) of them by one process, and at most log2(n) hops. The layer has no state.
 
 Section 2.4.1 has no listing of the broadcast. This is that of algorithm 2, without its aggregation:
 

@@ -1,8 +1,8 @@
-"""The rule by which two processes of VCube-PS get a link, or one of them gives way. The thesis has none.
+"""The rule by which two processes of VCube-PS get a link, or resolve a split brain. The thesis has none.
 
 A process that starts without a state and reaches nobody who knows its name is a *founder*. It publishes under its bare
 name, from number 1. So after a deploy that has missed one machine, there are two publications called a:1, and two
-groups that must not exchange any. A *side* is a set of running processes that have links among themselves.
+groups that must not exchange any. A *partition* is a set of running processes that have links among themselves.
 
 **The rule.**
 
@@ -13,11 +13,11 @@ groups that must not exchange any. A *side* is a set of running processes that h
    too if one takes the other for ended, although their groups have no founder in common. They get no link.
 3. Without a dispute, the later epoch has a name, and an incarnation that has ended is out. All others get a link, so
    that groups which never used the same name merge.
-4. In a dispute, each says how many members it hears now, itself included, and whether any of them has a journal. If
-   only one of the two says so, the other is behind, as in `giving_way`. Otherwise the one that hears fewer is behind,
-   and the tables break a tie. Whoever is behind takes a *census*: it connects to all members for `CENSUS_ROUNDS`. If
-   it is behind even then, it gives way.
-5. Nobody gives way in a dispute between different `deployments`: their lists and their tables have nothing in common.
+4. In a dispute, each says how many members it is connected to, itself included, and whether any of them has a journal.
+   If only one of the two says so, the other is behind, as in `giving_way`. Otherwise the one with fewer is behind, and
+   the tables break a tie. The one behind takes a *census*: it connects to all members for `CENSUS_ROUNDS`. If it is
+   behind even then, it steps down: it is evicted in favour of the other group.
+5. Nobody steps down in a dispute between different `deployments`: their lists and their tables have nothing in common.
    The host drops that guess after a minute. Lists alone refuse nobody, since each founder may reach each other one
    through a proxy of its own.
 
@@ -25,22 +25,23 @@ groups that must not exchange any. A *side* is a set of running processes that h
 holds at its start. By rule 1 it holds after each frame, since sender and receiver then have the same entry. Successors
 need no entry, since their identities differ. None of this depends on time or on counting.
 
-**No stronger side gives way.** What a process hears is at most its side. After a census it is all of its side that it
-can reach. So it gives way only to a side that is at least as large, or that alone has a journal. Dead members count for
-nothing, whatever an old journal says of them. A member that is cut off from its own side throughout a census counts as
-a side of its own.
+**No stronger partition steps down.** A process is connected to at most its partition. After a census it is connected to
+all of its partition that it can reach. So it steps down only to a partition that is at least as large, or that alone
+has a journal. Dead members count for nothing, whatever an old journal says of them. A member that is unreachable for
+its own partition throughout a census counts as a partition of its own.
 
 **No news of another group ends a founder.** Say that the old group has given the spare name c to a successor, and the
-new group has a founder c. Any member that heard of the successor would take the founder for ended. But the old group
-has closed c, and by rule 1 that entry travels ahead of the news, so the groups are in dispute wherever they touch.
-A running process closes a name only after a whole period, since news of a successor can overtake its founder's entry.
+new group has a founder c. Any member that learnt of the successor would take the founder for ended. But the old group
+has closed c, and by rule 1 that entry travels ahead of the news, so the groups are in dispute wherever they touch. A
+running process closes a name only after a whole period, since news of a successor can overtake its founder's entry.
 Within that period the successor counts as a replacement that has just started, and rule 3 gives it the name.
 
-**Disputes end.** Each greeting makes the one behind take a census or give way. A process that starts again has an empty
-table, and enters no side during a census, so it does not prolong the life of the side that it has just left.
+**Disputes end.** Each greeting makes the one behind take a census or step down. A process that starts again has an
+empty table, and enters no partition during a census, so it does not prolong the life of the partition that it has just
+left.
 
-For example, one old member meets eleven new ones, each of which hears four neighbours. It is behind by 1 to 5, finds
-nobody in its census, and gives way. The eleven do nothing. A census costs one connection for each member.
+For example, one old member meets eleven new ones, each of which is connected to four neighbours. It is behind by 1 to
+5, finds nobody in its census, and steps down. The eleven do nothing. A census costs one connection for each member.
 """
 
 from __future__ import annotations

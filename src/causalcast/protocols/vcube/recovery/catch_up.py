@@ -7,10 +7,11 @@ subscriber, and neither publishes nor forwards to it. So the new subscriber S
   for this topic: they are sent what is published and not relied on to send it on, and what they publish goes through
   their heir, who knows S.
 * counts them as subscribers until they decline.
-* tells each of them, once it is complete, since when it subscribes (`Since`). Say that b was cut off, and has published
-  b:1 to b:3 meanwhile. When the `Since` arrives, b sends those that it retains (`Missed`), and then the subscribers
-  that it knows (`Aware`). If b:1 is no longer retained, S skips it together with its causes, and names all that in a
-  `Gap` before it delivers b:2. Then S asks everybody again, without naming b. On sockets that waits until b subscribes.
+* tells each of them, once it is complete, since when it subscribes (`Since`). Say that b was unreachable, and has
+  published b:1 to b:3 meanwhile. When the `Since` arrives, b sends those that it retains (`Missed`), and then the
+  subscribers that it knows (`Aware`). If b:1 is no longer retained, S skips it together with its causes, and names all
+  that in a `Gap` before it delivers b:2. Then S asks everybody again, without naming b. On sockets that waits until b
+  subscribes.
 * asks everybody again, too, if publications of those of them that it suspects wait for others of theirs. If nobody has
   these, they are gone with their publishers, or were everywhere before the subscription: what waits for them is set
   aside, and not delivered unless they come after all.

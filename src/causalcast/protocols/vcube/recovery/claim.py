@@ -1,9 +1,10 @@
 """A process of VCube-PS that has no state claims its name, by asking all members what they know of it.
 
-Only first-hand knowledge decides. One member that hears the name's holder makes the process wait. Otherwise one member
-that has found the latest holder silent or ended lets it succeed that holder. A member that has just started, or has no
-connection to the holder, is unsure: it calls the holder, and matters only until somebody knows better. So members that
-enter together do not hold each other up, and a stray process gets no name from members that can reach its holder.
+Only first-hand knowledge decides. One member that is connected to the name's holder makes the process wait. Otherwise
+one member that has found the latest holder silent or ended lets it succeed that holder. A member that has just started,
+or has no connection to the holder, is unsure: it dials the holder, and matters only until somebody knows better. So
+members that enter together do not hold each other up, and a stray process gets no name from members that can reach its
+holder.
 
 A witness may end before the holder is found silent, as it does when all members restart. The process then goes on as a
 successor, since a needless suffix does no harm: at once if the witness's own successor answers, and otherwise when its

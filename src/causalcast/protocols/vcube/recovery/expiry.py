@@ -10,7 +10,7 @@ ends, and so does an experiment with `deployed = true`. Other simulations and th
 * A wave stays kept for `GRACE_PERIODS` longer, in which a crash of its publisher is noticed. That of a suspected
   publisher stays for `AGE_PERIODS`, since its heir may crash too.
 * A topic that this process has left shrinks to a `LeftTopic` after `GRACE_PERIODS`. While a member is suspected, that
-  waits until its publications have expired: it is a process that was cut off which is asked for them.
+  waits until its publications have expired: it is a process that was unreachable which is asked for them.
 
 Cost: a period looks only at the topics that its `agenda` names, for O(retained publications) each. Each quarter of the
 budget costs O(topics log topics).

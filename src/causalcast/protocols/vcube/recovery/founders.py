@@ -1,6 +1,6 @@
 """A table of founders tells apart two groups that were founded under the same names.
 
-A founder's identity is its bare name. If b and c lose their state while they are cut off from a, they found a second
+A founder's identity is its bare name. If b and c lose their state during a partition from a, they bootstrap a second
 group, and number their publications from 1 again. A later process can reach both groups without meeting b or c, and
 would pass the publications of one for those of the other. So each member remembers the founders of its group, also
 those that have successors. `admission` has the rule that uses these tables.
@@ -10,7 +10,7 @@ A group can also use a name that never had a founder: a spare name starts with a
 
 A founder's fingerprint is also the suffix of its name in message ids, since every member has the entry before any of
 that founder's publications. A founder of release 0.7.0 or earlier keeps its plain ids, so the table marks the founders
-that have a suffix. Such a release drops the marks. A member that hears of a founder only from there shows plain ids,
+that have a suffix. Such a release drops the marks. A member that learns of a founder only from there shows plain ids,
 until it has a link to a member that knows the mark.
 """
 

@@ -1,15 +1,16 @@
 """VCube's own diagnosis: rounds of tests along the hypercube, the failure detector of its trees.
 
-Source: de Araujo 2019, section 2.4 (after Duarte et al. 2014). In a round a process tests the first member it trusts of
-each of its clusters, log2(n) tests; who answers says what it knows of all others. Who has not answered a round later
-is suspected, and the next of its cluster is tested at once. News about a member are numbered, odd for suspected and
-even for trusted, and the higher number counts: a suspicion travels to all in log2(n) rounds on average. Whoever hears
-from a member that it suspects, or hears that it is suspected itself, corrects the mistake with the next number.
+Source: de Araujo 2019, section 2.4 (after Duarte et al. 2014). In each round, a process tests the first trusted member
+of each of its clusters, which makes log2(n) tests. A tested member answers with what it knows of all others. One that
+has not answered a round later is suspected, and the next member of its cluster is tested at once. The news about each
+member is numbered, odd for suspected and even for trusted, and the higher number wins. A suspicion reaches all members
+in log2(n) rounds on average. A process that gets a message from a member that it suspects, or learns that it is
+suspected itself, corrects the mistake with the next number.
 
-Rounds last as long as somebody has a use for them: `watch` says whether this process has. Who watches begins a round
-when its timer says so; a test carries the number of the round, and begins it at whoever is not that far yet. So news
-come from everywhere to one who watches, and all is quiet once nobody does. Per process: a number for each member that
-was ever suspected, and the tests without answer, at most log2(n).
+Rounds run only while some process needs them, which it says by `watch`. Such a process begins a round on its timer. A
+test carries the number of its round, and begins that round at a receiver that has not reached it. So news from
+everywhere reaches a watching process, and no messages are sent once none watches. Each process keeps a number for each
+member that was ever suspected, and at most log2(n) unanswered tests.
 
 | Section 2.4, which has no listing | Here |
 |---|---|

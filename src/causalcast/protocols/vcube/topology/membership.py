@@ -3,9 +3,9 @@
 Source: de Araujo 2019, section 2.4. A member's number is its slot in the roster; see `hypercube` for the arithmetic.
 The neighbours of a process are the first correct member of each of its clusters, log2(N) of them.
 
-Who is suspected is skipped where a tree is built. Suspicions come from outside (`suspect`), or from the processes' own
-diagnosis (`DiagnosedVCube`, where a stack has it). Per process: the set of the correct, and the first members of its
-clusters as last computed; no table over all members.
+Trees skip suspected members. Suspicions come from the host (`suspect`), or from VCube's own failure detector
+(`DiagnosedVCube`) where a stack has it. Each process keeps the set of the trusted members, and a cache of the first
+member of each cluster. It has no table of all members.
 """
 
 from __future__ import annotations

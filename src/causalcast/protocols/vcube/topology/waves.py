@@ -1,12 +1,16 @@
 """Waves: a message down a VCube tree, acknowledgements up again, and repair where a process on the way is suspected.
 
-Source: de Araujo 2019, section 5.5.3 (acks, algorithm 4); the repair, which section 6.2.2.1 leaves open, is ours. Who
-has sent a message to the first member of a cluster waits for its acknowledgement, which says that everybody in that
-cluster has it. If that member is suspected first, the message goes to the next one of the cluster, who then serves all
-of it. Where nobody of a cluster is trusted, its members are sent the message and not waited for: a suspicion that was
-wrong costs copies and never a message. A process that gets a message again, for more clusters than before, serves
-those too. Each who sent it is acknowledged when the clusters it counts on have it, and no later: after a repair two
-processes may each have sent the other the same wave. A wave ends here when nothing is waited for; nothing stays behind.
+Source: de Araujo 2019, section 5.5.3 (acks, algorithm 4); the repair, which section 6.2.2.1 leaves open, is ours.
+`VCubePS` and `RepairedTree` each own one `Waves`.
+
+A process that has sent a message to the first member of a cluster waits for its acknowledgement, which means that the
+whole cluster has the message. If that member is suspected first, the message goes to the next member, which then serves
+the whole cluster. If no member of a cluster is trusted, each is sent the message and none is waited for. So a wrong
+suspicion costs copies, and never a message.
+
+A process that gets a message again, for more clusters than before, serves those too. Each sender is acknowledged as
+soon as the clusters that it relies on have the message, because after a repair two processes may have sent each other
+the same wave. A wave ends at a process when nothing is awaited, and leaves no state.
 
 | Printed | Here |
 |---|---|
