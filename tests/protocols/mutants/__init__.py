@@ -20,10 +20,10 @@ if TYPE_CHECKING:
     from causalcast.protocols import Stack
 
 ORDERINGS = {
-    "tcb": ("tcb", "TCB"),
+    "tcb": ("fixed_tcb", "TCB"),
     "cbcast": ("cbcast", "CBCAST"),
-    "tcb-delivery": ("tcb_delivery", "TCBDelivery"),
-    "tcb-printed": ("tcb_printed", "PrintedTCB"),
+    "tcb-delivery": ("fixed_tcb_delivery", "TCBDelivery"),
+    "tcb-printed": ("fixed_tcb_printed", "PrintedTCB"),
     "vv": ("vv", "VV"),
     "vv-stable": ("vv_stable", "StableVV"),
     "vv-classical": ("vv", "ClassicalVV"),
