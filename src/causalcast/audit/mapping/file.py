@@ -64,7 +64,7 @@ class MappingOptions(msgspec.Struct, frozen=True):
     properties: tuple[str, ...] | None = None
     """The properties to judge, such as `["P1", "P3"]`. By default all are judged."""
     members_throughout: bool = False
-    """Whether every process was a member for the whole run, so that it is owed every message of its topics."""
+    """Whether every process was a member for the whole run, so that it must deliver every message of its topics."""
     grace: float | None = None
     """The seconds within which a join or a leave takes effect, or within which a queue must handle a message."""
     across_topics: bool = False
