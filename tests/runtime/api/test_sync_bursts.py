@@ -88,6 +88,7 @@ def test_with_redeliver_the_next_loop_begins_behind_the_last_event_that_was_done
                 b.done(event)
         events = islice((each for each in b if isinstance(each, Delivered)), 150)
         assert [(int(each.message.payload), each.again) for each in events] == [(n, n < 200) for n in range(150, 300)]
+        a.close(0)
 
 
 PROGRAM = """
@@ -119,16 +120,20 @@ multiprocessing.get_context("fork").Process(target=job).start()
         a.close(0)
 
 
-def test_after_a_kill_the_journal_has_each_message_that_was_sent_or_returned(tmp_path):
-    killed = """
+@pytest.mark.parametrize("steps", ["receive(); send()", "send(); receive()"])
+def test_after_a_kill_the_journal_has_each_message_that_was_sent_or_returned(tmp_path, steps):
+    killed = f"""
+def receive():
+    while getattr(getattr(b.receive(), "message", None), "payload", b"") != b"99":
+        pass
+def send():
+    for number in range(100):
+        b.broadcast(b"%d" % number)
 b = start(journal="b")
 b.broadcast(b"ready")
 while b.status().untaken < 200:
     time.sleep(0.01)
-while getattr(getattr(b.receive(), "message", None), "payload", b"") != b"99":
-    pass
-for number in range(100):
-    b.broadcast(b"%d" % number)
+{steps}
 os._exit(0)
 """
     address = free_address()
