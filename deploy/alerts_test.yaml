@@ -44,7 +44,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, site: paris}
             exp_annotations:
-              summary: "paris takes no writes. Its disk, backlog or memory is full, or it lacks other sites."
+              summary: "paris refuses writes. Its disk, backlog or memory is full, or it lacks other sites."
   - interval: 1m
     input_series:
       - {series: 'causalcast_store_link_up{site="paris",peer="tokyo"}', values: 1x60 0x90}
