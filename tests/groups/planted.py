@@ -6,8 +6,9 @@ from unittest.mock import patch
 from causalcast import Gap, MembershipChanged, Message
 from causalcast.protocols.overlay.history.ledger import Ledger
 from causalcast.runtime.hosts.base import BaseHost
-from causalcast.runtime.hosts.durable import DurableHost
+from causalcast.runtime.hosts.fixed.liveness import FixedLiveness
 from causalcast.runtime.hosts.overlay.host import SessionHost
+from causalcast.runtime.hosts.roles.liveness import Liveness
 from chaos.forking import run_forked
 from chaos.groups.plan import Fault, Plan
 from chaos.groups.run import shrink, simulate
@@ -63,8 +64,8 @@ def emptying_rows(keeper):
 
 
 def call_all_up():
-    patch.object(DurableHost, "is_connected", lambda *_: True).start()
-    patch("causalcast.runtime.hosts.fixed.FixedHost.suspects", {}).start()
+    patch.object(Liveness, "is_connected", lambda *_: True).start()
+    patch.object(FixedLiveness, "suspects", {}).start()
 
 
 PLANTED = {

@@ -7,7 +7,7 @@ import asyncio
 import pytest
 
 from causalcast.protocols.locamu import locamu
-from causalcast.runtime.hosts.locamu import host
+from causalcast.runtime.hosts.locamu import flow
 from causalcast.testing.network import Wire
 from tests.mqtt.virtual import VirtualNode, simulate
 
@@ -88,7 +88,7 @@ def test_other_messages_reach_neither_line_nor_disk_and_none_is_lost(tmp_path, h
 @pytest.mark.parametrize("flooded", [b"oslo/", b"rome/"])
 def test_a_home_that_is_off_gets_a_gap_only_through_its_own_messages(tmp_path, limits, names, flooded):
     limits(locamu, KEPT_BYTES=20_000)
-    limits(host, OWN_BYTES=40_000)
+    limits(flow, OWN_BYTES=40_000)
 
     async def scene(network, *nodes):
         hub, oslo, rome = nodes[-3:]
@@ -113,7 +113,7 @@ def test_a_home_that_is_off_gets_a_gap_only_through_its_own_messages(tmp_path, l
 
 def test_a_home_that_is_off_stops_no_other_home_while_the_root_is_down_too(tmp_path, limits):
     limits(locamu, KEPT_BYTES=20_000)
-    limits(host, OWN_BYTES=40_000)
+    limits(flow, OWN_BYTES=40_000)
 
     async def scene(network, root, hub, oslo, rome):
         lamp = await oslo.client("lamp", b"lamp")
@@ -134,7 +134,7 @@ def test_a_home_that_is_off_stops_no_other_home_while_the_root_is_down_too(tmp_p
 )
 def test_a_home_without_a_way_up_loses_no_reading_although_it_hears_a_neighbour(tmp_path, limits, neighbours):
     limits(locamu, KEPT_BYTES=20_000)
-    limits(host, OWN_BYTES=40_000)
+    limits(flow, OWN_BYTES=40_000)
     readings = [b"%4d" % number * 250 for number in range(60)]
 
     async def measure(sensor):

@@ -7,7 +7,7 @@ import random
 
 import pytest
 
-from causalcast.runtime.hosts.locamu import host as tree
+from causalcast.runtime.hosts.locamu import flow as tree
 from harness.mqtt_packets import framed, publish
 from tests.effort import examples
 from tests.mqtt.virtual import simulate

@@ -20,6 +20,7 @@ from causalcast.runtime.hosts.dynamic.bootstrap import Bootstrap
 from causalcast.runtime.hosts.dynamic.host import DynamicHost
 from causalcast.runtime.hosts.dynamic.reachability.failure_detector import FailureDetector
 from causalcast.runtime.hosts.locamu.mesh import RestingLink
+from causalcast.runtime.hosts.overlay.departure import OverlayDeparture
 from causalcast.runtime.hosts.overlay.host import SessionHost
 from causalcast.runtime.hosts.vcube.reopening_mesh import ReopeningLink
 from causalcast.runtime.journal import database, tail
@@ -44,13 +45,13 @@ JUDGE_SILENCE = FailureDetector, "_judge"
 OPEN_PAGE_FILE = PageFile, "_open"
 MOVE_JOURNALS = Replacement, "_move"
 CONNECT_DATABASE = database, "_connect"
-OWES_MESSAGES = SessionHost, "_owes"
+OWES_MESSAGES = OverlayDeparture, "_owes"
 FLUSH_MESH = Mesh, "_flush"
 RUN_CALLBACK = asyncio.Handle, "_run"  # asyncio has no public hook around a callback
 
 
 def replace_decoder(patch, host, decode):
-    patch.setattr(host, "_decode", decode)
+    patch.setattr(host, "decode", decode)
 
 
 def replace_dialling(patch, mesh, attempt):
@@ -94,7 +95,7 @@ def topics_of(group):
 
 
 def decoder_of(host):
-    return host._decode
+    return host.decode
 
 
 async def ask_control(group, question):
@@ -157,8 +158,8 @@ def remembers_peers(sessions):
 def mark_stopped(host):
     """Have a host of `tcb-dynamic` give no more frames to its process, and say no goodbye."""
     host.retire()
-    host._is_stopped = True
-    host.leaves = False
+    host.membership.stop()
+    host.departure.expect_return()
 
 
 def drop_connections(mesh, reason):
@@ -186,20 +187,15 @@ def stop_dialling(mesh):
 def forget(group):
     """Lose what a killed process loses: all that is neither in its journal nor in its trace."""
     host = host_of(group)
-    host.recorder.journal._batch.clear()
-    host.recorder.journal.close()
-    _cancel_link_timers(host)
+    host.storage.recorder.journal._batch.clear()
+    host.storage.recorder.journal.close()
+    host.membership.cancel_link_timers()
     if group._flushing is not None:
         group._flushing.cancel()
     group._closing = True
     group._end()
     group._closed.set()
-    host.arrived.set()
-
-
-def _cancel_link_timers(host):
-    for _, handle in host._ending_links.values():
-        handle.cancel()
+    host.inbox.arrived.set()
 
 
 # The journal
@@ -236,7 +232,7 @@ def check_replay(app, folder):
     """Assert that a host which recovers from a copy of the member's journal is where the member is now."""
     group = app.group
     host = host_of(group)
-    journal = host.recorder.journal
+    journal = host.storage.recorder.journal
     assert journal.commit()
     # The files are copied one by one, so no snapshot may be on its way from the tail into the database.
     mover(journal).submit(lambda: None).result()
@@ -255,17 +251,17 @@ def check_replay(app, folder):
             twin.recover()
         _assert_alike(twin, host)
     finally:
-        twin._cancel_timers()
-        _cancel_link_timers(twin)
+        twin.timers.cancel_all()
+        twin.membership.cancel_link_timers()
         again.close()
         shutil.rmtree(copy.parent)
 
 
 def _assert_alike(twin, host):
     assert twin.process.snapshot() == host.process.snapshot()
-    assert twin.queue == host.queue
+    assert twin.inbox.queue == host.inbox.queue
     assert twin.mesh.gone == host.mesh.gone
-    assert twin._ending_links.keys() == host._ending_links.keys()
+    assert twin.membership.ending_links.keys() == host.membership.ending_links.keys()
     assert set(twin.mesh.book.all()) == set(host.mesh.book.all())
     for name, link in host.mesh.links.items():
         if link.used:

@@ -22,7 +22,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import msgspec
 
-from causalcast.runtime.hosts.durable import DurableHost
+from causalcast.runtime.hosts.durable.host import DurableHost
 from causalcast.runtime.journal.journal import Journal
 from causalcast.testing.network import Wire
 from chaos.buses import plan as bus_plans

@@ -21,9 +21,9 @@ from unittest import mock
 
 from causalcast.model import CausalcastError, Roster
 from causalcast.protocols import stack
-from causalcast.runtime.hosts.durable import DurableHost
 from causalcast.runtime.hosts.dynamic import bootstrap
 from causalcast.runtime.hosts.dynamic.host import DynamicHost
+from causalcast.runtime.hosts.fixed.host import FixedHost
 from causalcast.runtime.hosts.overlay.host import SessionHost
 from causalcast.runtime.hosts.settings import Settings
 from causalcast.runtime.links.link import roster_digest
@@ -44,7 +44,7 @@ PIECES: Final = (1 << 20, 1, 7, 64)
 TABLE_ENTRIES: Final = 64
 """Entries in tables that a process may have at rest; beyond, it may have one for each byte that has come."""
 
-AnyHost = DurableHost | DynamicHost | SessionHost
+AnyHost = FixedHost | DynamicHost | SessionHost
 
 
 class FaultError(AssertionError):
@@ -65,7 +65,7 @@ def make_host(target: str, name: str) -> AnyHost:
     if made.dynamic:
         return DynamicHost(me, made, replace(settings, contacts=contacts))
     peers = {peer: address for peer, address in addresses.items() if peer != name}
-    return DurableHost(me, made, replace(settings, peers=peers))
+    return FixedHost(me, made, replace(settings, peers=peers))
 
 
 def in_memory(run: Callable[[MemoryLoop], Coroutine[None, None, None]]) -> None:
@@ -118,12 +118,12 @@ class Target:
         if entries > TABLE_ENTRIES + len(data):
             raise FaultError(f"{entries:,} entries in tables, of {len(data):,} bytes: {host.process.tables()}")
         # It still serves its application.
-        while host.queue:
+        while host.inbox.queue:
             host.take()
         try:
             host.broadcast(b"still there")
         except CausalcastError:
-            if not host.is_evicted:
+            if not host.membership.is_evicted:
                 raise
         await _turns()
 
@@ -167,7 +167,7 @@ def seeds(target: str) -> tuple[bytes, list[bytes]]:
                     host.broadcast(f"{name}{turn}".encode(), "t" if has_topics else "")
             await asyncio.sleep(0.02)
             for host in hosts.values():
-                while host.queue and turn % 3:
+                while host.inbox.queue and turn % 3:
                     host.take()
         for host in hosts.values():
             await host.close()

@@ -40,7 +40,7 @@ _IMPORTED: Final = (
     *("causalcast.cli.members.admin", "causalcast.cli.members.node"),
     *("causalcast.cli.store.command", "causalcast.cli.store.migration"),
     *("causalcast.store.server.server", "causalcast.runtime.metrics", "uvloop"),
-    *(f"causalcast.runtime.hosts.{name}" for name in ("locamu.host", "overlay.host", "vcube.host")),
+    *(f"causalcast.runtime.hosts.{name}" for name in ("fixed.host", "locamu.host", "overlay.host", "vcube.host")),
     *("typer._adapters", "pydantic.type_adapter", "encodings.idna"),
 )
 """None of them starts a thread."""

@@ -13,6 +13,7 @@ FORMER_PATHS: Final = {
     "protocols.locamu.shape": "protocols.tree.shape",
     "protocols.overlay.history.retention": "protocols.dissemination.retention",
     "protocols.vcube.messages": "protocols.pubsub.messages",
+    "runtime.hosts.locamu.flow": "runtime.hosts.locamu.host",
     "support.waiting": "waiting",
 }
 """The modules that such programs import, each with its path up to 0.10.0. Empty this when a later one is the last."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from causalcast.protocols.overlay.safelinks import SafeLinks
-from causalcast.runtime.hosts.durable import DurableHost
+from causalcast.runtime.hosts.durable.host import DurableHost
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

@@ -25,6 +25,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final, Self
 
 # A host that was imported only at a member's start would keep the real clock.
+import causalcast.runtime.hosts.fixed.host
 import causalcast.runtime.hosts.locamu.host
 import causalcast.runtime.hosts.overlay.host
 import causalcast.runtime.hosts.vcube.host  # noqa: F401

@@ -8,12 +8,10 @@ from causalcast import MembershipChanged
 from causalcast.runtime.bus.absentees import Absentees
 
 LONE_HOST = SimpleNamespace(
-    peers=SimpleNamespace(reachable=tuple),
-    missing=(),
-    split_off={},
+    liveness=SimpleNamespace(peers=SimpleNamespace(reachable=tuple)),
+    departure=SimpleNamespace(missing=(), gives_joiners_its_backlog=True),
+    membership=SimpleNamespace(split_off={}, address_of=lambda _: None),
     mesh=SimpleNamespace(unreached_seeds={}),
-    gives_joiners_its_backlog=True,
-    address_of=lambda _: None,
     settings=SimpleNamespace(own_address=None),
 )
 

@@ -72,7 +72,7 @@ def test_no_link_is_quiet_for_more_than_two_periods(cluster, pause_s):
     async def watch():
         while True:
             for one, other in itertools.permutations("abc", 2):
-                quiet[one, other] = max(quiet[one, other], host_of(cluster[one]).heard_s(other))
+                quiet[one, other] = max(quiet[one, other], host_of(cluster[one]).liveness.heard_s(other))
             await asyncio.sleep(0.02)
 
     watching = cluster.network.loop.create_task(watch())
@@ -88,7 +88,7 @@ def test_a_silent_member_is_reported_in_time_and_no_sooner(cluster, stack, names
     limit_s = SILENCE_S if stack == "tcb-dynamic" else SUSPECT_S
     cluster.advance(phase_s)
     cluster.partition("b", [name for name in names if name != "b"])
-    cluster.advance(limit_s - host_of(cluster["a"]).heard_s("b") - 0.01)
+    cluster.advance(limit_s - host_of(cluster["a"]).liveness.heard_s("b") - 0.01)
     assert not cluster["a"].status().silent
     cluster.advance(SUSPECT_S / DETECTIONS + 0.02)
     assert list(cluster["a"].status().silent) == ["b"]

@@ -9,7 +9,7 @@ from causalcast import Gap
 from causalcast.protocols.vcube.messages import Missed, Notice, Since
 from causalcast.protocols.vcube.recovery import expiry
 from causalcast.protocols.vcube.recovery.repair import Repair
-from causalcast.runtime.hosts.vcube.host import PubSubHost
+from causalcast.runtime.hosts.vcube.host import VCubeHost
 from causalcast.testing import Cluster
 from tests.runtime.contract.scene import got, named, until
 from tests.runtime.cubes import play_in
@@ -33,7 +33,7 @@ def test_a_replacement_is_repaired_only_in_its_topics_and_among_neighbours(tmp_p
         for name in "ad":
             await cube[name].topic("other").subscribe()
         await cube.publish("a", [0])
-        calls = record_calls(monkeypatch, PubSubHost, "send")
+        calls = record_calls(monkeypatch, VCubeHost, "send")
         await cube.kill("h", wipe=True)
         await cube.start("h")
         await asyncio.sleep(20)
@@ -54,7 +54,7 @@ def test_a_spare_name_is_owed_only_plain_broadcasts_and_its_start_repeats_no_sub
         await cube.start("a")
         await asyncio.sleep(5)
         assert sum(link.unacknowledged for group in cube.values() for link in group.links() if link.peer == "z") == 1
-        calls = record_calls(monkeypatch, PubSubHost, "send")
+        calls = record_calls(monkeypatch, VCubeHost, "send")
         await cube.start("z")
         await asyncio.sleep(15)
         await cube.publish("a", [5])
@@ -70,7 +70,7 @@ def test_a_spare_name_that_starts_with_a_suffix_causes_no_repair_among_the_other
         await cube.kill("b", wipe=True)
         await cube.start("b")
         await asyncio.sleep(20)
-        calls = record_calls(monkeypatch, PubSubHost, "send")
+        calls = record_calls(monkeypatch, VCubeHost, "send")
         await cube.start("z")
         await asyncio.sleep(20)
         await cube.publish("a", [1])
@@ -109,7 +109,7 @@ def test_a_first_start_behind_a_partition_misses_only_what_has_expired(
         for number in range(expired, 30):
             await cube.publish("ab"[number % 2], [number])
         await cube.kill("a", wipe=False)  # This also ends the partition.
-        calls = record_calls(monkeypatch, PubSubHost, "send")
+        calls = record_calls(monkeypatch, VCubeHost, "send")
         await cube.start("a")
         await cube.publish("b", range(30, 30 + later))
         await until(lambda: 29 + later in got(cube.events["z"]), 60)

@@ -86,7 +86,7 @@ def test_a_lone_member_that_changes_no_row_still_gets_snapshots(tmp_path, limits
 
     async def main():
         async with causalcast.open("a", listen="127.0.0.1:0", journal=tmp_path / "a", apply=repr) as group:
-            journal = host_of(group).recorder.journal
+            journal = host_of(group).storage.recorder.journal
             for _ in range(200):
                 group.send(bytes(1_000))
             await until(lambda: not group.untaken and journal.logged < 100_000 and not has_uncommitted_inputs(journal))
@@ -362,7 +362,7 @@ def test_a_full_disk_leaves_no_room_and_loses_nothing(tmp_path: Path, monkeypatc
         async with counters(tmp_path) as members:
             a = await members.open("a")
             b = await members.open("b", a)
-            journal = host_of(b).recorder.journal
+            journal = host_of(b).storage.recorder.journal
             monkeypatch.setattr(journal, "commit", lambda: False)
             monkeypatch.setattr(type(journal), "lacks_room", True)
             with pytest.raises(JournalError):
@@ -383,7 +383,7 @@ def test_closing_on_a_full_disk_says_that_writes_are_lost(tmp_path, monkeypatch,
         async with counters(tmp_path) as members:
             a = await members.open("a")
             if full:
-                monkeypatch.setattr(host_of(a).recorder.journal, "commit", lambda: False)
+                monkeypatch.setattr(host_of(a).storage.recorder.journal, "commit", lambda: False)
             a.send(b"x")
             await a.close()
 

@@ -11,7 +11,7 @@ from causalcast import Gap, JoinError, LastHolderError, Lost
 from causalcast.protocols.vcube import topic
 from causalcast.protocols.vcube.recovery import claim
 from causalcast.protocols.vcube.vcube_ps import VCubePS
-from causalcast.runtime.hosts.vcube import host
+from causalcast.runtime.hosts.vcube import membership
 from causalcast.runtime.hosts.vcube.messages import Holder, Holders
 from tests.runtime.contract.scene import got, named, until
 from tests.runtime.cubes import play_in
@@ -34,7 +34,7 @@ def test_a_name_is_taken_over_twice_although_the_clock_goes_back_and_all_journal
     async def scene(cube):
         identities = ["b"]
         for number, now in enumerate((1e12, 0)):
-            monkeypatch.setattr(host, "time", SimpleNamespace(time=lambda now=now: now))
+            monkeypatch.setattr(membership, "time", SimpleNamespace(time=lambda now=now: now))
             await cube.kill("b", wipe=True)
             await cube.start("b")
             await cube.publish("b", [number])
@@ -91,7 +91,7 @@ def test_a_process_that_is_put_out_while_it_claims_a_name_does_not_take_it(play)
         entering = asyncio.create_task(stray.__aenter__())
         await asyncio.sleep(1)
         assert not entering.done()
-        host_of(stray).outdated("a", "a knows another incarnation of b")
+        host_of(stray).membership.outdated("a", "a knows another incarnation of b")
         cube["stray"] = await asyncio.wait_for(entering, 2)
         assert stray.evicted
         assert stray.identity == "b"  # a new epoch would make it the successor of a healthy member
@@ -335,11 +335,11 @@ def test_a_successor_passes_the_founders_on_to_one_that_it_had_met_before(play, 
         await cube.start("c")
         await asyncio.sleep(5)
         assert cube["c"].identity in cube["b"].reachable()
-        assert not host_of(cube["c"]).founders.known
+        assert not host_of(cube["c"]).succession.founders.known
         cube.network.cut("a", "c")
         cube.network.cut("c", "a")
         cube.network.divide({})
-        await until(lambda: host_of(cube["c"]).founders == host_of(cube["a"]).founders)
+        await until(lambda: host_of(cube["c"]).succession.founders == host_of(cube["a"]).succession.founders)
 
     play(scene, "abc")
 

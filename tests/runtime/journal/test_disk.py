@@ -175,7 +175,7 @@ def test_a_platform_that_lacks_a_call_keeps_a_journal(tmp_path, monkeypatch, lac
     async def life():
         async with causalcast.open("a", listen="127.0.0.1:0", journal=tmp_path / "j") as group:
             tag = await group.broadcast(b"1")
-            await host_of(group).recorder.durable()
+            await host_of(group).storage.recorder.durable()
             return tag.counter
 
     assert [asyncio.run(life()) for _ in range(2)] == [1, 2]

@@ -215,7 +215,7 @@ def test_while_syncs_fail_all_messages_name_the_error_and_then_the_member_goes_o
 
     async def main():
         async with causalcast.open("a", listen="127.0.0.1:0", journal=tmp_path / "j") as group:
-            journal = host_of(group).recorder.journal
+            journal = host_of(group).storage.recorder.journal
             with mock.patch.object(tail, "sync_data", side_effect=broken()):
                 await group.broadcast(b"1")
                 barrier = journal.barrier()

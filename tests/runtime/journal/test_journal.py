@@ -187,7 +187,7 @@ def test_a_member_that_closes_comes_back_and_untaken_events_with_it(tmp_path: Pa
                 await app.until_delivered(1)
                 for number in range(5):
                     await bob.broadcast(b"%d" % number)
-                while sum(isinstance(event, Delivered) for event in host_of(ann).queue) < 5:
+                while sum(isinstance(event, Delivered) for event in host_of(ann).inbox.queue) < 5:
                     await asyncio.sleep(0.01)
                 assert isinstance(await anext(ann), Delivered)
             with pytest.raises(StopAsyncIteration):
@@ -234,7 +234,7 @@ def test_a_full_disk_stops_broadcasts_and_nothing_else(tmp_path: Path, caplog: p
         ):
             app = Application(bob)
             await bob.broadcast(b"before")
-            while not any(isinstance(event, Delivered) for event in host_of(ann).queue):
+            while not any(isinstance(event, Delivered) for event in host_of(ann).inbox.queue):
                 await asyncio.sleep(0.01)
             full = mock.patch("os.pwrite", side_effect=OSError(errno.ENOSPC, "No space left on device"))
             for _ in range(3):

@@ -80,7 +80,7 @@ class Members:
             name, listen=self.where[name], journal=self.folder / name / "j", durability=self.durability, **options
         )
         await group.__aenter__()
-        await host_of(group).secure(on_disk=True)
+        await host_of(group).storage.secure(on_disk=True)
         self.tasks.append(asyncio.create_task(self._take(group)))
 
     async def _take(self, group):

@@ -37,7 +37,7 @@ class Members:
         for name in names:
             group = self.groups.pop(name)
             if killed:
-                host_of(group).recorder.checkpoint = lambda: None
+                host_of(group).storage.recorder.checkpoint = lambda: None
             await group.close(0)
 
     async def say(self, name, count):

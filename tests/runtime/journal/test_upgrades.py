@@ -14,7 +14,7 @@ import pytest
 import causalcast
 from causalcast import Delivered, JournalError, Stable, Subscribed
 from causalcast.protocols import BroadcastMessage
-from causalcast.runtime.hosts.durable import DurableHost
+from causalcast.runtime.hosts.durable.host import DurableHost
 from causalcast.runtime.transport import endpoint
 from causalcast.runtime.transport.address import Address
 from causalcast.runtime.transport.dialling import candidate_of
@@ -91,7 +91,7 @@ class Members:
                 for text in texts:
                     await asyncio.gather(*(exchange(group, text) for group in groups))
                 for group in groups:
-                    await host_of(group).recorder.durable()
+                    await host_of(group).storage.recorder.durable()
                 if kill:
                     for group in groups:
                         await group.broadcast(b"in flight")

@@ -32,6 +32,7 @@ class Node:
     def __init__(self, name: str, incarnation: int = 0) -> None:
         me = Identity("g", name, "", "tcb-dynamic", 65_536, incarnation or ord(name))
         self.mesh = DynamicMesh(self, me, Address("127.0.0.1", 0), None, None)
+        self.membership = self
         self.got: list[bytes] = []
         self.gone: list[str] = []
         self.out: list[str] = []

@@ -61,7 +61,7 @@ SMALL_BOUNDS: Final[dict[str, float]] = {
     "runtime.limits.RESEND_BYTES": SMALL_BYTES,
     "runtime.limits.RETAINED_BYTES": SMALL_BYTES,
     "protocols.locamu.locamu.KEPT_BYTES": SMALL_BYTES,
-    "runtime.hosts.locamu.host.OWN_BYTES": 2 * SMALL_BYTES,
+    "runtime.hosts.locamu.flow.OWN_BYTES": 2 * SMALL_BYTES,
     "protocols.tcb.state.backlog.PAGE_WEIGHT": SMALL_BYTES // 8,
 }
 """A quarter of the plans have these bounds on what is kept for an absent member, and payloads that reach them."""

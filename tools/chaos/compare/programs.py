@@ -60,7 +60,7 @@ def seed_with_new_names(_: Path) -> None:
 
 def site_without_a_way_up(_: Path) -> None:
     """A site with a label publishes beyond its bound while the root is cut off. The root gets everything afterwards."""
-    set_limits_by_path({"protocols.locamu.locamu.KEPT_BYTES": 20_000, "runtime.hosts.locamu.host.OWN_BYTES": 40_000})
+    set_limits_by_path({"protocols.locamu.locamu.KEPT_BYTES": 20_000, "runtime.hosts.locamu.flow.OWN_BYTES": 40_000})
 
     async def measure(site: causalcast.Group) -> None:
         for _ in range(READINGS):

@@ -63,8 +63,8 @@ PLANTED: Final = (
     # TCB
     Planted(
         "tcb-gives-no-message-back-in-the-error",
-        "runtime/hosts/dynamic/host.py",
-        "if is_last else (self.name,), 0)",
+        "runtime/hosts/dynamic/membership.py",
+        "if is_last else (host.name,), 0)",
         "if is_last else (), 0)",
         "senders_are_evicted_behind_a_cut",
     ),
@@ -197,7 +197,7 @@ PLANTED: Final = (
     Planted(
         "tcb-keeps-the-link-of-a-dead-joiner",
         "runtime/hosts/dynamic/host.py",
-        "self._let_go_soon(peer, EVICTED)",
+        "self.membership.let_go_soon(peer, EVICTED)",
         "pass",
         "a_joiner_dies_while_it_copies_the_backlog",
     ),
@@ -301,13 +301,13 @@ PLANTED: Final = (
     Planted(
         "cube-queues-for-spare-names",
         "runtime/hosts/vcube/succession.py",
-        "self.perform(SparesKnown(slots))",
+        "host.perform(SparesKnown(slots))",
         "pass",
         "spare-names on vcube-ps",
     ),
     Planted(
         "cube-leavers-confirm-each-other",
-        "runtime/hosts/vcube/host.py",
+        "runtime/hosts/vcube/departure.py",
         "if receipt.has_left and (receipt.has_backlog or self._has_backlog()):",
         "if False:",
         "two_members_of_a_cube_leave_behind_a_cut",
@@ -315,7 +315,7 @@ PLANTED: Final = (
     Planted(
         "cube-founder-has-no-suffix",
         "runtime/hosts/vcube/succession.py",
-        "self._cube.roster = self._members.with_suffixes({names[slot]: each for slot, each in suffixes.items()})",
+        "host.cube.roster = host.roster.with_suffixes({names[slot]: each for slot, each in suffixes.items()})",
         "pass",
         "restart-all-without-journals on vcube-ps",
     ),
@@ -336,8 +336,8 @@ PLANTED: Final = (
     Planted(
         "cube-start-names-no-wait",
         "runtime/hosts/vcube/host.py",
-        "return replace(status, waiting=waiting)",
-        "return status",
+        ", waiting=waiting)",
+        ")",
         "a_replacement_on_a_cube_reaches_only_another_replacement",
     ),
     Planted(
@@ -392,23 +392,23 @@ PLANTED: Final = (
     ),
     Planted(
         "tree-waits-for-a-sleeping-site",
-        "runtime/hosts/locamu/host.py",
-        "return [peer for peer in unheard if self._silent.get(peer, 0) < SUSPECT_S]",
+        "runtime/hosts/locamu/membership.py",
+        "return [peer for peer in unheard if host.liveness.silent.get(peer, 0) < SUSPECT_S]",
         "return unheard",
         "sleeping-site on locamu",
     ),
     Planted(
         "tree-admits-before-its-welcome",
-        "runtime/hosts/locamu/host.py",
-        "raise LinkError(self.name + NOT_IN_YET + claim, EARLY)",
+        "runtime/hosts/locamu/membership.py",
+        "raise LinkError(host.name + NOT_IN_YET + claim, EARLY)",
         "pass",
         "replace-a-far-site on locamu",
     ),
     Planted(
         "tree-leavers-confirm-each-other",
-        "runtime/hosts/locamu/host.py",
-        "return self.left and self._is_let_go() and is_handed_over(self._tree, self._confirmers)",
-        "return self.left",
+        "runtime/hosts/locamu/departure.py",
+        " and self._is_let_go() and is_handed_over(host.tree, self._confirmers)",
+        " ",
         "two_nodes_of_a_tree_leave_behind_a_cut",
     ),
     Planted(
@@ -462,15 +462,15 @@ PLANTED: Final = (
     ),
     Planted(
         "tree-start-names-no-wait",
-        "runtime/hosts/locamu/host.py",
-        "return self._bootstrap.waiting",
+        "runtime/hosts/locamu/membership.py",
+        "return host.bootstrap.waiting",
         'return ""',
         "14",
     ),
     Planted(
         "tree-root-waits-for-its-replaced-contact",
-        "runtime/hosts/locamu/host.py",
-        "if self._older.replaced([self._tree.view.contact]):",
+        "runtime/hosts/locamu/membership.py",
+        "if host.older.replaced([host.tree.view.contact]):",
         "if False:",
         "a_new_root_loses_its_contact_before_the_welcome",
     ),

@@ -97,7 +97,7 @@ PLANTED: Final = (
     # Flow control
     Planted(
         "slow-site-stops-writes",
-        "runtime/hosts/dynamic/flow_control.py",
+        "runtime/hosts/dynamic/flow.py",
         "= not host.settings.replicates_state",
         "= True",
         drills="bounds.outrun_a_slow_site",
@@ -119,9 +119,9 @@ PLANTED: Final = (
     ),
     Planted(
         "journal-message-before-sync",
-        "runtime/hosts/durable.py",
-        "self._mesh.barrier = journal.barrier",
-        "self._mesh.barrier = lambda: journal.barrier() and None",
+        "runtime/hosts/durable/host.py",
+        "self.mesh.barrier = journal.barrier",
+        "self.mesh.barrier = lambda: journal.barrier() and None",
         faults=("crash in a sync", "slow disk"),
     ),
     Planted(

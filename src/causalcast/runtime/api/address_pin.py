@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Final
 
 from msgspec.structs import replace
 
-from causalcast.runtime.hosts.durable import DurableHost
+from causalcast.runtime.hosts.durable.host import DurableHost
 from causalcast.runtime.hosts.dynamic.host import DynamicHost
 from causalcast.runtime.journal.database import JournalError, LastAddress
 from causalcast.runtime.transport.address import Address, is_loopback
@@ -113,4 +113,6 @@ def _is_local(address: str) -> bool:
 
 
 def _journal(host: BaseHost) -> Journal | None:
-    return host.recorder.journal if isinstance(host, DurableHost) and host.recorder is not None else None
+    return (
+        host.storage.recorder.journal if isinstance(host, DurableHost) and host.storage.recorder is not None else None
+    )

@@ -20,7 +20,7 @@ async def loss_beyond(host: BaseHost, seconds: float, *, only_own: bool) -> Last
 
     Call it after the host has closed. Otherwise two members that leave together would wait for each other.
     """
-    addresses = host.unreachable_for_good(only_own=only_own)
+    addresses = host.departure.unreachable_for_good(only_own=only_own)
     if not addresses:
         return None
     probes = PortProbes(host.mesh, host.mesh.names)
@@ -48,18 +48,18 @@ class LastMessages:
 
     def __init__(self, host: BaseHost) -> None:
         self._host = host
-        self._addresses = {peer: host.address_of(peer) for peer in host.counted}
+        self._addresses = {peer: host.membership.address_of(peer) for peer in host.membership.counted}
         self._probes = PortProbes(host.mesh, host.mesh.names)
         self._timer: asyncio.Handle = asyncio.get_running_loop().call_soon(self._probe)
 
     async def wait_for_list(self) -> None:
         """If the member has reached nobody, and so counts nobody, wait until all addresses of its list refuse."""
-        await poll_until(lambda: not (self._host.has_reached_nobody and self.error()))
+        await poll_until(lambda: not (self._host.membership.has_reached_nobody and self.error()))
 
     def error(self) -> LastHolderError | None:
         """Return the error for messages that no member has acknowledged, unless all members seem to have ended."""
         host = self._host
-        if not host.has_unacknowledged:
+        if not host.departure.has_unacknowledged:
             return None
         if not (running := sorted(name for name, at in self._missing().items() if not self._probes.refuses(at))):
             return None
@@ -80,12 +80,12 @@ class LastMessages:
 
     def _missing(self) -> dict[str, Address | None]:
         host = self._host
-        if host.counted or not host.has_reached_nobody:
-            return {peer: self._addresses.get(peer) for peer in host.counted}
+        if host.membership.counted or not host.membership.has_reached_nobody:
+            return {peer: self._addresses.get(peer) for peer in host.membership.counted}
         return {str(each): each for each in host.settings.contacts if each != host.settings.own_address}
 
     def _probe(self) -> None:
         self._timer = asyncio.get_running_loop().call_later(PROBE_PAUSE_S, self._probe)
         for peer, address in self._addresses.items():
-            if not self._host.is_connected(peer):
+            if not self._host.liveness.is_connected(peer):
                 self._probes.refuses(address)

@@ -31,8 +31,9 @@ class LinkTrace:
         self._error: OSError | None = None
         self._is_closed = False
         self._flushing = asyncio.get_running_loop().call_later(TRACE_FLUSH_S, self._flush)
-        host.link_rows = LinkRows(self._write, stack, roster)
-        host.link_rows.numbers[host.name] = known
+        link_rows = LinkRows(self._write, stack, roster)
+        link_rows.numbers[host.name] = known
+        host.attach_link_trace(link_rows)
 
     def _write(self, row: TraceEvent) -> None:
         if self._error is None:
@@ -52,7 +53,7 @@ class LinkTrace:
     def _fail(self, error: OSError) -> None:
         self._error = error
         self._flushing.cancel()
-        self._host.link_rows = None
+        self._host.attach_link_trace(None)
         self._host.log(logging.ERROR, f"the link trace ends here: {error}")
 
     def close(self) -> None:
@@ -61,7 +62,7 @@ class LinkTrace:
             return
         self._is_closed = True
         self._flushing.cancel()
-        self._host.link_rows = None
+        self._host.attach_link_trace(None)
         self._sink.close()
         if self._error is not None:
             raise self._error

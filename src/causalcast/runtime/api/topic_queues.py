@@ -69,7 +69,7 @@ class TopicQueues:
         self._discarded: list[Gap] = []
         """The messages that the group's iteration will lack, should it begin after all."""
         self._has_stopped = False
-        self._rest = TopicQueue(host.arrived)
+        self._rest = TopicQueue(host.inbox.arrived)
         """The events of the topics that are not iterated."""
         self._first_in_rest: dict[str, int] = {}
         """By topic, a number at or before its first event in `_rest`. An entry lasts until `_rest` is empty."""
@@ -79,9 +79,9 @@ class TopicQueues:
         """Whether the application iterates the group too. Otherwise old news is dropped before it fills the queue."""
         self._was_group_iterated = was_group_iterated
         """Whether the group was iterated before any topic. That loop may only be busy, so its messages are kept."""
-        self._rewrites = host.queue_rewrites
-        host.on_arrival = self._file_new
-        host.full_queue.make_room = self._make_room
+        self._rewrites = host.inbox.rewrites
+        host.inbox.wake_by(self._file_new)
+        host.inbox.full_queue.make_room_by(self._make_room)
 
     def of(self, topic: str) -> TopicQueue:
         """Return the queue of `topic`, which gets all the topic's untaken events until it has ended."""
@@ -135,11 +135,11 @@ class TopicQueues:
             queue.arrived.set()
 
     def _event(self, number: int) -> Event:
-        return self._host.queue[bisect_left(self._numbers, number)]
+        return self._host.inbox.queue[bisect_left(self._numbers, number)]
 
     def _take(self, numbers: deque[int]) -> Event:
         position = 0 if numbers[0] == self._numbers[0] else bisect_left(self._numbers, numbers[0])
-        event = self._host.take_at(position)
+        event = self._host.inbox.take_at(position)
         numbers.popleft()
         del self._numbers[position]
         self._on_taken(event)
@@ -147,7 +147,7 @@ class TopicQueues:
 
     def _forget(self) -> None:
         """Empty the index, so that `_file_new` files all events anew."""
-        self._rewrites = self._host.queue_rewrites
+        self._rewrites = self._host.inbox.rewrites
         self._numbers.clear()
         self._news.clear()
         for queue in (self._rest, *self._topics.values()):
@@ -156,14 +156,14 @@ class TopicQueues:
     def _file_new(self) -> None:
         """File the events that have come since the last call, and wake their iterations."""
         host = self._host
-        if self._rewrites != host.queue_rewrites:
+        if self._rewrites != host.inbox.rewrites:
             self._forget()
-        if host.is_evicted or host.left:
+        if host.membership.is_evicted or host.membership.left:
             self.wake_all()
-        fresh = len(host.queue) - len(self._numbers)
+        fresh = len(host.inbox.queue) - len(self._numbers)
         if not fresh:
             return
-        for event in reversed([*islice(reversed(host.queue), fresh)]):
+        for event in reversed([*islice(reversed(host.inbox.queue), fresh)]):
             number = next(self._counter)
             self._numbers.append(number)
             self._file(number, event)
@@ -207,7 +207,7 @@ class TopicQueues:
 
     def _discard_unwanted(self) -> None:
         """Discard the events in `_rest` for which the application has no subscription of its own making."""
-        events = dict(zip(self._numbers, self._host.queue, strict=True))
+        events = dict(zip(self._numbers, self._host.inbox.queue, strict=True))
         topics = {number: _topic_of(events[number]) for number in self._rest.numbers}
         is_wanted = {topic: bool(topic) and type(events[at]) is not Unsubscribed for at, topic in topics.items()}
         unwanted = deque(number for number, topic in topics.items() if not is_wanted[topic])
@@ -220,7 +220,7 @@ class TopicQueues:
         broadcasts = [event for event in taken if not _topic_of(event)]
         self._discarded = joined([*self._discarded, *(gap for event in broadcasts for gap in as_gaps(event))])
         if gaps := joined(gap for event in broadcasts if type(event) is Delivered for gap in as_gaps(event)):
-            self._host.report_gaps(gaps, "filled its queue, since it iterates only topics and not the group")
+            self._host.inbox.report_gaps(gaps, "filled its queue, since it iterates only topics and not the group")
 
     @property
     def _has_old_news(self) -> bool:

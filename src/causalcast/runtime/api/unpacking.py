@@ -46,7 +46,7 @@ class Unpacker:
         """Serve `host`, and first go on with the batches that its journal has left open."""
         self._host = host
         self._redelivery = redelivery
-        for whole, handed in host.stored_batches():
+        for whole, handed in host.storage.stored_batches():
             events = self._events_in(whole)
             self.open[whole.message.topic] = _OpenBatch(whole, len(events), deque(events[handed:]), is_stored=True)
 
@@ -58,7 +58,7 @@ class Unpacker:
         if len(rest) <= 1:
             return rest.pop() if rest else None
         topic = whole.message.topic if type(whole) is Delivered else ""
-        is_stored = self._redelivery is None and type(whole) is Delivered and self._host.store_batch(whole, 0)
+        is_stored = self._redelivery is None and type(whole) is Delivered and self._host.storage.store_batch(whole, 0)
         self.open[topic] = _OpenBatch(whole, len(events), rest, is_stored)
         return rest.popleft()
 
@@ -71,7 +71,7 @@ class Unpacker:
         if len(batch.rest) == 1:
             del self.open[topic]
             if self._host is not None and batch.is_stored:
-                self._host.forget_batch(topic)
+                self._host.storage.forget_batch(topic)
         return batch.rest.popleft()
 
     def rewind(self) -> None:
@@ -82,8 +82,8 @@ class Unpacker:
         """Record how far each open batch was handed over, because the member closes."""
         for batch in self.open.values():
             if self._host is not None and batch.is_stored and type(batch.whole) is Delivered:
-                self._host.store_batch(batch.whole, batch.size - len(batch.rest))
+                self._host.storage.store_batch(batch.whole, batch.size - len(batch.rest))
 
     def _events_in(self, whole: Event) -> list[Event]:
         assert self._host is not None
-        return [*map(self._host.topic_filter.passed, unpacked(whole))]
+        return [*map(self._host.inbox.topic_filter.passed, unpacked(whole))]

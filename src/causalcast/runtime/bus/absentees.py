@@ -72,23 +72,25 @@ class Absentees:
         given_up |= {name: now for name in event.evicted if name in self._silent}
         silent = [name for name in (*self._silent, *event.silent) if name not in event.evicted]
         # A successor may join before or after its predecessor is missed.
-        heard = host.peers.reachable()
+        heard = host.liveness.peers.reachable()
         returned = set(map(member_name, (*event.joined, *event.back, *event.left, *heard)))
         self._given_up = {name: at for name, at in [*given_up.items()][-GIVEN_UP:] if member_name(name) not in returned}
         self._silent = [name for name in silent[-GIVEN_UP:] if member_name(name) not in returned]
         absent = (*self._silent, *self._given_up)
-        self._addresses = {name: self._addresses.get(name) or host.address_of(name) for name in absent}
+        self._addresses = {name: self._addresses.get(name) or host.membership.address_of(name) for name in absent}
         if self._given_up:
-            taken = {host.settings.own_address, *map(host.address_of, heard)} - {None}
+            taken = {host.settings.own_address, *map(host.membership.address_of, heard)} - {None}
             self._given_up = {name: at for name, at in self._given_up.items() if self._addresses[name] not in taken}
         self._side = 1 + len(heard)
-        if not host.gives_joiners_its_backlog:
+        if not host.departure.gives_joiners_its_backlog:
             self._joined_at |= dict.fromkeys(map(member_name, event.joined), now)
 
     def have_all_ended(self, host: BaseHost, probes: PortProbes, has_ended: Callable[[ProcessId], bool]) -> bool:
         """Return whether all other members are known to have ended. `has_ended` tells of a further proof."""
         # An event that `note` has not seen yet may tell of an eviction.
-        if any(map(host.is_connected, host.recipients)) or MembershipChanged in map(type, host.queue):
+        if any(map(host.liveness.is_connected, host.departure.recipients)) or MembershipChanged in map(
+            type, host.inbox.queue
+        ):
             return False
         unproved = [each for name, each in self._absentees(host).items() if not has_ended(name)]
         # All are probed, since `seem_to_have_ended` needs the results later.
@@ -97,7 +99,7 @@ class Absentees:
 
     def seem_to_have_ended(self, host: BaseHost, probes: PortProbes, has_ended: Callable[[ProcessId], bool]) -> bool:
         """Return whether `close` only logs, at the end of a wait in which `have_all_ended` was asked."""
-        return not any(map(host.is_connected, host.recipients)) and all(
+        return not any(map(host.liveness.is_connected, host.departure.recipients)) and all(
             has_ended(name) or probes.refuses(each.address) or (each.evicted_s or 0) > LONG_EVICTED_S
             for name, each in self._absentees(host).items()
         )
@@ -105,9 +107,12 @@ class Absentees:
     def _absentees(self, host: BaseHost) -> dict[ProcessId, _Absentee]:
         now = time.monotonic()
         evicted = {name: _Absentee(self._addresses[name], now - at) for name, at in self._given_up.items()}
-        apart = {**{str(address): address for address in host.mesh.unreached_seeds}, **host.split_off}
+        apart = {**{str(address): address for address in host.mesh.unreached_seeds}, **host.membership.split_off}
         evicted |= {name: _Absentee(address, 0.0) for name, address in apart.items()}
-        return evicted | {name: _Absentee(host.address_of(name), host.evicted_s(name)) for name in host.recipients}
+        return evicted | {
+            name: _Absentee(host.membership.address_of(name), host.membership.evicted_s(name))
+            for name in host.departure.recipients
+        }
 
     def watch_close(self, host: BaseHost, *, waits: bool) -> Callable[[], set[ProcessId]]:
         """Call this before `host` closes. Afterwards, the result returns whom it has missed, if it was the last to go.
@@ -116,15 +121,19 @@ class Absentees:
         that has joined during the cut without a backlog, as the successors in a deploy of a cube do.
         """
         began = time.monotonic()
-        missing = host.missing
-        cut_at = began - max((host.heard_s(peer) or 0.0 for peer in missing), default=0.0)
-        heard = [peer for peer in host.peers.reachable() if self._joined_at.get(member_name(peer), cut_at) <= cut_at]
+        missing = host.departure.missing
+        cut_at = began - max((host.liveness.heard_s(peer) or 0.0 for peer in missing), default=0.0)
+        heard = [
+            peer for peer in host.liveness.peers.reachable() if self._joined_at.get(member_name(peer), cut_at) <= cut_at
+        ]
         seeds = (str(address) for address, has_refused in host.mesh.unreached_seeds.items() if not has_refused)
-        missed = {*missing, *self._given_up, *host.split_off, *seeds}
+        missed = {*missing, *self._given_up, *host.membership.split_off, *seeds}
 
         def missed_by_last() -> set[ProcessId]:
-            staying = [peer for peer in heard if not host.has_said_goodbye(peer)]
-            silent = [peer for peer in staying if waits and host.has_ignored_close(peer, time.monotonic() - began)]
+            staying = [peer for peer in heard if not host.departure.has_said_goodbye(peer)]
+            silent = [
+                peer for peer in staying if waits and host.departure.has_ignored_close(peer, time.monotonic() - began)
+            ]
             return missed.union(silent) if silent == staying else set()
 
         return missed_by_last

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 
 class QueueOwner(Protocol):
-    """What a `FullQueue` needs of its host."""
+    """What a `FullQueue` needs of the inbox."""
 
     @property
     def queue(self) -> Collection[Event]:
@@ -26,21 +26,22 @@ class QueueOwner(Protocol):
     def queue_reaches(self, share: float) -> bool:
         """Return whether the queue has this share of one of its bounds."""
 
-    def log(self, level: int, text: str) -> None:
-        """Write one line that names the member and its group."""
-
 
 class FullQueue:
     """Looks at a host's queue from the moment at which it is full until it is half empty. A look costs O(queue)."""
 
-    def __init__(self, host: QueueOwner) -> None:
+    def __init__(self, inbox: QueueOwner, log: Callable[[int, str], None]) -> None:
         self.report = ""
         """For `Status.full_queue`."""
-        self.make_room: Callable[[], object] = int
-        """Called at each look, to remove the events that the application will not take."""
-        self._host = host
+        self._make_room: Callable[[], object] | None = None
+        self._inbox = inbox
+        self._log = log
         self._looking: asyncio.Handle | None = None
         self._is_stopped = False
+
+    def make_room_by(self, make_room: Callable[[], object]) -> None:
+        """Call `make_room` at each look, to remove the events that the application will not take."""
+        self._make_room = make_room
 
     def watch(self) -> None:
         """Begin to look, because the queue is full."""
@@ -60,9 +61,10 @@ class FullQueue:
         self.reset()
 
     def _look(self, looks: int) -> None:
-        host = self._host
-        self.make_room()
-        if not host.queue_reaches(1 / 2):
+        inbox = self._inbox
+        if self._make_room is not None:
+            self._make_room()
+        if not inbox.queue_reaches(1 / 2):
             self.reset()
             return
         self._looking = asyncio.get_running_loop().call_later(WATCH_S, self._look, looks + 1)
@@ -70,11 +72,11 @@ class FullQueue:
             return
         is_news = not self.report
         weights = Counter[str]()
-        for event in host.queue:
+        for event in inbox.queue:
             weights[_kind_of(event)] += weight_of(event)
-        self.report = f"{len(host.queue):,} events, mostly {max(weights, key=weights.__getitem__, default='none')}"
+        self.report = f"{len(inbox.queue):,} events, mostly {max(weights, key=weights.__getitem__, default='none')}"
         if is_news:
-            host.log(
+            self._log(
                 logging.WARNING,
                 f"its queue has been full for {STALL_WARNING_S:g} s, with {self.report}, which holds up all that it "
                 "receives; take these events in a task of their own, unsubscribe, or open it with send_only=True",

@@ -34,7 +34,7 @@ class Unacknowledged(NamedTuple):
 
 
 class LagFacts(Protocol):
-    """What a `LagWatch` needs of its host. `BaseHost` describes the members."""
+    """What a `LagWatch` needs to know. `Liveness` describes the members."""
 
     @property
     def peers(self) -> PeerTable: ...
@@ -48,15 +48,14 @@ class LagFacts(Protocol):
 
     def is_between_links(self, peer: ProcessId) -> bool: ...
 
-    def log(self, level: int, text: str) -> None: ...
-
 
 class LagWatch:
     """The ages of one host's unacknowledged messages. A sample costs O(links)."""
 
-    def __init__(self, host: LagFacts, end_grant: Callable[[], object]) -> None:
+    def __init__(self, facts: LagFacts, end_grant: Callable[[], object], log: Callable[[int, str], None]) -> None:
         """`end_grant` brings the counts of the host and of its group up to date."""
-        self._host = host
+        self._facts = facts
+        self._log = log
         self._end_grant = end_grant
         self._counts: Mapping[type, int] | None = None
         self._ledgers: dict[Hashable, Lag] = {}
@@ -94,7 +93,7 @@ class LagWatch:
         ages: dict[ProcessId, float] = {}
         ledgers: dict[Hashable, Lag] = {}
         longest: dict[Hashable, int] = {}
-        for sequence, last, length, peers in self._host.unacknowledged(self._counts):
+        for sequence, last, length, peers in self._facts.unacknowledged(self._counts):
             ledger = ledgers.get(sequence) or self._ledgers.get(sequence)
             if ledger is None or last < ledger.last:  # a link's frames can be numbered anew
                 ledger = Lag(now_ms)
@@ -111,7 +110,7 @@ class LagWatch:
         unlinked = {
             peer: (then, seconds)
             for peer, (then, seconds) in self._late.items()
-            if now - then < LAG_MEMORY_S and self._host.is_between_links(peer)
+            if now - then < LAG_MEMORY_S and self._facts.is_between_links(peer)
         }
         self._late = {peer: (now, seconds) for peer, seconds in ages.items() if seconds > STALL_WARNING_S} | unlinked
         return ages | {peer: round(seconds + now - then, 3) for peer, (then, seconds) in unlinked.items()}
@@ -123,7 +122,7 @@ class LagWatch:
         late = [peer for peer, seconds in ages.items() if seconds > STALL_WARNING_S]
         # The evidence lapses with each echo of a probe, so it is remembered for a while.
         self._behind_on = {peer: then for peer, then in self._behind_on.items() if now - then < LAG_WARNING_S}
-        self._behind_on |= dict.fromkeys(filter(self._host.is_behind_on, late), now)
+        self._behind_on |= dict.fromkeys(filter(self._facts.is_behind_on, late), now)
         slow = self._slow_peers(ages)
         self._slow_since = {peer: self._slow_since.get(peer, now) for peer in slow}
         self._warned = {
@@ -131,9 +130,11 @@ class LagWatch:
         }
         # A peer that has just come back gets a moment to catch up.
         lasting = (peer for peer, since in self._slow_since.items() if now - since >= STALL_WARNING_S)
-        if names := sorted(peer for peer in lasting if not (peer in self._warned or self._host.is_between_links(peer))):
+        if names := sorted(
+            peer for peer in lasting if not (peer in self._warned or self._facts.is_between_links(peer))
+        ):
             self._warned |= dict.fromkeys(names, now)
-            self._host.log(
+            self._log(
                 logging.WARNING,
                 f"a message has waited {max(map(ages.__getitem__, names)):,.0f} s for {', '.join(names[:3])}"
                 f"{' and others' if names[3:] else ''} to acknowledge it, although no link is known to be down; "
@@ -141,10 +142,10 @@ class LagWatch:
             )
 
     def _slow_peers(self, ages: Mapping[ProcessId, float]) -> set[ProcessId]:
-        host = self._host
+        facts = self._facts
         late = [peer for peer, seconds in ages.items() if seconds > LAG_WARNING_S and peer not in self._behind_on]
         # While this member does not write or read, every peer seems to be slow.
-        if not late or host.is_held_up:
+        if not late or facts.is_held_up:
             return set()
-        records = host.peers.records(late, (), ages)
+        records = facts.peers.records(late, (), ages)
         return {peer for peer in late if records[peer].state not in DOWN}

@@ -115,7 +115,7 @@ def test_without_a_majority_the_error_names_the_absent_member(limits) -> None:
                 a.backlog_limit = 0
             a.backlog_limit = 5_000
             assert not a.has_room
-            host_of(a).evict("b")
+            host_of(a).membership.evict("b")
             await send(a, 1_000)
 
     run(main())
@@ -144,8 +144,8 @@ def test_a_busy_member_does_not_wait_for_one_that_hangs() -> None:
                         await asyncio.sleep(0.01)
                 await sending
                 fill_and_empty_the_queue()
-                host.flow_control.tick()
-                assert not host.flow_control.allowances()
+                host.flow.tick()
+                assert not host.flow.allowances()
             await asyncio.gather(a.close(0), b.close(0))
 
     run(main())
@@ -181,12 +181,12 @@ def test_an_overdue_member_that_speaks_again_is_not_read_into_a_full_queue(stack
             made["a", "c"].open.clear()
             await asyncio.sleep(0.4)
             await send(b, 8)
-            await until(lambda: len(host_of(a).queue) >= 8)
+            await until(lambda: len(host_of(a).inbox.queue) >= 8)
             made["a", "c"].open.set()
             for _ in range(30):
                 await send(c, 1)
                 await asyncio.sleep(0.01)
-            assert len(host_of(a).queue) < 30
+            assert len(host_of(a).inbox.queue) < 30
             await asyncio.gather(*(group.close(0) for group in (a, b, c)))
 
     run(main())

@@ -133,7 +133,7 @@ class Fleet:
         return all(
             (status := each.group.status()).members == identities
             and not (status.conflict or status.unstable or any(status.tables.values()))
-            and not host_of(each.group).lifecycle.rejoin_state.unconfirmed
+            and not host_of(each.group).membership.lifecycle.rejoin_state.unconfirmed
             and not each.group.untaken  # losses reach `observe` a turn after they are decided
             and each.keys == self.running[0].keys
             for each in self.running
@@ -271,7 +271,7 @@ def test_a_link_comes_back_after_a_clone_has_dialled_in_the_place_of_one_end(tmp
         async with Fleet(tmp_path, "ab") as fleet:
             cloned = fleet.all[original]
             clone = Service(f"{cloned.name}'", fleet)
-            await host_of(cloned.group).recorder.durable()
+            await host_of(cloned.group).storage.recorder.durable()
             clone.copy_from(cloned.backup())
             cloned.write("before")
             await fleet.equal()

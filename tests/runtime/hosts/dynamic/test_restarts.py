@@ -312,7 +312,7 @@ def test_one_that_was_killed_while_it_joined_begins_afresh(tmp_path: Path, when:
                 members,
                 "c",
                 lambda host: (
-                    host.process.membership.state == when and not has_uncommitted_inputs(host.recorder.journal)
+                    host.process.membership.state == when and not has_uncommitted_inputs(host.storage.recorder.journal)
                 ),
                 join=through,
             )
@@ -342,7 +342,7 @@ def test_one_that_was_met_before_a_snapshot_and_forgotten_is_met_again(tmp_path:
                 members, "b", lambda host: host.process.membership.state == "joining", join=a.address, listen=here
             )
             await until(lambda: not a.links())
-            host_of(a).recorder.checkpoint()
+            host_of(a).storage.recorder.checkpoint()
             await members.join("b", listen=here)
             await members.at_rest()
             check_replay(members.apps["a"], tmp_path)

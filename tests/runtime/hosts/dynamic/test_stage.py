@@ -25,7 +25,7 @@ async def is_evicted(members):
 async def fails(members):
     app = members.apps.pop("b")
     host_of(app.group).fail(ApplyError("its application has raised"))
-    host_of(app.group).arrived.set()
+    host_of(app.group).inbox.arrived.set()
     with pytest.raises(ApplyError):
         await app.finished()
 
@@ -45,7 +45,7 @@ def test_the_stages_of_a_joiner(monkeypatch, end, last_stages):
         def call(host, *arguments):
             method(host, *arguments)
             if host.name == "b":
-                seen.append(host.stage)
+                seen.append(host.membership.stage)
 
         return call
 
@@ -55,9 +55,9 @@ def test_the_stages_of_a_joiner(monkeypatch, end, last_stages):
     async def live():
         async with crowd("a") as members:
             host = host_of((await members.join("b")).group)
-            seen.append(host.stage)
+            seen.append(host.membership.stage)
             await end(members)
-            seen.append(host.stage)
+            seen.append(host.membership.stage)
             assert [stage for stage, _ in itertools.groupby(seen)] == [
                 MemberStage.JOINING,
                 MemberStage.MEMBER,

@@ -5,11 +5,14 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Protocol
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Collection
+    from collections.abc import Callable
 
-    from causalcast.model import MembershipChanged, ProcessId
+    from causalcast.model import ProcessId
     from causalcast.protocols.tcb.protocol import TCBProtocol
+    from causalcast.runtime.hosts.dynamic.liveness import TcbLiveness
+    from causalcast.runtime.hosts.dynamic.membership import TcbMembership
     from causalcast.runtime.hosts.settings import Settings
+    from causalcast.runtime.hosts.storage import Storage
     from causalcast.runtime.journal.inputs import AnyInput
     from causalcast.runtime.links.dynamic_mesh import DynamicMesh
 
@@ -30,30 +33,23 @@ class MemberCore(Protocol):
         """The protocol's process. A join or a recovery replaces it, so a part does not keep it."""
 
     @property
-    def unwritable(self) -> str:
-        """What the journal waits for while it cannot be written. Otherwise empty."""
-
-    @property
     def mesh(self) -> DynamicMesh:
         """The links and the address book."""
 
     @property
-    def is_member(self) -> bool:
-        """Whether the stage is `MemberStage.MEMBER`."""
+    def membership(self) -> TcbMembership:
+        """Where this member stands in its group."""
 
     @property
-    def has_stored_writes(self) -> bool:
-        """Whether the journal or the state has a write of this member's own."""
+    def liveness(self) -> TcbLiveness:
+        """Which peers are reachable."""
 
     @property
-    def needs_no_majority(self) -> bool:
-        """Whether this member is a bus, and no other member has a journal or a state."""
+    def storage(self) -> Storage:
+        """The journal."""
 
     def perform(self, entry: AnyInput) -> None:
         """Act on an input now, and record it so that a replay repeats it."""
-
-    def announce_suspicions(self, unstarted: Collection[ProcessId] = ()) -> MembershipChanged | None:
-        """Tell the application who has become silent or is back, and return that event."""
 
     def log(self, level: int, text: str, error: BaseException | None = None) -> None:
         """Write one line that names the member and its group."""

@@ -121,7 +121,7 @@ class Deferral:
     def _may_defer(self) -> bool:
         host = self._host
         protocol = host.protocol
-        if self._prompt_left or not (host.mesh.all_defer() and host.is_member and protocol.gauges.is_steady):
+        if self._prompt_left or not (host.mesh.all_defer() and host.membership.is_member and protocol.gauges.is_steady):
             return False
         return not (protocol.parked or protocol.multicast.is_on) and all(
             map(self._last_heard.is_heard, protocol.gauges.neighbours)

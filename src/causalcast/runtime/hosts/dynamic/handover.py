@@ -29,7 +29,7 @@ async def wait_for_handover(host: MemberCore, forks: ForkDetector, absent: Calla
     """Wait until some member has all that was taken here of `absent` and former members, or no other member is left."""
     protocol = host.protocol
     turns = itertools.count()
-    while host.is_member and protocol.present():
+    while host.membership.is_member and protocol.present():
         reachable = set(protocol.present()).difference(absent())
         sending = {host.name, *reachable}
         lacking = {name: protocol.unacknowledged_dots(name, without=sending) for name in sorted(reachable)}

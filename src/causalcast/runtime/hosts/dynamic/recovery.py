@@ -52,7 +52,7 @@ class HostRecovery:
         Call this before `recover`. Raises `JournalError`.
         """
         host = self._host
-        if host.is_atomic and (recorder := host.recorder) is not None:
+        if host.is_atomic and (recorder := host.storage.recorder) is not None:
             await in_thread(partial(host.table.load_snapshot, recorder.journal))
 
     def restore(self, state: HostState) -> None:
@@ -61,7 +61,7 @@ class HostRecovery:
         moving = state.moving
         assert moving is not None
         host.pages.restore(moving.pages)
-        host.mesh.assume(host.name, host.lifecycle.group_id)
+        host.mesh.assume(host.name, host.membership.lifecycle.group_id)
         host.mesh.restore(moving.book, moving.gone, moving.fragments, state.links, state.frames)
         for name, address in moving.last_seen_at.items():
             host.mesh.names.saw(host.mesh.address_of(name), address)
@@ -78,12 +78,12 @@ class HostRecovery:
             return self._repeat_multicast(entry)
         if isinstance(entry, inputs.Taken):
             protocol.delay_joiners()
-            if isinstance(event := host.queue[0], MembershipChanged) and host.name in event.joined:
-                host.lifecycle.enter()
+            if isinstance(event := host.inbox.queue[0], MembershipChanged) and host.name in event.joined:
+                host.membership.lifecycle.enter()
         elif isinstance(entry, inputs.Recovered):
             protocol.begin_run(entry.time_ns)
-            protocol.delay_joiners(on=host.lifecycle.entered)
-            if not host.lifecycle.entered:
+            protocol.delay_joiners(on=host.membership.lifecycle.entered)
+            if not host.membership.lifecycle.entered:
                 # There is no trace yet that could go on.
                 return None
         return repeat_plainly(entry)
@@ -98,8 +98,8 @@ class HostRecovery:
         except CausalcastError:
             # What the process refused then, it refuses now.
             return None
-        if host.undone is not None and multicast.is_mine(topic, entry.to):
-            host.undone.append(Delivered(Message(payload, tag, topic)))
+        if host.storage.undone is not None and multicast.is_mine(topic, entry.to):
+            host.storage.undone.append(Delivered(Message(payload, tag, topic)))
         return entry.time_ns, host.sent(tag, topic, b"")._replace(payload_bytes=len(payload))
 
     def give_as_first_release(self, state: bytes | None) -> None:
@@ -111,12 +111,13 @@ class HostRecovery:
         """Prepare protocol and links to go on, and return the steps for the trace. Raises `JournalError`."""
         host = self._host
         protocol = host.protocol
-        lifecycle = host.lifecycle
-        assert host.recorder is not None
+        lifecycle = host.membership.lifecycle
+        assert host.storage.recorder is not None
         host.table.split(protocol.multicast.holders.roles)
         if lifecycle.entered and not lifecycle.ended_as and lifecycle.applies != host.is_atomic:
+            path = host.storage.recorder.journal.path
             raise JournalError(
-                f"the journal {host.recorder.journal.path} was written {'with' if lifecycle.applies else 'without'} "
+                f"the journal {path} was written {'with' if lifecycle.applies else 'without'} "
                 "apply=, so the "
                 "state would lack messages; open it as before, or remove it to join afresh; it is left as it is"
             )
@@ -134,13 +135,13 @@ class HostRecovery:
     def is_spent(self) -> bool:
         """Whether the incarnation in the journal cannot go on, and has no events left to redeliver."""
         host = self._host
-        lifecycle = host.lifecycle
+        lifecycle = host.membership.lifecycle
         if not lifecycle.entered:
             return lifecycle.begun or bool(lifecycle.identity)
         if not lifecycle.ended_as:
             return False
         must_redeliver = host.settings.redeliver and lifecycle.ended_as == WAS_EVICTED
-        owed = (*(host.undone or ()), *host.queue) if must_redeliver else ()
+        owed = (*(host.storage.undone or ()), *host.inbox.queue) if must_redeliver else ()
         return not any(isinstance(event, Delivered | Lost) for event in owed)
 
     async def prepare_rejoin(self) -> RejoinState | None:
@@ -149,7 +150,7 @@ class HostRecovery:
         An evicted member first looks for a donor, see `rejoin`. Raises as `start` does.
         """
         host = self._host
-        lifecycle = host.lifecycle
+        lifecycle = host.membership.lifecycle
         if not lifecycle.entered:
             return lifecycle.rejoin_state
         if lifecycle.ended_as == WAS_EVICTED:
@@ -163,7 +164,7 @@ class HostRecovery:
     def offer_state(self, rejoin_state: RejoinState) -> None:
         """Let the application keep what it needs of the state of this former member, which is closed."""
         host = self._host
-        if host.settings.set_aside is not None and host.lifecycle.entered:
+        if host.settings.set_aside is not None and host.membership.lifecycle.entered:
             host.table.stop_tracking()
-            inherited = len(host.lifecycle.rejoin_state.unconfirmed)
+            inherited = len(host.membership.lifecycle.rejoin_state.unconfirmed)
             host.settings.set_aside(host.name, State(host.table), rejoin_state.unconfirmed[inherited:])

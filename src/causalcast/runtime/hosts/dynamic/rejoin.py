@@ -57,7 +57,7 @@ class Rejoin:
 
         Returns `None` if this incarnation goes on instead. Raises `JoinError`.
         """
-        lifecycle = self._host.lifecycle
+        lifecycle = self._host.membership.lifecycle
         bootstrap = self._bootstrap
         began = time.monotonic()
         backoff = Backoff(REDIAL_FIRST_S, ASK_AGAIN_S, jitter=0)
@@ -96,12 +96,16 @@ class Rejoin:
         return {name: address for name, address in addresses.items() if address is not None}
 
     def _addresses(self) -> list[Address]:
-        donor = self._host.lifecycle.donor_address
-        return [*dict.fromkeys((*([Address(*donor)] if donor else ()), *self._host.seeds, *self._contacts().values()))]
+        donor = self._host.membership.lifecycle.donor_address
+        return [
+            *dict.fromkeys(
+                (*([Address(*donor)] if donor else ()), *self._host.membership.seeds, *self._contacts().values())
+            )
+        ]
 
     def _is_chosen(self, answer: PeerAnswer) -> bool:
         """Return whether an operator has named the member that gave `answer`, in this run or before the eviction."""
-        lifecycle = self._host.lifecycle
+        lifecycle = self._host.membership.lifecycle
         chosen = self._chosen or (lifecycle.donor if lifecycle.forced else "")
         return member_name(answer.identity) == member_name(chosen)
 
@@ -116,7 +120,7 @@ class Rejoin:
         has_heard_fellows = all(isinstance(replies.get(address), PeerAnswer) for address in unheard)
         if not (has_heard_fellows and self._bootstrap.has_heard_seeds(replies)):
             return False
-        own_rank = (self._host.state_rank, self._host.name)
+        own_rank = (self._host.membership.state_rank, self._host.name)
         with_group = [answer for answer in answers if answer.stage != "seeking"]
         return all(answer.state_rank and (answer.state_rank, answer.identity) <= own_rank for answer in with_group)
 
@@ -128,7 +132,12 @@ class Rejoin:
         def rank(address: Address) -> tuple[bool, bool, bool, int]:
             answer = members[address]
             fits = answer.state == settings.takes or settings.send_only
-            return not fits, not self._is_chosen(answer), answer.identity != host.lifecycle.donor, answer.untaken
+            return (
+                not fits,
+                not self._is_chosen(answer),
+                answer.identity != host.membership.lifecycle.donor,
+                answer.untaken,
+            )
 
         conflict = ""
         for address in sorted(members, key=rank):
@@ -159,7 +168,7 @@ class Rejoin:
     ) -> RejoinState:
         """Return what the next incarnation needs to join through `donor`, with the list of what is given up."""
         host = self._host
-        lifecycle = self._host.lifecycle
+        lifecycle = self._host.membership.lifecycle
         rejoin_state = with_unconfirmed(
             lifecycle.rejoin_state, host.protocol, host.name, comparison, outdated=lifecycle.outdated or is_rival
         )

@@ -42,7 +42,7 @@ class HostSnapshots:
     def tick(self) -> None:
         """Ask for a snapshot if one would free memory or disk now, and store the inputs so far."""
         host = self._host
-        if (recorder := host.recorder) is None:
+        if (recorder := host.storage.recorder) is None:
             return
         journal = recorder.journal
         keeps_backlog = not host.reachability.unheard.isdisjoint(host.protocol.present())
@@ -76,8 +76,8 @@ class HostSnapshots:
         it.
         """
         host = self._host
-        assert host.recorder is not None
-        journal = host.recorder.journal
+        assert host.storage.recorder is not None
+        journal = host.storage.recorder.journal
         pages = host.pages
         snapshot = host.snapshot(host.rows())
         before = pages.sync if pages else None
@@ -93,7 +93,7 @@ class HostSnapshots:
     async def save(self) -> None:
         """Bring the rows of `load_rows` to the disk, if there is a journal. Raises `JournalError`."""
         host = self._host
-        if (recorder := host.recorder) is not None and host.table.unsaved:
+        if (recorder := host.storage.recorder) is not None and host.table.unsaved:
             recorder.checkpoint()
             await recorder.durable()
             if host.table.unsaved:
@@ -106,7 +106,7 @@ class HostSnapshots:
         host = self._host
         changes = dict(rows)
         host.table.load_changes(changes)
-        if host.recorder is not None:
+        if host.storage.recorder is not None:
             host.table.keep(changes)
 
     def state(self, ending_links: dict[ProcessId, int]) -> DynamicHostState:
@@ -116,11 +116,11 @@ class HostSnapshots:
         fragments = {peer: link.fragments for peer, link in mesh.links.items() if link.fragments}
         # A peer may have no link in this snapshot, so the next meeting with each peer is recorded again.
         self._journaled_peers.clear()
-        lifecycle = replace(host.lifecycle, busy=host.protocol.delays_joiners)
+        lifecycle = replace(host.membership.lifecycle, busy=host.protocol.delays_joiners)
         return DynamicHostState(mesh.book.all(), fragments, mesh.gone, ending_links, lifecycle, host.pages.snapshot())
 
     def record_meeting(self, meeting: inputs.Met) -> None:
         """Write `meeting` to the journal, unless that has the same since the last snapshot."""
-        if self._host.recorder is not None and self._journaled_peers.get(meeting.peer) != meeting:
+        if self._host.storage.recorder is not None and self._journaled_peers.get(meeting.peer) != meeting:
             self._journaled_peers[meeting.peer] = meeting
-            self._host.recorder.append(meeting)
+            self._host.storage.recorder.append(meeting)

@@ -52,7 +52,7 @@ class Namesakes:
         Only the node that asks has a conflict. Otherwise a stray process could make its own successor unready.
         """
         self.met(peer, name)
-        if name == member_name(self._host.name) and self._host.is_member:
+        if name == member_name(self._host.name) and self._host.membership.is_member:
             self._twin = peer
             self._twin_met_at = time.monotonic()
 
@@ -65,7 +65,7 @@ class Namesakes:
         mesh = self._mesh
         # A node that this tree has evicted must learn that, also if a successor has its name.
         is_known = caller.sender in mesh.gone or mesh.book.incarnation(caller.sender) == caller.incarnation
-        if is_known or not self._host.is_member or mesh.closed_because is not None:
+        if is_known or not self._host.membership.is_member or mesh.closed_because is not None:
             return ""
         here = self._running() | {member_name(self._host.name): mesh.me.incarnation}
         there = ((member_name(caller.sender), caller.incarnation), *question.running)
@@ -74,15 +74,15 @@ class Namesakes:
     def met(self, peer: ProcessId, name: str) -> None:
         """Take note that `name` runs in the tree of `peer` too."""
         host = self._host
-        for each in host.watched:
+        for each in host.liveness.watched:
             if member_name(each) == name:
-                host.probe(each)
+                host.liveness.probe(each)
         if time.monotonic() - self._met_at > DISPUTE_S:
             host.log(logging.WARNING, namesake_reason(peer, name))
         self._met_at = time.monotonic()
 
     def _running(self) -> dict[str, int]:
         mesh = self._mesh
-        suspects = self._host.suspects
-        reached = (peer for peer in self._host.watched if mesh.is_connected(peer) and peer not in suspects)
+        suspects = self._host.liveness.suspects
+        reached = (peer for peer in self._host.liveness.watched if mesh.is_connected(peer) and peer not in suspects)
         return {member_name(peer): mesh.book.incarnation(peer) for peer in reached}

@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 
     from causalcast.model import ProcessId
     from causalcast.protocols.locamu.neighbourhood import Neighbourhood
-    from causalcast.runtime.hosts.durable import DurableHost
+    from causalcast.runtime.hosts.durable.host import DurableHost
     from causalcast.runtime.hosts.locamu.mesh import TreeMesh
     from causalcast.runtime.hosts.locamu.tunnel import TunnelConnection
     from causalcast.runtime.links.rpc import Rpc

@@ -10,8 +10,8 @@ from __future__ import annotations
 import asyncio
 from typing import TYPE_CHECKING, Final
 
+from causalcast.runtime.hosts.fixed.sparse_mesh import SparseMesh
 from causalcast.runtime.hosts.lag_watch import Unacknowledged
-from causalcast.runtime.hosts.vcube.sparse_mesh import SparseMesh
 from causalcast.runtime.limits import LAG_WARNING_S, SUSPECT_S
 
 if TYPE_CHECKING:

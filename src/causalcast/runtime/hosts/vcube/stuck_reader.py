@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable
 
     from causalcast.model import Event, Message
-    from causalcast.runtime.hosts.durable import DurableHost
+    from causalcast.runtime.hosts.durable.host import DurableHost
 
 
 class StuckReader:
@@ -51,16 +51,16 @@ class StuckReader:
         host = self._host
         now = asyncio.get_running_loop().time()
         before = self._oldest
-        self._oldest = _oldest(host.queue) if self.is_stuck or not host.has_spare_room else {}
+        self._oldest = _oldest(host.inbox.queue) if self.is_stuck or not host.inbox.has_spare_room else {}
         if self._has_moved(before):
             self._moved_at = now
         is_stuck = now - self._moved_at >= STUCK_S
         if is_stuck == self.is_stuck:
             return
         self.is_stuck = is_stuck
-        host.add_waiting(1 if is_stuck else -1)
+        host.inbox.add_waiting(1 if is_stuck else -1)
         if is_stuck:
-            topic = _sizes(host.queue).most_common(1)[0][0]
+            topic = _sizes(host.inbox.queue).most_common(1)[0][0]
             host.log(
                 logging.WARNING,
                 f"its application has taken no message of {topic!r} for {STUCK_S:g} s; the group waits for it no "
@@ -70,7 +70,7 @@ class StuckReader:
     def _has_moved(self, before: dict[str, Message]) -> bool:
         if not (before and self._oldest):
             return True
-        largest = _sizes(self._host.queue).most_common(1)[0][0]
+        largest = _sizes(self._host.inbox.queue).most_common(1)[0][0]
         watched = {next(iter(before)), largest} & before.keys()
         return any(before[topic] is not self._oldest.get(topic) for topic in watched)
 
@@ -78,14 +78,14 @@ class StuckReader:
         """Shed messages if the queue of the stuck reader has reached its bound. Call this after each read."""
         host = self._host
         read = host.mesh.traffic.unpacked
-        if len(host.queue) < self._measure_at[0] and read < self._measure_at[1]:
+        if len(host.inbox.queue) < self._measure_at[0] and read < self._measure_at[1]:
             return
         self.look()
-        if self.is_stuck and _sizes(host.queue).total() >= QUEUED_BYTES * 3 // 2:
+        if self.is_stuck and _sizes(host.inbox.queue).total() >= QUEUED_BYTES * 3 // 2:
             host.perform(QueueShed(QUEUED_BYTES))
-            self._oldest = _oldest(host.queue)
+            self._oldest = _oldest(host.inbox.queue)
         step = QUEUED_BYTES // 8
-        self._measure_at = (len(host.queue) + step // BYTES_PER_PUBLICATION, read + step)
+        self._measure_at = (len(host.inbox.queue) + step // BYTES_PER_PUBLICATION, read + step)
 
 
 def shed(queue: deque[Event], size: int) -> list[Gap]:

@@ -30,8 +30,8 @@ def described(link: LinkState, host: MemberCore, reachability: Reachability, bac
 def _obstacle(link: LinkState, host: MemberCore, reachability: Reachability, origins: list[ProcessId]) -> str:
     """Return the most likely reason why a reachable peer lacks messages of `origins`, or would lack new ones."""
     peer = link.peer
-    if host.unwritable:  # nothing leaves or is taken in meanwhile, so every peer would seem to be at fault
-        return f"{host.name} sends it nothing while it waits for {host.unwritable}"
+    if host.storage.unwritable:  # nothing leaves or is taken in meanwhile, so every peer would seem to be at fault
+        return f"{host.name} sends it nothing while it waits for {host.storage.unwritable}"
     if link.connected and reachability.last_heard.has_missed_heartbeats(peer):
         return "it has stopped answering"
     if not origins:

@@ -1,5 +1,8 @@
 """Flow control decides whom a sender of `tcb-dynamic` waits for: a slow member, but never an absent one.
 
+`Group` asks it before each send, and the host calls `tick` periodically. It owns the send window, the limit of the
+backlog, and the times at which members were parked.
+
 A member is *behind* when its link is full, or when it has not taken `UNSTABLE_MESSAGES` of this sender's messages. If
 it is still heard, the sender waits. If it is absent, as `LastHeard.is_heard` defines that, it is *parked*: it is sent
 no more broadcasts, what it lacks goes to the backlog, and it fetches that later. So a member whose machine hangs delays
@@ -23,14 +26,15 @@ import time
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from causalcast.model import NoRoomError
-from causalcast.runtime.limits import BUS_BACKLOG_BYTES, RESEND_BYTES, UNSTABLE_MESSAGES, VOTING_S
+from causalcast.runtime.hosts.durable.flow import DurableFlow
+from causalcast.runtime.limits import BUS_BACKLOG_BYTES, EVENTS_AT_ONCE, RESEND_BYTES, UNSTABLE_MESSAGES, VOTING_S
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
+    from collections.abc import Collection, Iterable
 
     from causalcast.model import ProcessId
-    from causalcast.runtime.hosts.dynamic.core import MemberCore
-    from causalcast.runtime.hosts.dynamic.reachability import Reachability
+    from causalcast.runtime.hosts.dynamic.host import DynamicHost
+    from causalcast.runtime.hosts.status import ObstacleKind
     from causalcast.runtime.links.link import DurableLink
 
 _LOOK_S: Final = 0.1
@@ -50,26 +54,18 @@ class _Return(NamedTuple):
     """How much of the backlog it lacked."""
 
 
-class FlowControl:
-    """The backpressure of one host. Each look costs O(members squared), and lasts for many messages."""
+class TcbFlow(DurableFlow):
+    """The send window of a TCB member, and its `Backlog`. A check costs O(members squared), and covers many sends."""
 
-    def __init__(
-        self,
-        host: MemberCore,
-        reachability: Reachability,
-        *,
-        park: Callable[[ProcessId], None],
-        leaves: Callable[[], bool],
-    ) -> None:
-        """`park` stops the broadcasts to a member. `leaves` tells whether closing this member is for good."""
-        self._reachability = reachability
-        self._last_heard = reachability.last_heard
-        self._on_park = park
-        self._leaves = leaves
+    _host: DynamicHost
+
+    def __init__(self, host: DynamicHost) -> None:
+        super().__init__(host)
+        self._reachability = host.reachability
+        self._last_heard = host.reachability.last_heard
         self.given_limit = host.settings.backlog_limit
         self.is_declared_full = False
         """Whether the application has said to act as if the backlog were full."""
-        self._host = host
         self._mesh = host.mesh
         self._waits_for_the_slow = not host.settings.replicates_state
         self._parked_at: dict[ProcessId, float] = {}
@@ -214,16 +210,86 @@ class FlowControl:
     def _may_park(self, name: ProcessId) -> bool:
         mesh = self._mesh
         # The only copy would end with this process, so a founder that has yet to start is waited for.
-        alone = self._leaves() and not any(map(mesh.is_connected, mesh.links))
+        alone = self._host.departure.leaves and not any(map(mesh.is_connected, mesh.links))
         is_awaited_founder = alone and not mesh.book.incarnation(name) and not self._host.settings.unattended
-        return self._host.is_member and not is_awaited_founder
+        return self._host.membership.is_member and not is_awaited_founder
 
     def _park(self, name: ProcessId) -> None:
         if self._may_park(name):
             self._parked_at[name] = asyncio.get_running_loop().time()
             self._returned.pop(name, None)
-            self._on_park(name)
+            self._host.park(name)
 
     def _look_again(self) -> None:
         self._soon = None
         self.park_those_behind()
+
+    def has_room(self) -> bool:
+        host = self._host
+        # This is one expression because it runs for every send. `obstacle` tells its parts apart.
+        return (
+            (not self.full or self.passes_over(self.full))
+            and (self.allowance > 0 or self.renew_allowance())
+            and not host.admission.pausing
+            # With `apply` a step cannot be refused in its middle, so none begins while the journal is unwritable.
+            and not (host.storage.recorder is not None and host.storage.recorder.obstacle and host.is_atomic)
+            # A backlog that is at a bound, or cannot be written, must not grow.
+            and not (host.pages.table and (self.is_out_of_room or host.pages.trouble or self.outrun()))
+            and not self.is_declared_full
+        )
+
+    def renew_allowance(self) -> bool:
+        """Compute how many more messages the slowest member allows, and return whether that is at least one."""
+        host = self._host
+        self.allowance = min(self.allowances().values(), default=EVENTS_AT_ONCE)
+        if self.allowance <= 0:
+            host.acknowledgements.requests.ask_the_rest(host.name, host.protocol.delivered(host.name))
+        return self.allowance > 0
+
+    def on_no_room(self) -> None:
+        self.park_those_behind()
+
+    def limit_backlog(self, size: int) -> None:
+        host = self._host
+        host.grants.end()
+        self.given_limit = size
+        host.notify()
+
+    def declare_backlog_full(self, *, full: bool) -> None:
+        host = self._host
+        host.grants.end()
+        self.is_declared_full = full
+        host.notify()
+
+    @property
+    def obstacle(self) -> str:
+        host = self._host
+        # The member's own disk comes first: no remedy for another obstacle helps before the disk works.
+        if host.storage.unwritable:
+            return host.storage.unwritable
+        if host.pages.trouble:
+            return f"room on the disk: {host.pages.trouble}"
+        if self.is_out_of_room:
+            return self.full_backlog()
+        if self.full and not self.passes_over(self.full):
+            return f"{self.describe(link.peer for link in self.full)} to acknowledge"
+        if outrun := self.outrun():
+            return f"{self.describe(outrun)} to catch up"
+        if slow := [name for name, allowed in self.allowances().items() if allowed <= 0]:
+            return f"{super().obstacle}: {self.describe(slow)} must take them"
+        return "a joiner to be given the state"
+
+    @property
+    def obstacle_kind(self) -> ObstacleKind:
+        host = self._host
+        if host.storage.unwritable or host.pages.trouble:
+            return "disk"
+        return "backlog" if self.is_out_of_room else "other"
+
+    def spend_granted(self, count: int) -> None:
+        """Count messages that were sent under a grant, which always leaves some room."""
+        self.allowance -= count
+
+    def wait_only_for(self, members: Collection[ProcessId]) -> None:
+        """Stop waiting for the full links of all but these members."""
+        self.full = {link for link in self.full if link.peer in members}

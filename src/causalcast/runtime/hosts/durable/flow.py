@@ -1,0 +1,66 @@
+"""Flow control over durable links has two bounds: each link's resend buffer, and the number of unstable messages.
+
+The host adds a link to `full` when a push reaches the link's bound, calls `spend` after each broadcast, and calls
+`relieve` and `forget_drained` after each input while a link is full. The allowance never exceeds the true send window,
+so `has_room` needs to count only when the allowance is used up.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from causalcast.runtime.hosts.roles.flow import FlowControl
+from causalcast.runtime.limits import UNSTABLE_MESSAGES
+
+if TYPE_CHECKING:
+    from causalcast.runtime.hosts.durable.host import DurableHost
+    from causalcast.runtime.links.link import DurableLink
+
+
+class DurableFlow(FlowControl):
+    """The send window of a host with durable links."""
+
+    _host: DurableHost
+
+    def __init__(self, host: DurableHost) -> None:
+        super().__init__(host)
+        self.full: set[DurableLink] = set()
+        """The links whose resend buffer is at its bound. A broadcast waits while there is one."""
+        self.allowance = 0
+        """How many more broadcasts have room, even if nothing becomes stable. It spares `has_room` the count."""
+
+    def has_room(self) -> bool:
+        """Return whether a broadcast may be sent now."""
+        return not self.full and (self.allowance > 0 or self.renew_allowance())
+
+    def renew_allowance(self) -> bool:
+        """Count how many broadcasts have room, and return whether one has."""
+        self.allowance = UNSTABLE_MESSAGES - self._host.process.unstable
+        return self.allowance > 0
+
+    @property
+    def obstacle(self) -> str:
+        """What a broadcast waits for."""
+        if self.full:
+            return f"{', '.join(sorted(link.peer for link in self.full))} to acknowledge"
+        return f"own messages to become stable ({self._host.process.unstable} are not)"
+
+    def on_no_room(self) -> None:
+        """React to a broadcast that has used the last room. Subclasses may stop waiting for absent members here."""
+
+    def spend(self) -> None:
+        """Count a message that was just sent."""
+        self.allowance -= 1
+        if self.full or self.allowance <= 0:
+            self.on_no_room()
+
+    def relieve(self) -> None:
+        """Stop waiting for the full links whose peers have failed. By default, senders wait for all."""
+
+    def forget_drained(self) -> None:
+        """Stop waiting for the links that are below their bound again."""
+        self.full = {link for link in self.full if link.full}
+
+    def find_full_links(self) -> None:
+        """Wait for the links that a replay has left at their bound."""
+        self.full = {link for link in self._host.links.values() if link.full}

@@ -1,0 +1,98 @@
+"""The inbox of a host with durable links also pauses single links, and records how its queue is rearranged.
+
+A link is paused while `PENDING_MESSAGES` of its peer's messages wait for their causes, and resumes at half as many.
+Every change of the queue's order is an input in the journal, so that a replay builds the same queue.
+"""
+
+from __future__ import annotations
+
+import time
+from typing import TYPE_CHECKING
+
+from causalcast.model import Event, Gap, Stable
+from causalcast.runtime.hosts.inbox import Inbox
+from causalcast.runtime.journal.inputs import Folded, MovedAhead, Unfolded
+from causalcast.runtime.journal.snapshot import HostState, events
+from causalcast.runtime.limits import PENDING_MESSAGES
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from causalcast.runtime.hosts.durable.host import DurableHost
+    from causalcast.runtime.links.link import DurableLink
+
+
+class DurableInbox(Inbox):
+    """An inbox whose queue a journal can rebuild."""
+
+    _host: DurableHost
+    folds = True
+
+    def __init__(self, host: DurableHost) -> None:
+        super().__init__(host)
+        self.paused_links: set[DurableLink] = set()
+        """The links that are not read, because too many messages of their peer wait for causes."""
+        self._more_pending = 0
+        """How many messages beyond `PENDING_MESSAGES` may wait for causes now."""
+
+    def replace_by_gaps(self, gaps: Sequence[Gap]) -> None:
+        """Take note that messages in the queue were just replaced by `gaps`."""
+        self.rewrites += 1
+        if gaps and not self._host.is_replaying:
+            self.report_gaps(gaps)
+
+    def fold(self) -> None:
+        self._host.perform(Folded())
+
+    def unfolded(self, event: Stable) -> None:
+        host = self._host
+        host.perform(Unfolded(event.tag.counter, event.topic, time.time_ns()))
+        host.storage.commit()
+
+    def move_ahead(self, position: int) -> None:
+        event = self.queue[position]
+        del self.queue[position]
+        self.queue.appendleft(event)
+
+    def remove_own_stable(self) -> None:
+        """Take the `Stable` events of own messages from the queue, and leave all other events in it."""
+        host = self._host
+        queue = self.queue
+        events = list(queue)
+        queue.clear()
+        own: list[Event] = []
+        for event in events:
+            if type(event) is Stable and event.tag.origin == host.name:
+                own.append(event)
+            else:
+                queue.append(event)
+        for event in own:
+            host.process.take(event)
+
+    def take_at(self, position: int) -> Event:
+        host = self._host
+        if position:
+            self.move_ahead(position)
+            host.storage.record(MovedAhead(position))
+        return host.take()
+
+    def update_reading(self, link: DurableLink | None = None) -> None:
+        """Pause or resume the reading of the links. `link` has just brought messages, and may have too many pending."""
+        host = self._host
+        self._measure()
+        pending = host.process.pending
+        most = PENDING_MESSAGES + self._more_pending
+        self.paused_links = {paused for paused in self.paused_links if pending(paused.peer) >= most // 2}
+        if link is not None and pending(link.peer) >= most:
+            self.paused_links.add(link)
+        host.mesh.update_reading()
+
+    def allow_more_pending(self, count: int) -> None:
+        """Let `count` messages of a peer beyond `PENDING_MESSAGES` wait for their causes."""
+        self._more_pending = count
+
+    def restore(self, state: HostState) -> None:
+        """Continue from a snapshot. The queue then begins with the events that are not done."""
+        host = self._host
+        self.topic_filter.left = dict.fromkeys(state.unsubscribed)
+        self.queue.extend(events(state, host.roster, one_roster=host.one_roster))

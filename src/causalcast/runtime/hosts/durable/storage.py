@@ -1,0 +1,152 @@
+"""`JournalStorage` owns the recorder that writes a host's inputs to its journal, and what is kept for the application.
+
+The host appends each input before its results leave the process. `undone` and the stored batches change only through
+inputs, so a replay restores them. Without a journal `recorder` is `None`, and this class acts as its base class does.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from typing import TYPE_CHECKING
+
+from causalcast.runtime.hosts.recorder import AtomicRecorder, Recorder
+from causalcast.runtime.hosts.storage import Storage
+from causalcast.runtime.journal.inputs import AnyInput, BatchStored, Met
+from causalcast.runtime.journal.snapshot import HostState, StoredBatch
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from causalcast.model import Delivered
+    from causalcast.runtime.hosts.durable.host import DurableHost
+    from causalcast.runtime.hosts.state import StateTable
+    from causalcast.runtime.journal.journal import Journal
+    from causalcast.runtime.links.link import DurableLink
+
+
+class JournalStorage(Storage):
+    """The journal of one host, if it has one."""
+
+    _host: DurableHost
+
+    def __init__(self, host: DurableHost, journal: Journal | None) -> None:
+        super().__init__(host)
+        self.recorder = None if journal is None else Recorder(host, journal, host.write_snapshot)
+        self._met: dict[DurableLink, int] = {}
+        """For each link, the incarnation of its peer that this run has written to the journal."""
+        self.batches: dict[str, StoredBatch] = {}
+        """By topic, the batches that are partly handed over, see `api.unpacking`."""
+
+    def done(self, count: int) -> None:
+        """Remove the first `count` events from `undone`, and record that."""
+        assert self.recorder is not None
+        self.drop_undone(count)
+        self.recorder.done(count)
+
+    def store_batch(self, event: Delivered, handed: int) -> bool:
+        host = self._host
+        if self.recorder is None or host.failure is not None:
+            return False
+        host.perform(BatchStored(event.message.topic, StoredBatch.of(event, handed)))
+        self.commit()
+        return True
+
+    def forget_batch(self, topic: str) -> None:
+        self._host.perform(BatchStored(topic, None))
+        self.commit()
+
+    def stored_batches(self) -> list[tuple[Delivered, int]]:
+        host = self._host
+        stored = self.batches.values()
+        return [(each.event(host.roster, one_roster=host.one_roster), each.handed) for each in stored]
+
+    @property
+    def unwritable(self) -> str:
+        return "" if self.recorder is None else self.recorder.obstacle
+
+    def commit(self) -> bool:
+        """Store the inputs so far, so that they survive this process. Returns whether that worked."""
+        return self._host.failure is None if self.recorder is None else self.recorder.commit()
+
+    async def secure(self, *, on_disk: bool = False) -> None:
+        if self.recorder is not None:
+            await self.recorder.secure(on_disk=on_disk)
+
+    def hurry(self) -> None:
+        if self.recorder is not None and not self.recorder.journal.closed:
+            self.recorder.journal.hurry()
+
+    def try_commit(self, on_end: Callable[[bool], object], *, may_block: bool) -> bool:
+        if self.recorder is None:
+            return True
+        journal = self.recorder.journal
+        mesh = self._host.mesh
+        has_pushed = mesh.pushes(self.recorder.store)
+        if may_block:
+            journal.sync_if_quick()
+        # The frames are made before `on_end` is registered, so that the peers get them before the application goes on.
+        if has_pushed and not journal.postpone(mesh.flush):
+            mesh.flush()
+        synced = journal.local_barrier()
+        if synced is not None:
+            synced.add_done_callback(lambda ended: on_end(not ended.cancelled()))
+        return synced is None
+
+    def record(self, entry: AnyInput) -> None:
+        """Add an input to the journal's next record, if there is a journal."""
+        if self.recorder is not None:
+            self.recorder.append(entry)
+
+    def restore(self, state: HostState) -> None:
+        """Continue from a snapshot, after the inbox has. This takes the events that are not done from its queue."""
+        self.batches = {each.message.topic: each for each in state.batches}
+        if state.undone is not None:
+            self.undone = deque(self._host.inbox.queue.popleft() for _ in range(state.undone))
+
+    def keep_undone(self, *, on: bool) -> None:
+        """Act on the input `Redelivers`."""
+        self.undone = deque() if on else None
+
+    def drop_undone(self, count: int) -> None:
+        """Act on the input `Done`."""
+        assert self.undone is not None
+        for _ in range(count):
+            self.undone.popleft()
+
+    def set_batch(self, topic: str, batch: StoredBatch | None) -> None:
+        """Act on the input `BatchStored`."""
+        self.batches.pop(topic, None)
+        self.batches |= {} if batch is None else {topic: batch}
+
+    def record_meeting(self, link: DurableLink) -> None:
+        """Record the incarnation of the peer of `link`, unless this run has done so."""
+        if self.recorder is not None and self._met.get(link) != link.incarnation:
+            self._met[link] = link.incarnation
+            self.record(Met(link.peer, link.incarnation))
+
+    def store_rows_of(self, table: StateTable) -> None:
+        """Store the changes of `table` in the same commits as the inputs that cause them. Call this before any."""
+        host = self._host
+        if self.recorder is not None:
+            self.recorder = AtomicRecorder(host, self.recorder.journal, host.write_snapshot, table)
+
+    def commit_soon(self) -> None:
+        if type(self.recorder) is AtomicRecorder:
+            self.recorder.commit_soon()
+
+    def begin_snapshots(self) -> None:
+        """Allow snapshots, now that recovery is complete."""
+        if (recorder := self.recorder) is not None:
+            recorder.checkpointing = False
+            if recorder.journal.generation > 1:
+                # No later version has to replay what an earlier one wrote.
+                recorder.checkpoint_soon()
+
+    async def close(self) -> None:
+        """Commit and close the journal. A member that will return gets a snapshot, so that it replays nothing."""
+        host = self._host
+        if self.recorder is not None:
+            self.commit()
+            if host.has_begun and not host.departure.leaves:
+                self.recorder.checkpoint()
+            await self.recorder.journal.aclose()

@@ -1,0 +1,52 @@
+"""The departure from a fixed group waits until the links have no unacknowledged frame.
+
+`Group.close` calls it. A member with a journal does not wait, because it sends the rest when it returns. Silent members
+are not waited for, unless all are silent.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from causalcast.runtime.hosts.roles.departure import Departure
+
+if TYPE_CHECKING:
+    from causalcast.runtime.hosts.durable.host import DurableHost
+    from causalcast.runtime.hosts.fixed.liveness import FixedLiveness
+
+
+class FixedDeparture(Departure):
+    """The end of one member of a fixed group."""
+
+    _host: DurableHost
+
+    def __init__(self, host: DurableHost, liveness: FixedLiveness) -> None:
+        super().__init__(host)
+        self._liveness = liveness
+
+    @property
+    def settled(self) -> bool:
+        """Whether all that was sent is acknowledged, and the process has no timer left that could send more."""
+        host = self._host
+        links = [link for link in host.links.values() if not link.departed]
+        # A member that reaches nobody may be partitioned off itself, and nobody would pass its messages on.
+        heard = [link for link in links if not self._liveness.is_bypassed(link)]
+        return not host.timers.pending and not any(link.unacknowledged for link in heard or links)
+
+    @property
+    def has_unacknowledged(self) -> bool:
+        """Whether an own message waits in a link, and no peer is known to have all that it was sent."""
+        host = self._host
+        links = [link for link in host.links.values() if link.incarnation or link.unacknowledged]
+        if any(not link.unacknowledged and (link.fate == "left" or not link.departed) for link in links):
+            return False
+        waiting = (host.decode(body) for link in links for body in link.unacknowledged_bodies())
+        identity = host.membership.identity
+        return any(carried.origin == identity for each in waiting for carried in each.carries(host.roster))
+
+    async def finish(self) -> None:
+        host = self._host
+        if (rumours := self._liveness.rumours) is not None:
+            rumours.look()
+        while self.leaves and not host.membership.is_evicted and not self.settled:
+            await host.change()

@@ -1,0 +1,129 @@
+"""The liveness of a fixed group owns the failure detector, and tells the process and the application of its verdicts.
+
+The host calls `prepare` before it listens, `start` after, and `stop` when it closes. If the stack tolerates failures,
+nothing waits for a member that was there and is silent. A member that never started is routed around too, but its
+messages wait for it, so a full resend buffer then blocks the senders.
+"""
+
+from __future__ import annotations
+
+import logging
+from typing import TYPE_CHECKING
+
+from causalcast.protocols.vcube.state import CubeStack
+from causalcast.protocols.vcube.topology.hypercube import everyone
+from causalcast.protocols.vcube.topology.waves import members_of
+from causalcast.runtime.hosts.durable.liveness import DurableLiveness
+from causalcast.runtime.hosts.fixed.rumours import Rumours, cube_of
+from causalcast.runtime.hosts.fixed.sparse_mesh import SparseMesh
+from causalcast.runtime.hosts.fixed.suspicion import Detector
+from causalcast.runtime.journal.inputs import Suspected, Trusted
+from causalcast.runtime.limits import RESEND_FRAMES
+from causalcast.runtime.transport.identity import member_name
+
+if TYPE_CHECKING:
+    from collections.abc import Collection
+
+    from causalcast.model import ProcessId
+    from causalcast.runtime.hosts.durable.host import DurableHost
+    from causalcast.runtime.links.link import DurableLink
+    from causalcast.runtime.links.mesh import Mesh
+
+
+class FixedLiveness(DurableLiveness):
+    """The liveness of the peers in a fixed group."""
+
+    def __init__(self, host: DurableHost, mesh: Mesh) -> None:
+        super().__init__(host)
+        self._mesh = mesh
+        self.detector = Detector(mesh.heard, mesh.timers)
+        self.rumours = Rumours(host, mesh, self.detector) if isinstance(mesh, SparseMesh) else None
+        """Set in a large hypercube, where most peers have no connection."""
+        self._unstarted: set[ProcessId] = set()
+        """The members whose present silence began before they were ever met."""
+
+    def prepare(self) -> None:
+        host = self._host
+        silent = self.detector.silent
+        if self.rumours is not None:
+            self.rumours.start()
+        if isinstance(host.stack, CubeStack):
+            # A recovered process still has its suspicions, and only the detector withdraws them.
+            names = host.roster.names
+            now = host.loop.time()
+            suspects = (names[slot] for slot in members_of(everyone(len(names)) & ~cube_of(host).correct))
+            silent.update((peer, now) for peer in suspects if not host.links[peer].departed)
+        self._unstarted = {peer for peer in silent if not host.links[peer].incarnation}
+        self.peers.announced.update(self.suspects)
+
+    async def start(self) -> None:
+        stack = self._host.stack
+        self.detector.start(self._suspicion_changed)
+        if stack.suspects or not stack.recovers:
+            await self._mesh.probe_peers()
+
+    def stop(self) -> None:
+        if self.rumours is not None:
+            self.rumours.stop()
+        self.detector.stop()
+
+    @property
+    def suspects(self) -> dict[ProcessId, float]:
+        return self.detector.silence()
+
+    @property
+    def watched(self) -> Collection[ProcessId]:
+        if self.rumours is None:
+            return super().watched
+        # A peer that was announced as silent must be announced as back, even if its new connection has ended again.
+        return {*self.rumours.peers_in_use(), *map(member_name, self.peers.announced)}
+
+    def is_bypassed(self, link: DurableLink) -> bool:
+        """Return whether nothing is owed to the peer of `link`, because that peer was there and is silent."""
+        return self._host.stack.suspects and link.peer in self.detector.silent and link.peer not in self._unstarted
+
+    def bypass_unstarted(self) -> None:
+        """Stop waiting for the members that have never started."""
+        self._unstarted.clear()
+
+    def knows_who_is_there(self) -> bool:
+        """Return whether `give_up` can tell which side of a partition this member is on. It may begin to find out."""
+        return self.rumours is None or self.rumours.has_called_all()
+
+    def give_up(self, peer: ProcessId) -> None:
+        """End the link to a silent peer for good. If the two meet again, the one in the minority is evicted."""
+        self._mesh.give_up(peer, in_minority=self._is_in_minority())
+
+    def _is_in_minority(self) -> bool:
+        """Whether more members are silent than heard. Of two halves, that with the smallest name is the majority."""
+        host = self._host
+        silent = self.detector.silent
+        if self.rumours is None:
+            present = [peer for peer, _ in self._mesh.heard()]
+        else:
+            present = [peer for peer, link in host.links.items() if link.connected]
+        heard = [host.name, *(peer for peer in present if peer not in silent)]
+        return len(heard) < len(silent) or (len(heard) == len(silent) and min(silent) < min(heard))
+
+    def _suspicion_changed(self, peer: ProcessId) -> None:
+        """Tell the log, the application and the process that `peer` has become silent, or is heard again."""
+        host = self._host
+        stack = host.stack
+        seconds = self.detector.silence().get(peer)
+        if seconds is None:
+            host.log(logging.WARNING, f"{peer} is back")
+            self._unstarted.discard(peer)
+        elif not host.links[peer].incarnation:
+            self._unstarted.add(peer)
+            host.log(logging.WARNING, f"nothing was heard of {peer} for {seconds:.1f} s: it seems not to have started")
+        else:
+            host.log(logging.WARNING, f"nothing was heard of {peer} for {seconds:.1f} s: it seems to have crashed")
+        # Only where the group goes on without it: programs for the other stacks expect no such event.
+        if stack.suspects:
+            self.announce_suspicions()
+        # The messages of a crashed member come over the other links, behind all that these have buffered.
+        host.inbox.allow_more_pending(2 * RESEND_FRAMES if stack.relays and self.detector.silent else 0)
+        if stack.suspects or stack.relays:
+            host.perform(Trusted(peer) if seconds is None else Suspected(peer))
+        if self.rumours is not None:
+            self.rumours.suspicion_changed(peer)

@@ -1,0 +1,48 @@
+"""The membership of a fixed group is the list of `peers`. A member that has left or lost its state cannot return.
+
+This part has no state: a member counts for as long as its link has not ended.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from causalcast.model import EvictedError, ProcessId
+from causalcast.protocols.vcube.state import CubeStack
+from causalcast.runtime.hosts.durable.membership import DurableMembership
+from causalcast.runtime.transport.identity import member_name
+
+if TYPE_CHECKING:
+    from collections.abc import Collection
+
+    from causalcast.runtime.transport.address import Address
+
+
+class FixedMembership(DurableMembership):
+    """The membership of one member of a fixed group."""
+
+    @property
+    def counted(self) -> Collection[ProcessId]:
+        return [peer for peer, link in self._host.links.items() if not link.departed]
+
+    def address_of(self, peer: ProcessId) -> Address | None:
+        return self._host.settings.peers.get(member_name(peer))
+
+    def eviction(self) -> EvictedError:
+        stack = self._host.stack
+        if isinstance(stack, CubeStack):
+            advice = (
+                f"a group of {stack.name!r} takes a member back only with its latest journal, and before it is given "
+                "up: start all members afresh, or take 'tcb-dynamic' or 'pc', which need neither"
+            )
+        elif stack.recovers:
+            advice = (
+                "a static group cannot take it back: start it with its latest journal, or restart all members without "
+                "journals, on the default stack if members are to come back by themselves"
+            )
+        else:
+            advice = (
+                f"a group of {stack.name!r} cannot take a member back: stop all members, then start them again, or "
+                "take 'tcb-dynamic' or 'pc', whose members can be restarted one by one"
+            )
+        return EvictedError(f"{self.ending}; {advice}")

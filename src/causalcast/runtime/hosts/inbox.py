@@ -1,0 +1,134 @@
+"""The inbox is the queue of events that the process has delivered and the application has not consumed.
+
+The host appends to `queue`, and `Group` consumes it through `BaseHost.take`. The inbox bounds the queue by pausing
+reads, which passes the backpressure on to the senders. Invariants:
+
+* `queue` is one object for the life of the host, so callers may keep a reference to it.
+* Reading stops at `QUEUED_EVENTS` events or `QUEUED_BYTES`, and resumes below half of both.
+* Reading never stops while a caller waits for room or for acknowledgements, because these arrive by reading.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections import deque
+from typing import TYPE_CHECKING, ClassVar, Final
+
+from causalcast.model import Delivered, Event, Gap, Stable
+from causalcast.runtime.hosts.full_queue import FullQueue
+from causalcast.runtime.hosts.topic_filter import TopicFilter
+from causalcast.runtime.limits import QUEUED_BYTES, QUEUED_EVENTS
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Sequence
+
+    from causalcast.runtime.hosts.base import BaseHost
+
+_GAPS_NAMED: Final = 3
+"""How many gaps one line of the log names."""
+
+
+def _gap_text(gap: Gap) -> str:
+    return f"{gap.origin}:{gap.first} to {gap.last}" + (f" in {gap.topic!r}" if gap.topic else "")
+
+
+class Inbox:
+    """The queue of events of one host, and its bounds."""
+
+    folds: ClassVar[bool] = False
+    """Whether this kind of host has `fold` and `unfolded`, see `Idleness`."""
+
+    def __init__(self, host: BaseHost) -> None:
+        self._host = host
+        self.queue: deque[Event] = deque()
+        """The events that the application has not taken."""
+        self.rewrites = 0
+        """How often events in the queue were replaced by others. Positions from before are then invalid."""
+        self.full_queue = FullQueue(self, host.log)
+        self.arrived = asyncio.Event()
+        """Wakes an application that waits for an event. It is set when the queue grows or the group closes."""
+        self.on_arrival: Callable[[], object] = self.arrived.set
+        """Called when the queue is not empty, or events wait to be unsealed."""
+        self.topic_filter = TopicFilter(has_labels=host.stack.one_order)
+        self.missed = 0
+        """How many messages the gaps of this run have named."""
+        self._waiting = 0
+        """How many callers wait for something that only reading brings, see `add_waiting`."""
+        self.is_full = False
+        """Whether reading has stopped because the application takes too few events."""
+        self._measure_at = 0
+        """The bytes read in all at which the queue is next measured. Counting each event would slow every delivery."""
+
+    def take_filtered(self) -> Event:
+        """Do what `take` does, for an application that may have unsubscribed from a label."""
+        return self.topic_filter.passed(self._host.take())
+
+    def take_at(self, position: int) -> Event:
+        """Do what `take` does, for the event at `position`. No event of the same topic may be ahead of it."""
+        raise RuntimeError(f"the events of {self._host.stack.name!r} are taken in order")
+
+    def fold(self) -> None:
+        """Take the `Stable` events of own messages off the queue: the caller keeps them."""
+        raise RuntimeError(f"the events of {self._host.stack.name!r} stay in the queue")
+
+    def unfolded(self, event: Stable) -> None:
+        """Record that the application receives an event after all that `fold` has taken off the queue."""
+        raise RuntimeError(f"the events of {self._host.stack.name!r} stay in the queue")
+
+    def add_waiting(self, change: int) -> None:
+        """Count one more or one less caller who waits for room, a welcome or the last acknowledgements.
+
+        While there is such a caller, the links are read even if the queue is full.
+        """
+        self._waiting += change
+        if self.is_full or self.overflows:
+            self.update_reading()
+
+    @property
+    def overflows(self) -> bool:
+        """Whether the queue may just have reached a bound, so that `update_reading` is due."""
+        is_due = len(self.queue) >= QUEUED_EVENTS or self._host.mesh.traffic.unpacked >= self._measure_at
+        return is_due and not self.is_full and not self._waiting
+
+    @property
+    def has_spare_room(self) -> bool:
+        """Whether the queue is below both its bounds."""
+        return not self.queue_reaches(1)
+
+    def queue_reaches(self, share: float) -> bool:
+        """Return whether the queue has this share of one of its bounds. That costs O(queue)."""
+        if len(self.queue) >= int(QUEUED_EVENTS * share):
+            return True
+        size = sum([len(event.message.payload) for event in self.queue if type(event) is Delivered])
+        return size >= QUEUED_BYTES * share
+
+    def update_reading(self) -> None:
+        """Pause or resume the reading of the links."""
+        self._measure()
+        self._host.mesh.update_reading()
+
+    def _measure(self) -> None:
+        """Work out whether the queue is too full to read. Reading that has stopped resumes at half the bounds."""
+        self.is_full = not self._waiting and self.queue_reaches(1 / 2 if self.is_full else 1)
+        if self.is_full:
+            self.full_queue.watch()
+        if not self._waiting:
+            self._measure_at = self._host.mesh.traffic.unpacked + QUEUED_BYTES // 8
+
+    def resume_if_drained(self) -> None:
+        """Resume reading if the queue, which was full, is below half of its bounds."""
+        if not self.queue_reaches(1 / 2):
+            self.full_queue.reset()
+            self.update_reading()
+
+    def wake_by(self, on_arrival: Callable[[], object]) -> None:
+        """Call `on_arrival` from now on when there are events, instead of setting `arrived`."""
+        self.on_arrival = on_arrival
+
+    def report_gaps(self, gaps: Sequence[Gap], why: str = "were not kept for it") -> None:
+        """Count and log messages that the application will never get."""
+        count = sum(gap.last - gap.first + 1 for gap in gaps)
+        self.missed += count
+        named = ", ".join(map(_gap_text, gaps[:_GAPS_NAMED])) + (" and more" if len(gaps) > _GAPS_NAMED else "")
+        self._host.log(logging.WARNING, f"has missed {count:,} messages that {why}: {named}")

@@ -1,0 +1,227 @@
+"""LoCaMu's departure waits until near nodes have this node's messages, and can pass on what it has relayed.
+
+`Group` and `Bus` call it to flush, leave and close. The evidence is the reports of near nodes. The host calls
+`keep_receipts` before it forgets a near node, so that a message which was acknowledged once stays acknowledged. Two
+nodes that leave during the same partition never confirm each other's leave.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import TYPE_CHECKING, cast
+
+from causalcast.model import Lost, MembershipChanged, ProcessId
+from causalcast.protocols.locamu.leaving import able_to_take_over, is_handed_over, owed_counts
+from causalcast.protocols.locamu.locamu import UNKNOWN
+from causalcast.protocols.locamu.messages import Children, Refresh, Row
+from causalcast.protocols.locamu.shape import LABELLED
+from causalcast.runtime.hosts.roles.departure import Departure
+from causalcast.runtime.journal import inputs
+from causalcast.runtime.links.mesh import PROBED_PEERS
+from causalcast.runtime.transport.address import Address, InvalidAddressError
+from causalcast.runtime.transport.identity import member_name
+from causalcast.support.waiting import SLOW_POLL_S
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Collection, Mapping, Sequence
+
+    from causalcast.protocols.locamu.process import LoCaMuProcess
+    from causalcast.runtime.hosts.base import BaseHost
+    from causalcast.runtime.hosts.locamu.host import TreeHost
+    from causalcast.runtime.transport.endpoint import LinkState
+
+
+class LoCaMuDeparture(Departure):
+    """The end of one node."""
+
+    _host: TreeHost
+
+    def __init__(self, host: TreeHost) -> None:
+        super().__init__(host)
+        self._receipts: dict[Row, int] = {}
+        """For the own rows that are still kept, the highest number that a former near node has reported."""
+        self._acknowledged = 0
+        """How many own messages were known to be acknowledged when a near node last went."""
+        self._confirmers: set[ProcessId] = set()
+        """The near nodes that are known to have this node's leave."""
+
+    def losses(self) -> tuple[Lost, ...]:
+        """Return the own messages that a near node may lack. The others are no longer kept."""
+        host = self._host
+        return tuple(map(cast("LoCaMuProcess", host.process).ordering.as_lost, host.dissemination.own_copies()))
+
+    def last_event(self) -> MembershipChanged | None:
+        host = self._host
+        return MembershipChanged(left=(host.name,)) if host.membership.left and host.inbox.queue else None
+
+    async def wait_to_be_heard(self) -> None:
+        """Wait until near nodes have answered after the call, and have reported all messages so far.
+
+        An open connection is no answer, since a line can die without a reset.
+
+        What no ancestor has must be at a node that can still pass it up, see `protocols.locamu.leaving`. If an ancestor
+        leaves during the wait, more may be owed than at its start.
+        """
+        host = self._host
+        host.grants.end()
+        host.mesh.hurry()
+        counts = host.dissemination.own_counts()
+        so_far = dict(host.dissemination.log.seen)
+        asked: dict[ProcessId, int] = {}
+        while near := host.tree.view.near:
+            links = {
+                peer: host.links[peer]
+                for peer in near
+                if host.liveness.is_connected(peer) and host.liveness.has_reported(peer)
+            }
+            for peer in sorted(links.keys() - asked.keys()):
+                host.say((peer,), Children(()))
+                asked[peer] = links[peer].next_number
+            answered = [peer for peer, link in links.items() if link.next_number - link.unacknowledged >= asked[peer]]
+            if answered and host.dissemination.have_reported(answered, counts) and self._can_pass_up(answered, so_far):
+                return
+            await host.change()
+
+    def _can_pass_up(self, peers: Collection[ProcessId], counts: Mapping[Row, int]) -> bool:
+        """Return whether an ancestor, or one of `peers` with a way up, has reported each owed row up to `counts`."""
+        host = self._host
+        owed = {row: counts[row] for row in owed_counts(host.tree) if row in counts}
+        heirs = able_to_take_over(host.tree, peers) if owed else []
+        return host.dissemination.have_reported((*host.tree.ancestors, *heirs), owed)
+
+    def _lacks_acknowledgement(self, counts: Mapping[Row, int]) -> bool:
+        """Return whether no near node, and no former one, has reported the own messages up to `counts`."""
+        host = self._host
+        dissemination = host.dissemination
+        if host.membership.is_rootless_bus:
+            # A routed tree without its root also keeps what nobody reads.
+            lacked = dissemination.lacked_own_counts()
+            counts = {row: count for row, count in counts.items() if row in lacked}
+        counts = {row: count for row, count in counts.items() if self._receipts.get(row, 0) < count}
+        return not dissemination.have_reported(host.tree.view.near, counts)
+
+    @property
+    def sent_count(self) -> int:
+        return sum(cast("LoCaMuProcess", self._host.process).ordering.sent.values())
+
+    @property
+    def has_unacknowledged(self) -> bool:
+        host = self._host
+        host.grants.end()
+        if not host.tree.view.near:  # such a node keeps nothing, so its counts do not tell
+            return self.sent_count > self._acknowledged
+        return self._lacks_acknowledgement(host.dissemination.own_counts())
+
+    async def wait_until_acknowledged(self, is_futile: Callable[[], bool]) -> bool:
+        host = self._host
+        host.grants.end()
+        dissemination = host.dissemination
+        counts = dissemination.own_counts()
+        sent = self.sent_count
+        if counts and host.tree.view.is_lean:
+            # Otherwise they report only with their next timer.
+            host.say(dissemination.served_at_once[:PROBED_PEERS], Refresh())
+
+        def is_acknowledged() -> bool:
+            return not self._lacks_acknowledgement(counts) if host.tree.view.near else sent <= self._acknowledged
+
+        while host.membership.is_member and not is_acknowledged():
+            if is_futile():
+                return False
+            await host.until(lambda: not host.membership.is_member or is_acknowledged(), SLOW_POLL_S)
+        return host.membership.is_member
+
+    def has_said_goodbye(self, peer: ProcessId) -> bool:
+        host = self._host
+        return peer in host.tree.fellow_leavers or peer not in host.tree.view.near
+
+    def kept_messages(self) -> dict[tuple[ProcessId, str], int]:
+        # Only other programs use labels and scopes, and a bus could not publish there.
+        plain = (
+            each for each in self._host.dissemination.latest() if LABELLED not in each.origin and "@" not in each.topic
+        )
+        # Every node delivers the messages without a topic.
+        return {(each.origin, each.topic): each.counter for each in plain if each.topic}
+
+    def loss_test(self, successor: BaseHost) -> Callable[[ProcessId, str, int], bool]:
+        host = self._host
+        heir = cast("TreeHost", successor)
+        if not any(map(heir.membership.runs_beside, host.mesh.book.entries(host.tree.view.near))):
+            return super().loss_test(successor)  # it may be in another tree
+        # Its own tree has what this node no longer keeps. Without a topic, the bus asks for all topics of an origin.
+        doubtful = [each for each in host.dissemination.latest() if not heir.dissemination.is_in_past(each)]
+        rows = {(each.origin, topic) for each in doubtful for topic in (each.topic, "")}
+        return lambda origin, topic, _: (origin, topic) in rows
+
+    def is_leave_heard(self, *, has_finished: bool) -> bool:
+        host = self._host
+        return host.membership.left and self._is_let_go() and is_handed_over(host.tree, self._confirmers)
+
+    def unreachable_for_good(self, *, only_own: bool) -> dict[ProcessId, Address]:
+        host = self._host
+        tree = host.tree
+        isolation = tree.view.isolation
+        if isolation is None or host.settings.unattended:
+            return {}
+        if not (isolation.has_own_undelivered if only_own else isolation.has_undelivered):
+            return {}
+        found = {}
+        for name, where in tree.staying_above:
+            with suppress(InvalidAddressError):
+                found[name] = Address.parse(where.partition("@")[2])
+        return found
+
+    def _is_let_go(self) -> bool:
+        """Return whether a near node has the leave of this node, which has left, or whether none is to be told."""
+        host = self._host
+        reported = [peer for peer in host.links if host.liveness.has_reported(peer)]
+        self._confirmers.update(peer for peer in reported if not host.links[peer].unacknowledged)
+        # Two leavers that are cut off together must not confirm each other. The smaller name needs a third node.
+        # That is the ancestor, if one is.
+        dependants = {peer for peer in host.tree.fellow_leavers if member_name(peer) > member_name(host.name)}
+        return bool(self._confirmers - dependants) or dependants.issuperset(reported)
+
+    async def finish(self) -> None:
+        """Leave, unless the journal brings this node back, and wait until the live nodes have what was sent."""
+        host = self._host
+        host.mesh.hurry()
+        while self.leaves and not host.membership.is_evicted and self._is_cut_off():
+            await host.change()
+        if self.leaves and host.tree.view.phase == "member":
+            host.perform(inputs.Left())
+        while host.membership.left and self._awaits_acknowledgement():
+            await host.change()
+
+    def _awaits_acknowledgement(self) -> bool:
+        """Return whether this node, which has left, must wait on. The end of a connection acknowledges nothing."""
+        host = self._host
+        behind = [peer for peer, link in host.links.items() if link.unacknowledged and link.connected]
+        if self._is_let_go():
+            return any(peer not in host.liveness.silent for peer in behind)
+        dissemination = host.dissemination
+        return bool(behind) or not dissemination.have_reported(host.tree.view.near, dissemination.own_counts())
+
+    def _is_cut_off(self) -> bool:
+        """Whether own messages would go with this node: no near node is known to have them, or can be given them."""
+        host = self._host
+        near = host.tree.view.near
+        is_owed = not host.membership.is_rootless_bus or host.dissemination.laggards()
+        if near and is_owed and not host.dissemination.may_leave():
+            return True
+        return not any(map(host.mesh.is_connected, near)) and 0 < len(host.dissemination.laggards()) == len(near)
+
+    def unfinished(self, links: Sequence[LinkState]) -> str:
+        return "no near node has confirmed its last messages" if self._is_cut_off() else super().unfinished(links)
+
+    def keep_receipts(self, peer: ProcessId) -> None:
+        """Remember what `peer` has acknowledged, before the protocol forgets that node."""
+        host = self._host
+        if not self._lacks_acknowledgement(host.dissemination.own_counts()):
+            self._acknowledged = self.sent_count
+        told = host.dissemination.log.links[peer].told or {}
+        own = host.dissemination.own_counts()
+        self._receipts = {row: max(self._receipts.get(row, 0), told.get(row, UNKNOWN)[0]) for row in own}
+
+    def note_confirmer(self, peer: ProcessId) -> None:
+        """Note that `peer` knows of this node's leave."""
+        self._confirmers.add(peer)

@@ -1,0 +1,58 @@
+"""LoCaMu's flow control bounds the bytes of its own messages that a node keeps for the near nodes.
+
+`Group` asks it before each send. A full link lowers the bound while its peer makes progress. The link of a peer that
+is stuck does not count as full, so one failed or stalled node never blocks a publisher for long.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from causalcast.protocols.locamu.locamu import KEPT_BYTES
+from causalcast.protocols.locamu.shape import HERE
+from causalcast.runtime.hosts.durable.flow import DurableFlow
+
+if TYPE_CHECKING:
+    from causalcast.runtime.hosts.locamu.host import TreeHost
+
+OWN_BYTES: Final = 2 * KEPT_BYTES
+"""A node that keeps so many bytes of its own messages has no room to send.
+
+Only messages that no other node has can reach this bound: `KEPT_BYTES` bounds the rest.
+"""
+PACED_BYTES: Final = KEPT_BYTES // 16
+"""A node that keeps so many bytes of its own messages waits for a near node whose link is full but moves.
+
+A fast publisher would otherwise cause gaps at a reader that is merely slower.
+"""
+
+
+class LoCaMuFlow(DurableFlow):
+    """The send window of one node."""
+
+    _host: TreeHost
+
+    def relieve(self) -> None:
+        host = self._host
+        self.full = {full for full in self.full if full.peer in host.links and not host.liveness.is_stuck(full.peer)}
+        if self.full:
+            host.mesh.wake()
+
+    def has_room(self) -> bool:
+        return self._host.dissemination.log.own_bytes < (PACED_BYTES if self.full else OWN_BYTES)
+
+    def has_room_in(self, topic: str) -> bool:
+        return topic == HERE or self.has_room()
+
+    @property
+    def obstacle(self) -> str:
+        host = self._host
+        if self.full:
+            return super().obstacle
+        names = ", ".join(host.dissemination.laggards()) or "the near nodes"
+        advice = "" if host.settings.unattended else "; evict a node that will not come back"
+        return f"{names} to take the {OWN_BYTES:,} bytes that are kept{advice}"
+
+    def has_room_for(self, size: int) -> bool:
+        """Return whether there would still be room after `size` more bytes."""
+        return self._host.dissemination.log.own_bytes + size < (PACED_BYTES if self.full else OWN_BYTES)

@@ -1,0 +1,153 @@
+"""LoCaMu's failure detector watches the near nodes, and routes messages around those that are silent or full.
+
+The host calls `review` each time that the mesh polls. A resting link has no heartbeats, so only an unacknowledged frame
+reveals a failure, and `probe` sends one when an answer is needed. Each detour begins and ends with a `Bypassed` input,
+which a replay repeats. A false suspicion costs only a detour.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from typing import TYPE_CHECKING, Final
+
+from causalcast.protocols.locamu.messages import Children
+from causalcast.runtime.hosts.durable.liveness import DurableLiveness
+from causalcast.runtime.journal import inputs
+from causalcast.runtime.limits import SUSPECT_S
+
+if TYPE_CHECKING:
+    from collections.abc import Collection, Sequence
+
+    from causalcast.model import ProcessId
+    from causalcast.runtime.hosts.locamu.host import TreeHost
+    from causalcast.runtime.transport.endpoint import LinkState
+
+UNCONNECTED_S: Final = 1.0
+"""A near node without a connection for so long is routed around. A false suspicion costs only a detour."""
+
+
+class LoCaMuLiveness(DurableLiveness):
+    """The liveness of the near nodes."""
+
+    _host: TreeHost
+
+    def __init__(self, host: TreeHost) -> None:
+        super().__init__(host)
+        self.down_since: dict[ProcessId, float] = {}
+        self._moved: dict[ProcessId, tuple[int, float]] = {}
+        """For each near node, how many frames it has acknowledged, and when that number last grew."""
+        self.silent: dict[ProcessId, float] = {}
+        """The near nodes that are not heard, and for how many seconds."""
+        self._sound: set[ProcessId] | None = None
+        """The near nodes at the last `_look_at_all`, if that has found nothing to watch or to search for."""
+
+    def not_answering(self, peers: Sequence[ProcessId]) -> list[ProcessId]:
+        """Return those of `peers` that were not heard lately. They are probed, since a resting link tells nothing."""
+        heard = {peer: self.heard_s(peer) for peer in peers if self.is_connected(peer)}
+        absent = [peer for peer in peers if (seconds := heard.get(peer)) is None or seconds > SUSPECT_S]
+        for peer in absent:
+            self.probe(peer)
+        return absent
+
+    def probe(self, peer: ProcessId) -> None:
+        """Send a near node a frame to acknowledge, unless it owes an acknowledgement already."""
+        host = self._host
+        link = host.links.get(peer)
+        is_idle = link is not None and link.connected and not link.unacknowledged
+        if is_idle and self.has_reported(peer):
+            host.say((peer,), Children(()))
+
+    def has_reported(self, peer: ProcessId) -> bool:
+        link = self._host.dissemination.log.links.get(peer)
+        return link is not None and link.told is not None
+
+    def _is_still_sound(self, now: float) -> bool:
+        """Return whether `_look_at_all` would find nothing again. Only the links in use can have changed."""
+        host = self._host
+        mesh = host.mesh
+        view = host.tree.view
+        if self._sound != view.near.keys() or view.phase != "member" or view.suspects:
+            return False
+        links = host.links
+        unused = mesh.unused
+        used = [peer for peer in view.near if links.get(peer) not in unused]
+        return all(
+            mesh.is_connected(peer) and now - mesh.heard(peer) <= mesh.patience_s and not links[peer].full
+            for peer in used
+        )
+
+    def _look_at_all(self, now: float) -> None:
+        host = self._host
+        mesh = host.mesh
+        view = host.tree.view
+        before = self.silent
+        down = (peer for peer in view.near if not (mesh.is_connected(peer) and self.has_reported(peer)))
+        # A node that is silent already stays so when its connection ends.
+        self.down_since = {peer: self.down_since.get(peer, now - before.get(peer, 0)) for peer in down}
+        self.silent = {}
+        for peer in [*view.near]:
+            silence = now - self.down_since.get(peer, mesh.heard(peer))
+            if silence > (UNCONNECTED_S if peer in self.down_since else mesh.patience_s):
+                self.silent[peer] = silence
+            if (peer in self.silent) != (peer in before):
+                host.log(
+                    logging.INFO, f"{peer} is back" if peer in before else f"{peer} is silent and is routed around"
+                )
+                if peer in self.silent and self.has_reported(peer):
+                    mesh.end_tunnels_through(peer)
+            # A relay cannot wait for a slow node. What that one lacks then stays in the protocol, which has a bound.
+            bypassed = peer in self.silent or (peer in mesh.links and mesh.links[peer].full)
+            if bypassed != (peer in view.suspects):
+                host.perform(inputs.Bypassed(peer, bypassed))
+        if host.has_begun and host.membership.is_member:
+            self.announce_suspicions()
+        host.dissemination.sheds_own = host.unattended.applies
+        if host.membership.lifecycle.begun:  # a node that still asks to join has no ancestors to miss
+            host.search.look()
+        is_sound = (
+            host.has_begun and host.membership.is_member and not (self.down_since or self.silent or host.search.waiting)
+        )
+        self._sound = set(view.near) if is_sound else None
+
+    def _note_progress(self, now: float) -> None:
+        host = self._host
+        before = self._moved
+        unused = host.mesh.unused
+        self._moved = {}
+        for peer, link in host.links.items():
+            if link in unused and peer in before:
+                self._moved[peer] = (before[peer][0], now)
+                continue
+            acknowledged = link.next_number - link.unacknowledged
+            count, since = before.get(peer, (-1, now))
+            self._moved[peer] = (acknowledged, since if acknowledged == count and link.unacknowledged else now)
+
+    def is_stuck(self, peer: ProcessId) -> bool:
+        """Return whether `peer` is silent, or has acknowledged nothing for as long, like a stuck reader."""
+        host = self._host
+        now = host.loop.time()
+        return peer in self.silent or now - self._moved.get(peer, (0, now))[1] > host.mesh.patience_s
+
+    @property
+    def suspects(self) -> dict[ProcessId, float]:
+        near = self._host.tree.view.near
+        return {peer: seconds for peer, seconds in self.silent.items() if peer in near}
+
+    @property
+    def watched(self) -> Collection[ProcessId]:
+        return self._host.tree.view.near
+
+    def relay_of(self, name: ProcessId) -> ProcessId | None:
+        return self._host.mesh.relay_of(name)
+
+    def _raw_link_states(self) -> tuple[LinkState, ...]:
+        self._host.grants.end()
+        return super()._raw_link_states()
+
+    def review(self) -> None:
+        """Update the suspicions and the detours."""
+        now = asyncio.get_running_loop().time()
+        if not self._is_still_sound(now):
+            self._look_at_all(now)
+        self._note_progress(now)

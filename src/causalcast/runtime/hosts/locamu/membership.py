@@ -1,0 +1,440 @@
+"""LoCaMu's membership enters this node into its tree, admits joiners, and ends the links to nodes that are gone.
+
+A node knows only the nodes near it. This part owns the `Lifecycle` that the journal keeps, and the links that are about
+to end. The host calls it at the start and for each membership event, and the mesh calls it for each hello. Finding the
+tree is in `bootstrap`, `search` and `older_tree`, and replacing a root in `succession`.
+
+A joiner is admitted only to a position whose holder is silent, and only once the nodes behind that position have
+reported or are evicted. Otherwise it could not be served in causal order.
+"""
+
+from __future__ import annotations
+
+import logging
+import math
+from typing import TYPE_CHECKING, Final
+
+from causalcast.model import EvictedError, MembershipChanged, ProcessId
+from causalcast.protocols.locamu.orphans import NAMED_BEYOND
+from causalcast.protocols.locamu.shape import is_within, parent
+from causalcast.runtime.hosts.durable.membership import DurableMembership
+from causalcast.runtime.hosts.locamu.bootstrap import MAY_FOUND, THROUGH_PARENT
+from causalcast.runtime.journal import inputs
+from causalcast.runtime.journal.journal import JournalError
+from causalcast.runtime.journal.lifecycle import Lifecycle
+from causalcast.runtime.limits import GRACE_S, JOIN_S, SUSPECT_S
+from causalcast.runtime.transport.frames import EARLY, EVICTED, OUTDATED, PARTED, REFUSED, Hello, LinkError
+from causalcast.runtime.transport.identity import member_name, new_suffix
+from causalcast.runtime.transport.joining import NOT_IN_YET, ContactLostError, JoinError
+
+if TYPE_CHECKING:
+    from collections.abc import Collection
+
+    from causalcast.runtime.hosts.locamu.host import TreeHost
+    from causalcast.runtime.journal.snapshot import DynamicHostState
+    from causalcast.runtime.links.link import DurableLink
+    from causalcast.runtime.transport.address import Address
+    from causalcast.runtime.transport.address_book import BookEntry
+
+UNMET_BRANCH_S: Final = 40.0
+"""For so long a new root waits for nodes on other branches that its contact has never met. Then they are evicted.
+
+A running node needs up to one pause of its search, a dial's time-out and a suspicion to notice that the root is lost.
+"""
+
+
+class LoCaMuMembership(DurableMembership):
+    """The membership of one node of a tree."""
+
+    _host: TreeHost
+
+    def __init__(self, host: TreeHost) -> None:
+        super().__init__(host)
+        self._contacts = host.settings.contacts
+        self.lifecycle = Lifecycle()
+        self.ending_links: dict[ProcessId, int] = {}
+        """The peers whose links end at the next `look`, each with the code that tells the peer why."""
+        self._root_asks = (-math.inf, -math.inf)
+        """When a new root has first asked to join here, and when last."""
+        self._admitted_by: ProcessId = ""
+        """The node through which this one has joined, unless a snapshot has lost that."""
+        self._first_near: frozenset[ProcessId] = frozenset()
+        """The near nodes at the end of this node's start."""
+        self._unmet_since: dict[ProcessId, float] = {}
+        """Of these, when each has first called although nobody was left to introduce this root to it."""
+
+    @property
+    def members(self) -> tuple[ProcessId, ...]:
+        """This node and the nodes near it: it knows no others."""
+        host = self._host
+        return tuple(sorted((host.name, *host.tree.view.near)))
+
+    @property
+    def is_unattended_root(self) -> bool:
+        """Whether this node is the root of a tree, and a bus among nodes without journals."""
+        host = self._host
+        return self.lifecycle.begun and self.is_member and not parent(host.tree.view.path) and host.unattended.applies
+
+    @property
+    def is_rootless_bus(self) -> bool:
+        """Whether this node is a bus among nodes without journals, and its ancestors are gone or long silent."""
+        host = self._host
+        tree = host.tree
+        reaches_none = all(host.liveness.silent.get(peer, 0) >= SUSPECT_S for peer in tree.ancestors)
+        return self.is_member and bool(parent(tree.view.path)) and reaches_none and host.unattended.applies
+
+    @property
+    def must_join_anew(self) -> bool:
+        """Whether the node of the journal has left, was evicted, or was never let in.
+
+        A root that has had children is excepted: if they have another root by now, it would found a second tree.
+        """
+        host = self._host
+        view = host.tree.view
+        can_find_tree = bool(view.contact or (self._contacts and parent(view.path)))
+        return view.phase == "gone" and (can_find_tree or host.older.is_alone)
+
+    def prepare_start(self, *, joins: bool) -> None:
+        """Check that this node can start, and give a new one its identity. Raises `JoinError` and `JournalError`."""
+        host = self._host
+        if host.storage.recorder is not None and host.tree.view.phase == "gone":
+            raise JournalError(
+                f"{host.name} of {host.storage.recorder.journal.path} is out of its tree; {self._way_back}"
+            )
+        if joins and parent(host.name) and not self._contacts:
+            raise JoinError(f"{host.name} is no root: give the address of its parent {parent(host.name)} to join")
+        if joins and host.name != member_name(host.name) and not self.lifecycle.identity:
+            host.perform(inputs.Assumed(host.name, "", [], {}, applies=False))
+        if joins:
+            host.perform(inputs.SuffixDrawn(new_suffix()))
+            host.bootstrap.refuse_links()
+        elif parent(parent(host.tree.view.path)):
+            host.mesh.me.deployment.withhold()
+
+    async def enter(self, *, joins: bool) -> None:
+        """Join a tree or bootstrap one, or else return to the tree of the journal. The host listens already."""
+        host = self._host
+        if joins:
+            contact = await host.bootstrap.find()
+            if contact is not None:
+                host.perform(inputs.AskedToJoin(contact, takes_state=False))
+            host.mesh.closed_because = None
+        if not self.lifecycle.begun:
+            host.perform(inputs.Founded())
+        await self._wait_until_in()
+        self._first_near = frozenset(host.tree.view.near)
+        host.unattended.start()
+        # They give way within `SEARCH_S`. A founder that ended before that would leave them without its messages.
+        if awaited := host.bootstrap.rootless if joins and not parent(host.tree.view.path) else ():
+            await host.until(lambda: set(map(member_name, host.tree.view.near)).issuperset(awaited), JOIN_S)
+
+    async def _wait_until_in(self) -> None:
+        """Wait for the end of a join, for as long as the contact hands down its backlog and `JOIN_S` beyond."""
+        host = self._host
+        contact = host.tree.view.contact
+        progress = self._progress_of(contact)
+        while not await host.until(lambda: self._is_in() or self.is_evicted, JOIN_S):
+            before = progress
+            progress = self._progress_of(contact)
+            if progress == before:
+                who = contact or "its parent"
+                if host.older.replaced([host.tree.view.contact]):
+                    # The contact's successor needs this root first, so the next start must not wait for the contact.
+                    host.perform(inputs.Stranded(f"{who} has not let it in"))
+                # A bus has no operator who could try again.
+                error = ContactLostError if host.settings.unattended else JoinError
+                raise error(f"{host.name} was not let in within {JOIN_S:g} s: look after {who}, and try again")
+        if not self._is_in():
+            raise self.eviction()
+
+    def _progress_of(self, contact: ProcessId) -> tuple[int, int]:
+        """Return a value that changes while the frames of `contact` come, up to its `Welcome`."""
+        host = self._host
+        link = host.links.get(contact)
+        return (link.expected, link.partial_bytes) if link is not None and host.tree.view.contact else (0, 0)
+
+    def check_joiner(self, hello: Hello) -> list[ProcessId]:
+        """Return the silent nodes that must make way for a joiner. Raises `LinkError` if it cannot join here.
+
+        These are the holder of its position, and the nodes behind it that it could not serve in order.
+        """
+        host = self._host
+        if host.tree.view.contact:
+            # Only its own `Welcome` tells this node who holds the positions below it.
+            claim = MAY_FOUND if host.bootstrap.succeeds_root else ""
+            raise LinkError(host.name + NOT_IN_YET + claim, EARLY)
+        joiner = hello.sender
+        near = host.tree.view.near
+        name = member_name(joiner)
+        host.succession.consider(hello)
+        path = host.tree.path_of(joiner)
+        self._check_name(name, path)
+        holder = next((peer for peer, position in near.items() if position.path == path), None)
+        if holder == joiner and host.mesh.book.incarnation(joiner) == hello.incarnation:
+            return []
+        if holder is None and parent(path) and host.bootstrap.has_same_list(hello):
+            self._pass_on_to_parent(name)
+            if self.is_rootless_bus:
+                raise LinkError(host.name + NOT_IN_YET + host.succession.state_of_root(), EARLY)
+            # The name may have had another parent, during an outage or before it.
+            holder = next((peer for peer in near if member_name(peer) == name and peer != joiner), None)
+        if holder is not None and not parent(path) and member_name(holder) != name:
+            self._pass_on_to_parent(name)
+        if holder is not None and holder not in host.liveness.silent:
+            host.liveness.probe(holder)
+            raise LinkError(f"another {name!r} is running: stop that one, or take a new name", EARLY)
+        unheard = host.tree.unheard_behind(path)
+        advice = "" if host.settings.unattended else ", or evict it"
+        if expected := self._still_expected(unheard, path):
+            raise LinkError(f"{host.name} has not heard of {expected[0]} yet: start that node{advice}", EARLY)
+        absent = host.liveness.not_answering(
+            [peer for peer in host.dissemination.needed_for(path) if peer not in unheard]
+        )
+        if host.unattended.applies:
+            unheard += [peer for peer in absent if peer in host.liveness.silent]
+        if awaited := [peer for peer in absent if peer not in unheard]:
+            raise LinkError(f"a new root needs {', '.join(awaited)} to answer: start each such node{advice}", EARLY)
+        # A node that has replaced another does not know which names that one admitted. Its suffix tells it so, and
+        # therefore a root's successor needs one too.
+        is_unchecked = host.name != member_name(host.name) or joiner == host.tree.successor
+        if joiner in host.mesh.gone or (joiner == name and is_unchecked):
+            reason = f"{joiner!r} may have run before, so it needs a new identity, which a joiner tries by itself"
+            raise LinkError(reason, OUTDATED)
+        return unheard if holder is None else [*unheard, holder]
+
+    def _check_name(self, name: str, path: str) -> None:
+        """Raise `LinkError` if a joiner's name belongs elsewhere than at `path`, which it would get here."""
+        host = self._host
+        own_path = host.tree.view.path
+        if parent(name) not in {"", member_name(host.name)}:
+            raise LinkError(f"{name!r} joins through its parent {parent(name)!r}, not {host.name!r}", REFUSED)
+        # Below a successor, the name of the first root is like any other.
+        is_successor = not parent(own_path) and member_name(host.name) != own_path
+        has_successor = is_successor or host.tree.successor_at_root
+        if name == own_path.partition(".")[0] and path != name and not has_successor:
+            raise LinkError(f"the root {name!r} joins through one of its children, not {host.name!r}", REFUSED)
+
+    def _pass_on_to_parent(self, name: str) -> None:
+        """Raise `LinkError` for a joiner with the same `join` list, unless this node's parent cannot let it in."""
+        host = self._host
+        if name == member_name(host.name):
+            raise LinkError(f"another {name!r} is running: stop that one, or take a new name", EARLY)
+        view = host.tree.view
+        above = parent(view.path)
+        for peer in host.tree.ancestors:
+            if view.near[peer].path == above and host.liveness.silent.get(peer, 0) < SUSPECT_S:
+                host.liveness.probe(peer)
+                reason = f"{host.name} has the same join list, so {name}{THROUGH_PARENT}{above}"
+                raise LinkError(reason, EARLY)
+
+    def _still_expected(self, unheard: list[ProcessId], path: str) -> list[ProcessId]:
+        """Return those of the `unheard` nodes behind `path` that have not had the time to speak, if they run."""
+        host = self._host
+        if is_within(path, host.tree.view.path):
+            return [peer for peer in unheard if host.liveness.silent.get(peer, 0) < SUSPECT_S]
+        # Nodes on other branches come only when the new root tells them to.
+        now = host.loop.time()
+        first, last = self._root_asks
+        if now - last > UNMET_BRANCH_S:
+            first = now
+        self._root_asks = (first, now)
+        return unheard if now - first < (SUSPECT_S if host.unattended.applies else UNMET_BRANCH_S) else []
+
+    def called_by(self, hello: Hello) -> None:
+        """Take note of a node that asks for a link or an RPC, before it is accepted or refused."""
+        host = self._host
+        # A caller that seems connected may have come back after a loss of power, which closes no connection.
+        host.liveness.probe(hello.sender)
+        if not (hello.addressee or hello.once):
+            host.older.asked_by(hello.sender)
+        if hello.addressee and hello.sender not in host.tree.view.near:
+            # It may be a new parent, whose introduction is stuck in a tunnel through the former one.
+            for peer in host.tree.ancestors:
+                if member_name(peer) == member_name(hello.sender):
+                    host.liveness.probe(peer)
+            if hello.knows not in (0, host.mesh.me.incarnation) and member_name(hello.addressee) == host.name:
+                host.older.called_by(hello, None)
+
+    def is_parted_from(self, caller: ProcessId) -> bool:
+        """Take note of a call, and return whether this is a root that can never exchange messages with that child.
+
+        Only the child through which a root has joined names it to the others. One that has missed this never speaks to
+        the root, but its earlier siblings still pass all messages on, in both directions. So the two are parted when
+        the contact has gone, and no such sibling is left. A last introduction may still be on its way for `SUSPECT_S`.
+        """
+        host = self._host
+        tree = host.tree
+        near = tree.view.near
+        has_lost_contact = self._admitted_by and self._admitted_by not in near and self.is_member
+        is_unheard_child = (
+            caller in self._first_near and caller in tree.children and not host.liveness.has_reported(caller)
+        )
+        if not (has_lost_contact and is_unheard_child) or parent(tree.view.path):
+            return False
+        siblings = self._first_near.intersection(tree.children)
+        if any(host.liveness.has_reported(each) and host.liveness.silent.get(each, 0) < GRACE_S for each in siblings):
+            return False
+        now = host.loop.time()
+        return now - self._unmet_since.setdefault(caller, now) >= SUSPECT_S
+
+    def _is_in(self) -> bool:
+        return self._host.tree.view.phase != "joining"
+
+    @property
+    def has_namesake(self) -> bool:
+        return bool(self._host.namesakes.conflict)
+
+    def awaited_entry(self) -> str:
+        """Return what the start of this node waits for. Empty once it is in its tree."""
+        host = self._host
+        view = host.tree.view
+        if not self.lifecycle.begun:
+            return host.bootstrap.waiting
+        if view.phase != "joining":
+            return ""
+        if view.contact:
+            return f"{view.contact} to let it in"
+        awaited = sorted(each for each in view.near if not host.liveness.has_reported(each))
+        return f"a first report from {', '.join(awaited)}"
+
+    def _no_such_member(self, name: ProcessId) -> str:
+        return f"{name!r} is no near node of {self._host.name!r}: evict it at its parent"
+
+    def _remove(self, identity: ProcessId) -> None:
+        host = self._host
+        may_be_cut_off = identity in host.liveness.silent and host.unattended.applies
+        host.perform(inputs.Suspected(identity))
+        if may_be_cut_off and identity in self.ending_links:
+            # Its side may be the larger one. A frame would evict it when the cut ends, whereas a refusal lets it judge.
+            if (connection := host.mesh.connection(identity)) is not None:
+                connection.drop(LinkError(f"{identity} is silent, and was evicted"))
+            host.perform(inputs.LetGo(identity, self.ending_links[identity]))
+
+    def eviction(self) -> EvictedError:
+        host = self._host
+        why = self.ending or "it was evicted"
+        if count := host.departure.sent_count:
+            why += f"; the tree may lack any of its {count:,} messages"
+        return EvictedError(
+            f"{host.name!r} is out of the tree {host.group!r}: {why}; {self._way_back}", host.departure.losses()
+        )
+
+    @property
+    def _way_back(self) -> str:
+        host = self._host
+        step = (
+            "start it again"
+            if host.storage.recorder is None or self.must_join_anew
+            else "remove its journal and start it again"
+        )
+        is_enough = self._contacts or host.older.is_alone
+        return step if is_enough else f"{step}, with the address of one of its children to join"
+
+    @property
+    def counted(self) -> Collection[ProcessId]:
+        return self._host.tree.view.near
+
+    def evicted_s(self, peer: ProcessId) -> float | None:
+        return self._host.unattended.evicted_s(peer)
+
+    def address_of(self, peer: ProcessId) -> Address | None:
+        return self._host.mesh.address_of(peer)
+
+    def runs_beside(self, node: BookEntry) -> bool:
+        """Return whether this incarnation of a node is near this one. No incarnation is ever in two trees."""
+        host = self._host
+        return node.name in host.tree.view.near and host.mesh.book.incarnation(node.name) == node.incarnation
+
+    def _is_orphan(self) -> bool:
+        """Return whether more than f positions in a row above this node are empty, so that no new node can find it."""
+        host = self._host
+        view = host.tree.view
+        return view.phase == "member" and view.path.count(".") >= host.tree.reach and not host.tree.ancestors
+
+    def ancestors_to_tell(self) -> tuple[tuple[str, str], ...]:
+        """Return this node's `Hello.ancestors`. A bus needs none, since it joins anew when it has no ancestor left."""
+        host = self._host
+        return () if host.settings.unattended else host.tree.staying_above
+
+    def learn_ancestors(self, hello: Hello) -> None:
+        """Take the far ancestors from the hello of the parent, or from that of the contact during a join."""
+        tree = self._host.tree
+        view = tree.view
+        if hello.sender in tree.ancestors[:1] or (not tree.ancestors and (view.contact or not self.lifecycle.begun)):
+            tree.far_ancestors = hello.ancestors[:NAMED_BEYOND]
+
+    def inherit_lists(self, hello: Hello) -> None:
+        """Take the entries of an ancestor, or those of a child at the root. So all nodes share the root's address."""
+        host = self._host
+        tree = host.tree
+        deployment = host.mesh.me.deployment
+        is_joining = not (self.lifecycle.begun and self.is_member)
+        if is_joining or not parent(tree.view.path) or hello.sender in tree.ancestors:
+            deployment.add(hello.deployment)
+
+    def outdated(self, peer: ProcessId, reason: str) -> None:
+        host = self._host
+        # A joiner tries again under a new identity.
+        if self.lifecycle.begun:
+            if not (self.is_evicted or self.left) and (losses := host.departure.losses()):
+                host.perform(inputs.Noticed(None, losses))
+            super().outdated(peer, reason)
+
+    @property
+    def is_member(self) -> bool:
+        """Whether this node is in its tree."""
+        return self._host.tree.view.phase == "member"
+
+    def expelled(self, link: DurableLink) -> None:
+        """Tell the process that the peer of `link` says that this node is evicted."""
+        host = self._host
+        if self.left:
+            host.departure.note_confirmer(link.peer)  # it may end the link before it has acknowledged the leave
+        if host.unattended.outnumbers(link.peer):
+            host.perform(inputs.Suspected(link.peer))
+        else:
+            host.perform(inputs.Expelled(link.peer))
+
+    def is_wanted(self, name: ProcessId) -> bool:
+        """Return whether `name` is a near node, whose link is kept without a connection."""
+        return name in self._host.tree.view.near
+
+    def ask_to_join(self, contact: ProcessId) -> None:
+        """Act on the input `AskedToJoin`."""
+        self._host.tree.join(contact)
+        self._admitted_by = contact
+        self.lifecycle.begin()
+
+    def strand(self, reason: str) -> None:
+        """Act on the input `Stranded`: this node is out of its tree, although no node has evicted it."""
+        self.ending = reason
+        self._host.tree.strand()
+
+    def let_go(self, peer: ProcessId, code: int) -> None:
+        """Act on the input `LetGo`."""
+        del self.ending_links[peer]
+        self._host.mesh.let_go(peer, code)
+
+    def restore(self, state: DynamicHostState) -> None:
+        """Continue from a snapshot."""
+        self.lifecycle = state.lifecycle
+        self.ending_links = state.ending_links
+
+    def note_change(self, event: MembershipChanged) -> None:
+        """Take note of a membership event of the process, and log it."""
+        host = self._host
+        host.mesh.wake()
+        self.is_evicted |= host.name in event.evicted
+        self.left |= host.name in event.left
+        for name in event.evicted if host.has_begun else ():
+            host.log(logging.WARNING, f"{name} was evicted")
+        has_lost_members = event.evicted or event.left
+        if host.has_begun and has_lost_members and self._is_orphan():
+            host.log(logging.ERROR, "knows no node above it any more: start it and all below it afresh")
+
+    def end_link_soon(self, peer: ProcessId) -> None:
+        """Have the next poll end the link to a node that is no longer near."""
+        host = self._host
+        view = host.tree.view
+        # A node that has left ignores the code.
+        self.ending_links[peer] = EVICTED if host.tree.is_near(view.path, view.near[peer].path) else PARTED

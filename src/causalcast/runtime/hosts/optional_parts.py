@@ -1,0 +1,110 @@
+"""The interfaces of the parts that only some hosts have. Today only TCB's host has them.
+
+On any other host the attribute of `BaseHost` is `None`, and `Group` raises `UnsupportedByStackError`.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Protocol
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable, Collection
+    from contextlib import AbstractContextManager
+
+    from causalcast.model import ProcessId, Tag
+
+
+class Calls(Protocol):
+    """Requests and replies between two members."""
+
+    async def call(self, member: ProcessId, request: bytes, *, early: bool, bulk: bool, patient: bool) -> bytes:
+        """Send `request` to one member, and return its reply. See `Group.call`."""
+
+    def answer_with(self, handler: Callable[[ProcessId, bytes], Awaitable[bytes]] | None) -> None:
+        """Have `handler` reply to the calls of other members."""
+
+
+class Acknowledgements(Protocol):
+    """Which members have consumed a message."""
+
+    def count_receivers(self, tag: Tag) -> int:
+        """Return how many members are known to have consumed the message of `tag`, see `Group.holders`."""
+
+    def disks(self, tag: Tag | None) -> frozenset[str]:
+        """Return the names of the members with a journal that have consumed the message of `tag`, see `Group.disks`."""
+
+    def watch(self, tag: Tag) -> None:
+        """Note that the application polls who has the message of `tag`, and so may need prompt acknowledgements."""
+
+    def request(self, tag: Tag, *, more_follow: bool) -> None:
+        """Ask the other members to acknowledge the message of `tag` at once, see `AckRequests.ask`."""
+
+    def change(self, tag: Tag) -> Awaitable[None]:
+        """Wait until `count_receivers` or `disks` may have changed for `tag`, or `BaseHost.wake_all` is called."""
+
+
+class Backlog(Protocol):
+    """The bound on the messages that are kept for unreachable members."""
+
+    def limit_backlog(self, size: int) -> None:
+        """Keep at most `size` bytes from now on."""
+
+    def declare_backlog_full(self, *, full: bool) -> None:
+        """Act as if the backlog were at its limit, or no longer."""
+
+
+class Resyncing(Protocol):
+    """An operator's resolution of a split brain."""
+
+    async def resync(self, name: str) -> None:
+        """Discard this member's state in favour of that of the member `name`, see `Group.resync`."""
+
+
+class Multicast(Protocol):
+    """Messages whose payload only some members get."""
+
+    @property
+    def is_on(self) -> bool:
+        """Whether the group is known to have begun to multicast."""
+
+    @property
+    def awaits_unsealing(self) -> bool:
+        """Whether events wait for a call of `unseal`."""
+
+    def send(self, payload: bytes, topic: str, to: tuple[ProcessId, ...], sealed: bytes = b"") -> Tag:
+        """Send `payload` to the members `to`, or to the holders of `topic` if `to` is empty. Raises as `broadcast`."""
+
+    def unseal(self) -> None:
+        """Have the application open the sealed payloads that events wait for."""
+
+
+class HeldTopics(Protocol):
+    """The topics of a host that can multicast. A `check` argument raises once the member has stopped."""
+
+    @property
+    def held(self) -> Collection[str]:
+        """The topics that this member holds, as of the events taken."""
+
+    def holdings(self) -> dict[str, tuple[ProcessId, ...]]:
+        """Return the holders of each topic that is or was held."""
+
+    def is_mine(self, topic: str, to: Collection[ProcessId]) -> bool:
+        """Return whether this member is a recipient of what it multicasts now."""
+
+    async def begin(self, check: Callable[[], None]) -> None:
+        """Let the group multicast from now on, see `Group.begin_multicast`."""
+
+    async def wait_for_holders(self, topic: str) -> None:
+        """Wait until a holder of `topic` is known."""
+
+    async def hold(self, topic: str, check: Callable[[], None], *, anew: bool) -> None:
+        """Become a holder of `topic`, see `Group.hold`."""
+
+    async def drop(self, topic: str, check: Callable[[], None], *, force: bool) -> None:
+        """Cease to be a holder of `topic`, see `Group.drop`."""
+
+    async def prepare_leave(self, check: Callable[[], None], seconds: float) -> None:
+        """Wait until others have all that only this member may have."""
+
+    def prepare(self) -> AbstractContextManager[None]:
+        """Return a block in which the application may come to hold topics. `Lost` events wait for its end."""

@@ -1,0 +1,80 @@
+"""The liveness of an overlay reports on the neighbours, and on former neighbours that the failure detector misses.
+
+All other members are not watched. `failure_detector` calls `tell` with its events, the sessions ask `is_transferring`
+before they end a slow session, and `absence` calls `was_away` after this process itself was paused.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import TYPE_CHECKING
+
+from causalcast.model import Delivered, MembershipChanged, ProcessId, Tag
+from causalcast.runtime.hosts.lag_watch import Unacknowledged
+from causalcast.runtime.hosts.roles.liveness import Liveness
+from causalcast.runtime.limits import QUEUED_EVENTS
+from causalcast.runtime.transport.frames import STUCK, LinkError
+
+if TYPE_CHECKING:
+    from collections.abc import Collection, Iterator, Mapping
+
+    from causalcast.runtime.hosts.overlay.host import SessionHost
+
+
+class OverlayLiveness(Liveness):
+    """The liveness of the neighbours."""
+
+    _host: SessionHost
+
+    def tell(self, news: MembershipChanged) -> None:
+        """Queue an event of the host's own, unless the application has long stopped taking them."""
+        host = self._host
+        if len(host.inbox.queue) < 4 * QUEUED_EVENTS or host.name in (*news.lagging, *news.back):
+            host.announce(news)
+            host.after_input()
+
+    @property
+    def suspects(self) -> dict[ProcessId, float]:
+        return self._host.detector.silent
+
+    @property
+    def watched(self) -> Collection[ProcessId]:
+        return self._host.mesh.neighbours()
+
+    def refusal(self, name: ProcessId) -> str:
+        return self._host.detector.refusals.get(name, "")
+
+    def unacknowledged(self, counts: Mapping[type, int]) -> Iterator[Unacknowledged]:
+        host = self._host
+        yield from host.mesh.uncarried()
+        if host.layer is not None:
+            yield from host.catch_ups.uncarried()
+            # Every message that is delivered here joins each queue of withheld ones.
+            delivered = counts[Tag] + counts[Delivered] + len(host.inbox.queue)
+            for peer, length in host.layer.withheld_counts().items():
+                yield Unacknowledged(("withheld", peer), delivered, length, (peer,))
+
+    def is_between_links(self, peer: ProcessId) -> bool:
+        host = self._host
+        is_linked = host.mesh.is_connected(peer) and (host.layer is None or host.layer.is_safe(peer))
+        return not (is_linked or host.mesh.book.is_gone(peer))
+
+    def was_away(self, seconds: float) -> None:
+        """End all sessions, because this process has not read them for so long that its peers may have moved on."""
+        host = self._host
+        host.grants.end()
+        if host.layer is not None:
+            host.layer.was_away(int(seconds * 1e9))
+        if host.mesh.me.starts:
+            # The monotonic clock may have stood still, and all ages would be too small.
+            host.mesh.me = replace(host.mesh.me, starts=())
+        host.mesh.hang_up(LinkError(f"{host.name} has not read its links for {seconds:,.0f} s"))
+
+    def is_transferring(self, peer: ProcessId) -> bool:
+        host = self._host
+        session = host.mesh.session_with(peer)
+        if session is None or session.peer_flags & STUCK:
+            return False
+        return session in host.mesh.watch.paced or (
+            host.replicated_rows is not None and host.replicated_rows.uses(session)
+        )

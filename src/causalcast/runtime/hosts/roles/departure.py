@@ -1,0 +1,142 @@
+"""The departure role decides whether this member may leave or close without losing a message.
+
+`Group.leave` calls `prepare_leave`, which only waits, and then `end_for_good`. `Group.close` calls `finish` before the
+host closes its links. `Bus.flush` and `Bus.close` call `wait_until_acknowledged`. After an eviction, `loss_test` tells
+a bus which messages its new group may lack.
+
+Only an acknowledgement counts as evidence that a message has arrived. A timeout or a closed connection never does.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from abc import ABC, abstractmethod
+from typing import TYPE_CHECKING
+
+from causalcast.runtime.limits import ABSENT_S, LINGER_S
+from causalcast.support.waiting import poll_until
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Collection, Sequence
+
+    from causalcast.model import MembershipChanged, ProcessId
+    from causalcast.runtime.hosts.base import BaseHost
+    from causalcast.runtime.transport.address import Address
+    from causalcast.runtime.transport.endpoint import LinkState
+
+
+class Departure(ABC):
+    """The interface of departure, with the rules that most protocols share."""
+
+    gives_joiners_its_backlog = True
+    """Whether a member that joins gets the messages that are kept for absent members, and can pass them on."""
+
+    def __init__(self, host: BaseHost) -> None:
+        self._host = host
+        self.leaves = host.storage.recorder is None
+        """Whether closing is for good. Otherwise the member is expected back with its journal."""
+
+    @abstractmethod
+    async def finish(self) -> None:
+        """Leave, if closing is for good, and wait until the others have what was sent."""
+
+    def last_event(self) -> MembershipChanged | None:
+        """Return the event of this member's own leave for the trace, if the application has not taken it."""
+        return None
+
+    @property
+    def leave_s(self) -> float:
+        """How long a leave waits to be heard, unless the application says otherwise."""
+        return LINGER_S
+
+    async def prepare_leave(self, seconds: float) -> None:
+        """Return once a leave would lose no message. Raises `TimeoutError` after `seconds`."""
+        async with asyncio.timeout(seconds):
+            await self.wait_to_be_heard()
+
+    async def wait_to_be_heard(self) -> None:
+        """Wait until another member has all that this one has sent, and would hear of a leave. This changes nothing."""
+        return
+
+    @property
+    @abstractmethod
+    def has_unacknowledged(self) -> bool:
+        """Whether this member has sent a message that some member is owed, and that none has acknowledged."""
+
+    async def wait_until_acknowledged(self, is_futile: Callable[[], bool]) -> bool:
+        """Wait until another member has acknowledged the messages so far, and return true.
+
+        Return false once this member is evicted, or `is_futile()`. A closed connection is no acknowledgement. Unlike
+        `wait_to_be_heard`, this needs no fresh answer if the messages were acknowledged earlier.
+        """
+        await poll_until(lambda: not self.has_unacknowledged or self._host.membership.is_evicted or is_futile())
+        return not self.has_unacknowledged
+
+    @property
+    def recipients(self) -> Collection[ProcessId]:
+        """Those of the `membership.counted` members that may be sent the messages which nobody has acknowledged."""
+        return self._host.membership.counted
+
+    def serves_latecomer(self, *, was_running: bool) -> bool:
+        """Return whether a peer that connected late will receive what was published while this member was alone.
+
+        `was_running` says whether that peer's process was running at the time. A process that started later drops those
+        messages, see `bus.fence`. A joiner never gets messages from before its join, although its counts include them.
+        """
+        return bool(self._host.settings.peers) and was_running
+
+    @property
+    def missing(self) -> Collection[ProcessId]:
+        """The members that this one has heard and still counts, and that are out of reach without a goodbye."""
+        host = self._host
+        absent = set(host.liveness.watched).difference(host.liveness.peers.reachable())
+        return [peer for peer in absent if host.liveness.heard_s(peer) is not None and not self.has_said_goodbye(peer)]
+
+    def has_said_goodbye(self, peer: ProcessId) -> bool:
+        """Return whether a member that was watched a moment ago is known to leave."""
+        return False
+
+    def has_ignored_close(self, peer: ProcessId, waited_s: float) -> bool:
+        """Return whether `peer` has turned out to be silent while this member has closed, which took `waited_s`."""
+        return ABSENT_S < waited_s <= (self._host.liveness.heard_s(peer) or 0.0)
+
+    def kept_messages(self) -> dict[tuple[ProcessId, str], int]:
+        """Return, by origin and topic, the last message that this member keeps although it may not deliver it."""
+        return {}
+
+    def loss_test(self, successor: BaseHost) -> Callable[[ProcessId, str, int], bool]:
+        """Return a test of whether the group of `successor` may lack a message that this evicted member has had.
+
+        It takes the message's origin, topic and counter.
+        """
+        return lambda *_: True
+
+    def is_leave_heard(self, *, has_finished: bool) -> bool:
+        """Return whether another member is known to have this one's leave. `has_finished`: `finish` has returned."""
+        return has_finished
+
+    def unreachable_for_good(self, *, only_own: bool) -> dict[ProcessId, Address]:
+        """Return the former members that lack a message which this one has sent or taken, and can never get it.
+
+        They were members when the last way to them ended, and may have ended since.
+        """
+        return {}
+
+    def leave_advice(self) -> str:
+        """Return a sentence to append to the error of a refused leave, with its separator, or nothing."""
+        return ""
+
+    def end_for_good(self) -> None:
+        """Have `close` tell the others that this member will not come back, unless it has failed."""
+        self.leaves = self._host.failure is None
+
+    def expect_return(self) -> None:
+        """Have `close` leave this member in its group, which then keeps its messages."""
+        self.leaves = False
+
+    def unfinished(self, links: Sequence[LinkState]) -> str:
+        """Return, for the log, what is left undone when the time to close is up."""
+        behind = [f"{link.peer} ({link.unacknowledged} frames)" for link in links if link.unacknowledged]
+        if not behind:
+            return "not every member has confirmed its end"
+        return f"not everything is acknowledged: {', '.join(behind)}"

@@ -1,0 +1,120 @@
+"""The liveness role tells which peers are reachable, when each was last heard, and how far each lags behind.
+
+A subclass wraps its protocol's failure detector, and states the facts of `PeerFacts` and `LagFacts`. `peers` and
+`lag_watch` derive all reports from those facts, so that a status means the same on every protocol. A suspicion may be
+wrong and may end. Removing a member for good is the task of the membership role.
+"""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from typing import TYPE_CHECKING
+
+from msgspec.structs import replace
+
+from causalcast.protocols.registry import refusal
+from causalcast.runtime.hosts.lag_watch import LagWatch, Unacknowledged
+from causalcast.runtime.hosts.peers import DOWN, PeerStatus, PeerTable
+
+if TYPE_CHECKING:
+    from collections.abc import Collection, Iterable, Mapping
+
+    from causalcast.model import ProcessId
+    from causalcast.runtime.hosts.base import BaseHost
+    from causalcast.runtime.transport.endpoint import LinkState
+    from causalcast.runtime.transport.health import LinkHealth
+
+
+class Liveness(ABC):
+    """The reports about peers that do not depend on the protocol."""
+
+    def __init__(self, host: BaseHost) -> None:
+        self._host = host
+        self.lag_watch = LagWatch(self, host.grants.end, host.log)
+        self.peers = PeerTable(self)
+        """How the other members are doing. All reports about them come from here."""
+
+    @property
+    def suspects(self) -> Mapping[ProcessId, float]:
+        """The peers that the failure detector suspects, each with its seconds of silence."""
+        return {}
+
+    @property
+    @abstractmethod
+    def watched(self) -> Collection[ProcessId]:
+        """The peers to which this member keeps a connection, or tries to."""
+
+    @abstractmethod
+    def refusal(self, name: ProcessId) -> str:
+        """Return why the last attempt to connect to `name` was refused; empty if it was not."""
+
+    def is_connected(self, name: ProcessId) -> bool:
+        """Return whether the link to `name` has a connection."""
+        return self._host.mesh.is_connected(name)
+
+    def relay_of(self, name: ProcessId) -> ProcessId | None:
+        """Return the member through which the messages of `name` come, if there is one."""
+        return None
+
+    def heard_s(self, name: ProcessId) -> float | None:
+        """Return the seconds since `name` was last heard, or `None` if that is not known."""
+        return self._host.mesh.heard_s(name)
+
+    def link_states(self) -> tuple[LinkState, ...]:
+        """Return the state of every link, in order of name."""
+        return self.links_and_peers((), {})[0]
+
+    @abstractmethod
+    def unacknowledged(self, counts: Mapping[type, int]) -> Iterable[Unacknowledged]:
+        """Return what peers have yet to acknowledge, for `LagWatch`. `counts` are the group's, by type of event."""
+
+    @property
+    def is_held_up(self) -> bool:
+        """Whether this member does not write or does not read, for a reason of its own."""
+        host = self._host
+        return bool(host.storage.unwritable or host.inbox.full_queue.report or host.membership.is_evicted)
+
+    def is_behind_on(self, peer: ProcessId) -> bool:
+        """Return whether the acknowledgements of `peer` are known to wait behind data that it has sent here."""
+        return False
+
+    def is_between_links(self, peer: ProcessId) -> bool:
+        """Return whether `peer` has not left, and no link shows what it lacks, as while an overlay replaces one."""
+        return False
+
+    def _raw_link_states(self) -> tuple[LinkState, ...]:
+        """Return what `links` does, without the obstacles that follow from the state of a peer."""
+        return self._host.mesh.states()
+
+    def links_and_peers(
+        self, members: Iterable[ProcessId], ages: Mapping[ProcessId, float | None]
+    ) -> tuple[tuple[LinkState, ...], dict[ProcessId, PeerStatus]]:
+        """Return the state of every link, and the records of their peers and of the other `members`."""
+        links = self._raw_link_states()
+        names = {*members, *(link.peer for link in links), *filter(self.is_between_links, ages)}
+        peers = self.peers.records(names - {self._host.membership.identity}, links, ages)
+        out_of_reach = {
+            name: f"it is out of reach: {each.reason}" for name, each in peers.items() if each.state in DOWN
+        }
+        return tuple(replace(link, obstacle=out_of_reach.get(link.peer, link.obstacle)) for link in links), peers
+
+    def link_health(self, peer: ProcessId) -> LinkHealth:
+        """Return how the link to `peer` is doing. Raises `UnsupportedByStackError` where links are transient."""
+        raise refusal(self._host.stack, "link-health", f"link_health({peer!r})")
+
+    def connected(self) -> list[ProcessId]:
+        """Return the peers whose link is up, in order of name."""
+        return [link.peer for link in self.link_states() if link.connected]
+
+    def rejection(self, peers: Mapping[ProcessId, PeerStatus]) -> str:
+        """Return the obstacle of a member that all its peers refuse; empty for any other.
+
+        Of two members that refuse each other, one that has had a connection is taken to be right. Otherwise one wrong
+        restart would take both out of service.
+        """
+        watched = {name: each for name, each in peers.items() if each.state != "not watched"}
+        is_refused = bool(watched) and all(each.state == "refused" for each in watched.values())
+        if not is_refused or (len(watched) == 1 and self._host.mesh.has_connected):
+            return ""
+        name = min(watched)
+        return f"a member to accept this one, but all refuse; correct the settings ({name}: {watched[name].reason})"

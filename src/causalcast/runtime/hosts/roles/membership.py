@@ -1,0 +1,126 @@
+"""The membership role knows this member's identity, who else is in the group, and whether this member still is.
+
+The host calls it to enter the group, and reports the protocol's membership events to it. `Group` calls it to list and
+evict members, and reads `is_evicted` and `left` to end iteration. Once either is true, the inbox gets no further event.
+"""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from typing import TYPE_CHECKING
+
+from causalcast.model import EvictedError, MembershipChanged, NotAMemberError, ProcessId
+from causalcast.protocols.registry import refusal, require
+from causalcast.runtime.transport.identity import member_name
+
+if TYPE_CHECKING:
+    from collections.abc import Collection, Mapping
+
+    from causalcast.runtime.hosts.base import BaseHost
+    from causalcast.runtime.transport.address import Address
+
+
+class Membership(ABC):
+    """The part of membership that does not depend on the protocol."""
+
+    def __init__(self, host: BaseHost) -> None:
+        self._host = host
+        self.found_nobody = False
+        """Whether this member has founded its group because no other address of its list answered."""
+        self.is_evicted = False
+        """Whether this member was evicted or has given way. No event comes after those in the queue."""
+        self.left = False
+        """Whether this member has left its group. No event comes after those in the queue."""
+        self.ending = ""
+        """Why the member `is_evicted`, if that was not a plain eviction."""
+
+    @property
+    def identity(self) -> ProcessId:
+        """The origin of this member's messages."""
+        return self._host.name
+
+    @property
+    def is_leaving(self) -> bool:
+        """Whether this member has begun to leave its group, also in an earlier process."""
+        return self.left
+
+    @property
+    def must_join_anew(self) -> bool:
+        """Whether the member of the journal has ended, so that a start must begin with a new journal."""
+        return False
+
+    @property
+    def members(self) -> tuple[ProcessId, ...] | None:
+        """The members that the host knows now, itself included; `None` if they are those of the settings."""
+        return None
+
+    def evict(self, name: ProcessId) -> None:
+        """Remove the member with the identity `name`, or else all that have this name. See `Group.evict`."""
+        host = self._host
+        require(host.stack, "evict", f"evict({name!r})")
+        others = [each for each in self.members or () if each != self.identity]
+        meant = [name] if name in others else [each for each in others if member_name(each) == name]
+        if name == self.identity or (not meant and name == member_name(host.name)):
+            raise NotAMemberError(f"{name} cannot evict itself: have it leave")
+        if not meant:
+            raise NotAMemberError(self._no_such_member(name))
+        for identity in meant:
+            self._remove(identity)
+
+    def _no_such_member(self, name: ProcessId) -> str:
+        """Return the error's text for a `name` that this member cannot evict."""
+        return f"{name!r} is no member; {self._host.name} knows {', '.join(self.members or ())}"
+
+    def _remove(self, identity: ProcessId) -> None:
+        """Take another member for crashed, for good. Each host whose stack offers "evict" has its own way."""
+        raise refusal(self._host.stack, "evict", f"evict({identity!r})")
+
+    def found(self) -> None:
+        """Found the group without the addresses that do not answer, see `Group.found`."""
+        raise RuntimeError(f"{self._host.name} is not waiting for a group: there is nothing to found")
+
+    @property
+    def has_namesake(self) -> bool:
+        """Whether another group has lately answered that it has a running member of this one's name."""
+        return False
+
+    def first_event(self) -> MembershipChanged | None:
+        """Take and return the event of this member's own join, if that is the next event."""
+        host = self._host
+        event = host.inbox.queue[0] if host.inbox.queue else None
+        if isinstance(event, MembershipChanged) and self.identity in event.joined:
+            host.take()
+            return event
+        return None
+
+    @property
+    @abstractmethod
+    def counted(self) -> Collection[ProcessId]:
+        """The other members that this one knows of, and that have neither left nor been removed."""
+
+    @property
+    def split_off(self) -> Mapping[ProcessId, Address]:
+        """The members of this deployment that have lately answered from a second group, and where they listen."""
+        return {}
+
+    def evicted_s(self, peer: ProcessId) -> float | None:
+        """Return for how long a bus has treated one of the `counted` as evicted, where it cannot remove that member."""
+        return None
+
+    @abstractmethod
+    def address_of(self, peer: ProcessId) -> Address | None:
+        """Return where `peer` listens, if that is known."""
+
+    @property
+    def has_reached_nobody(self) -> bool:
+        """Whether the list of addresses names other members, and no member has ever been connected."""
+        host = self._host
+        return bool(host.settings.peers or self.found_nobody) and not host.mesh.has_connected
+
+    @abstractmethod
+    def eviction(self) -> EvictedError:
+        """Return the error that the application gets once the member `is_evicted`."""
+
+    def note_bootstrap(self, *, found_nobody: bool) -> None:
+        """Note whether this member bootstraps its group only because no other address of its list has answered."""
+        self.found_nobody = found_nobody

@@ -1,0 +1,91 @@
+"""This part schedules what a process asks to happen later: its timers, and the messages that it sends to itself.
+
+The process calls `start` and `cancel` through its port. A due timer goes to `BaseHost.fire`, and a due message to
+`BaseHost.echo`, which pass them on as inputs. Each timer has at most one pending handle, and nothing is passed on from
+within a call of the process.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from typing import TYPE_CHECKING, Final
+
+from causalcast.protocols.overlay import cptcast, plumtree
+from causalcast.runtime.limits import PROBE_QUIET_S, REQUEST_DELAY_MOST_S
+
+if TYPE_CHECKING:
+    import asyncio
+    from collections.abc import Callable, Collection
+
+    from causalcast.model import ProcessId
+    from causalcast.protocols import Timer, WireMessage
+    from causalcast.runtime.hosts.base import BaseHost
+
+_REQUEST_TIMERS: Final = frozenset({cptcast.MISSING_TIMER, plumtree.MISSING_TIMER})
+"""The timers after which a protocol asks another neighbour for a message that it lacks."""
+_BACKLOG_LOOKS: Final = 4
+"""A link that was amid a frame at so many looks in a row has a backlog that lasts."""
+
+
+class Timers:
+    """The pending timers of one process."""
+
+    def __init__(self, host: BaseHost) -> None:
+        self._host = host
+        self.sent_to_self: deque[WireMessage] = deque()
+        """The messages that the process has sent to itself and not received yet."""
+        self.pending: dict[Timer, asyncio.TimerHandle] = {}
+
+    def send_to_self(self, message: WireMessage) -> None:
+        """Have the process receive `message` in a later turn, since it must not be called from within its own call."""
+        host = self._host
+        self.sent_to_self.append(message)
+        host.loop.call_soon(host.echo)
+
+    def start(self, delay_ns: int, timer: Timer) -> None:
+        host = self._host
+        self.cancel(timer)
+        is_request = type(timer) is tuple and timer[0] in _REQUEST_TIMERS
+        fire = self._fire_unless_backlogged if is_request else host.fire
+        self.pending[timer] = host.loop.call_later(delay_ns / 1e9, fire, timer)
+
+    def _fire_unless_backlogged(
+        self,
+        timer: Timer,
+        backlogged: set[ProcessId] | None = None,
+        looks: int = 0,
+        was_busy: Collection[ProcessId] = (),
+    ) -> None:
+        """Fire a timer that asks for a missing message, once that message cannot be queued on a slow link.
+
+        Only a link with a backlog is amid a frame at every look. `backlogged` has the peers that were so far. A look
+        may also fall between two frames of a backlog, so one that has lasted must be missed twice in a row.
+        """
+        host = self._host
+        busy = host.mesh.amid_frames()
+        excused = was_busy if looks >= _BACKLOG_LOOKS else ()
+        backlogged = busy if backlogged is None else backlogged & busy.union(excused)
+        if backlogged and looks * PROBE_QUIET_S < REQUEST_DELAY_MOST_S:
+            again = self._fire_unless_backlogged
+            self.pending[timer] = host.loop.call_later(PROBE_QUIET_S, again, timer, backlogged, looks + 1, busy)
+        else:
+            host.fire(timer)
+
+    def cancel(self, timer: Timer) -> None:
+        handle = self.pending.pop(timer, None)
+        if handle is not None:
+            handle.cancel()
+
+    def cancel_all(self) -> None:
+        for handle in self.pending.values():
+            handle.cancel()
+        self.pending.clear()
+        self.sent_to_self.clear()
+
+    def postpone(self, timer: Timer, seconds: float, fire: Callable[[], None]) -> None:
+        """Keep a due timer pending for `seconds` more, and then call `fire`."""
+        self.pending[timer] = self._host.loop.call_later(seconds, fire)
+
+    def forget(self, timer: Timer) -> None:
+        """Forget a timer that is being passed to the process."""
+        self.pending.pop(timer, None)

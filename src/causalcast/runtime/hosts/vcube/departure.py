@@ -1,0 +1,321 @@
+"""The departure of VCube-PS asks other members for receipts, since a link's acknowledgement covers only one hop.
+
+`Group` and `Bus` call it to flush, leave and close. The host routes `AskReceipt` and `Receipt` to it, and reports the
+members that end or return. A topic is confirmed once another subscriber has all of this member's publications in it.
+Two members that leave during the same partition never confirm each other.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from typing import TYPE_CHECKING, Final
+
+from causalcast.model import Dot, Lost, MembershipChanged, ProcessId
+from causalcast.model.dot import message_id
+from causalcast.protocols.vcube.messages import Publication
+from causalcast.runtime.hosts.fixed.departure import FixedDeparture
+from causalcast.runtime.hosts.vcube.messages import AskReceipt, Holder, Holders, Receipt
+from causalcast.runtime.journal.inputs import EpochEnded
+from causalcast.runtime.limits import LINGER_S, SUSPECT_S
+from causalcast.support.waiting import Backoff
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Collection
+
+    from causalcast.runtime.hosts.fixed.liveness import FixedLiveness
+    from causalcast.runtime.hosts.vcube.host import VCubeHost
+
+_ASK_FIRST_S: Final = 0.01
+"""The first pause before a bus looks at its receipts. The pauses double up to `_ASK_AGAIN_S`."""
+_ASK_AGAIN_S: Final = 0.5
+"""The longest pause before a question for receipts is repeated."""
+_REPAIR_S: Final = SUSPECT_S + 1.0
+"""A member that returns asks for what it has lost at the end of its period, and so within this time."""
+
+
+class VCubeDeparture(FixedDeparture):
+    """The end of one incarnation."""
+
+    _host: VCubeHost
+    gives_joiners_its_backlog = False
+
+    def __init__(self, host: VCubeHost, liveness: FixedLiveness) -> None:
+        super().__init__(host, liveness)
+        self._receipts: dict[int, list[Receipt]] = {}
+        """The answers to each open `AskReceipt`, by its nonce."""
+        self._has_fresh_receipt = False
+        """Whether a member has answered the last question of a flush, so that the known subscribers are current."""
+        self._is_closing = False
+        self._fellow_closers: set[ProcessId] = set()
+        """The members that have said in a receipt that they are closing, since this one is."""
+        self._is_leave_heard = False
+        self._lagging: set[ProcessId] = set()
+        """The members that were silent when another one ended. They must fetch its last publications from the rest."""
+        self._needed_until = 0.0
+        """The loop time by which the last of them to return has asked. A bus does not close before it."""
+        self._unshared: dict[str, int] = {}
+        """At a bus: by topic, the number of the last own publication, until another member has confirmed it."""
+        self._confirming: asyncio.Task[bool] | None = None
+
+    @property
+    def leave_s(self) -> float:
+        # A wave waits for a member that has just died until that member is suspected.
+        return LINGER_S + SUSPECT_S
+
+    @property
+    def settled(self) -> bool:
+        host = self._host
+        members = [link for link in host.links.values() if not link.fate]
+        has_given_all_up = bool(members) and all(link.departed for link in members)
+        # Publications wait in the process for the end of the wave before them, and are in no link until then.
+        return super().settled and not host.pubsub.queued_bytes and not has_given_all_up
+
+    def note_end_of(self, peer: ProcessId) -> None:
+        """Note that the silent members may need the last publications of `peer`, which has ended, from this one."""
+        host = self._host
+        self._lagging.update(each for each in host.liveness.detector.silent if host.links[each].incarnation)
+        self._lagging.discard(peer)
+
+    def note_return(self, peer: ProcessId) -> None:
+        """Note that `peer` is reachable again, and will soon ask for what it has missed."""
+        if peer in self._lagging:
+            self._lagging.remove(peer)
+            self._needed_until = self._host.loop.time() + _REPAIR_S
+
+    async def wait_to_be_heard(self) -> None:
+        """Wait until a member has answered, and in each topic with other subscribers one has all own publications."""
+        host = self._host
+        counters = host.pubsub.inventory.published(host.membership.identity)
+        nonce = host.random.getrandbits(63)
+        receipts = self._receipts.setdefault(nonce, [])
+
+        def unconfirmed() -> set[ProcessId]:
+            topics = set(counters).difference(*(each.topics for each in receipts))
+            return {
+                peer for topic in topics for peer in host.pubsub.inventory.subscribers(topic)
+            } & host.membership.known_peers()
+
+        def is_heard() -> bool:
+            return (
+                host.membership.is_evicted
+                or not host.membership.known_peers()
+                or (bool(receipts) and not unconfirmed())
+            )
+
+        try:
+            while not is_heard():
+                for peer in sorted(unconfirmed()):
+                    host.mesh.check_on(peer)
+                host.say(host.liveness.listeners, AskReceipt(nonce, counters))
+                await host.until(is_heard, _ASK_AGAIN_S)
+        finally:
+            del self._receipts[nonce]
+
+    @property
+    def has_unacknowledged(self) -> bool:
+        host = self._host
+        if host.settings.unattended:
+            host.grants.end()
+            return bool(self._unshared)
+        # A group asks for no receipts, so only its links tell.
+        links = [host.links[peer] for peer in host.membership.known_peers()]
+        waves = (host.decode(body) for link in links for body in link.unacknowledged_bodies())
+        topics = {
+            wave.topic for wave in waves if isinstance(wave, Publication) and wave.origin == host.membership.identity
+        }
+        served = {link.peer for link in links if link.incarnation and not (link.unacknowledged or link.departed)}
+        return any(served.isdisjoint(host.pubsub.inventory.subscribers(topic)) for topic in topics)
+
+    async def wait_until_acknowledged(self, is_futile: Callable[[], bool]) -> bool:
+        self._host.grants.end()
+        return await self._confirm(Backoff(_ASK_FIRST_S, _ASK_AGAIN_S, jitter=0), is_futile)
+
+    @property
+    def recipients(self) -> Collection[ProcessId]:
+        host = self._host
+        inventory = host.pubsub.inventory
+        # Until a publication's wave has begun, and during a repair, the subscribers are not known.
+        if not self._has_fresh_receipt or host.pubsub.queued_bytes or inventory.repairing(self._unshared):
+            return host.membership.counted
+        subscribers = {peer for topic in self._unshared for peer in inventory.subscribers(topic)}
+        # A member that is not connected may have subscribed meanwhile.
+        return {
+            peer
+            for peer in host.membership.known_peers()
+            if peer in subscribers or not host.liveness.is_connected(peer)
+        }
+
+    def has_said_goodbye(self, peer: ProcessId) -> bool:
+        host = self._host
+        name = host.membership.name_of(peer)
+        return bool(host.links[name].fate) or name in self._fellow_closers
+
+    async def _ask_who_stays(self) -> None:
+        """Fill `_fellow_closers`. Goodbyes that cross are not read, and each member would count on the others."""
+        host = self._host
+        nonce = host.random.getrandbits(63)
+        receipts = self._receipts.setdefault(nonce, [])
+
+        def is_known() -> bool:
+            has_stayer = not all(each.is_closing for each in receipts)
+            return has_stayer or all(map(self.has_said_goodbye, host.liveness.listeners))
+
+        try:
+            host.say(host.liveness.listeners, AskReceipt(nonce, {}))
+            await host.until(is_known, _ASK_AGAIN_S)
+        finally:
+            del self._receipts[nonce]
+
+    async def _confirm(self, backoff: Backoff, is_futile: Callable[[], bool] | None) -> bool:
+        """Ask for receipts until the `_unshared` publications so far are confirmed or owed to nobody, and return true.
+
+        `is_futile` is that of `wait_until_acknowledged`, or `None` if nobody waits. For a caller that waits, a large
+        cube also connects to the subscribers that are not its neighbours.
+        """
+        host = self._host
+        inventory = host.pubsub.inventory
+        wanted = dict(self._unshared)
+        nonce = host.random.getrandbits(63)
+        receipts = self._receipts.setdefault(nonce, [])
+        try:
+            while not host.membership.is_evicted:
+                counted = host.membership.known_peers()
+                owed = {topic: counted.intersection(inventory.subscribers(topic)) for topic in wanted}
+                confirmed = {topic for each in receipts for topic in each.topics}
+                # Until a publication's wave has begun, and during a repair, the subscribers are not known.
+                unknown = {topic for topic in wanted if not host.pubsub.table.has_short_queue(topic, 1)}
+                unknown.update(inventory.repairing(wanted) if receipts else wanted)
+                if is_futile is not None:
+                    self._has_fresh_receipt = bool(receipts)
+                receipts.clear()
+                # The periodic question may have been answered, by a member that has died since.
+                confirmed.update(wanted.keys() - self._unshared.keys())
+                for topic in [*wanted]:
+                    is_settled = topic in confirmed or not counted or not (owed[topic] or topic in unknown)
+                    if is_settled and wanted.pop(topic) == self._unshared.get(topic):
+                        del self._unshared[topic]
+                if not wanted or (is_futile is not None and is_futile()):
+                    return not wanted
+                for peer in sorted({peer for topic in wanted for peer in owed[topic]}) if is_futile else ():
+                    host.mesh.check_on(peer)
+                host.say(host.liveness.listeners, AskReceipt(nonce, wanted))
+                await backoff.pause()
+        finally:
+            del self._receipts[nonce]
+        return False
+
+    def give_receipt(self, sender: ProcessId, question: AskReceipt) -> None:
+        """Answer which of the sender's publications this member has."""
+        host = self._host
+        known = host.pubsub.inventory.published(host.membership.identity_of(sender), question.counters)
+        topics = [topic for topic, counter in question.counters.items() if known.get(topic, 0) >= counter]
+        has_left = host.pubsub.has_ended
+        host.send(
+            (sender,), Receipt(question.nonce, topics, has_left, has_left and self._has_backlog(), self._is_closing)
+        )
+
+    def note_receipt(self, sender: ProcessId, receipt: Receipt) -> None:
+        """Keep the answer to an open question."""
+        if receipt.is_closing and self._is_closing:
+            self._fellow_closers.add(sender)
+        # Two leavers that are cut off together must not confirm each other. A whole group that leaves has no backlog.
+        if receipt.has_left and (receipt.has_backlog or self._has_backlog()):
+            return
+        if receipt.nonce in self._receipts:
+            self._receipts[receipt.nonce].append(receipt)
+
+    def _has_backlog(self) -> bool:
+        """Return whether a publication waits here for another member. That costs O(unacknowledged frames)."""
+        host = self._host
+        bodies = (
+            body for peer in host.membership.known_peers() for body in host.mesh.link(peer).unacknowledged_bodies()
+        )
+        return any(isinstance(host.decode(body), Publication) for body in bodies)
+
+    def end_for_good(self) -> None:
+        super().end_for_good()
+        if self.leaves:
+            self._host.perform(EpochEnded())
+
+    async def finish(self) -> None:
+        host = self._host
+        host.mesh.hurry()
+        self._is_closing = True
+        if host.settings.unattended and (left_s := self._needed_until - host.loop.time()) > 0:
+            await asyncio.sleep(left_s)
+        if host.settings.unattended and self.missing:
+            await self._ask_who_stays()
+        if host.membership.must_join_anew and not host.membership.is_evicted:
+            host.say(
+                host.liveness.listeners,
+                Holders({host.name: Holder(host.succession.epoch, host.mesh.me.incarnation, "left")}),
+            )
+            await self.wait_to_be_heard()
+            self._is_leave_heard = True
+        if self._is_leave_heard or host.settings.unattended:
+            host.liveness.bypass_unstarted()
+        await super().finish()
+
+    def is_leave_heard(self, *, has_finished: bool) -> bool:
+        return self._is_leave_heard
+
+    def leave_advice(self) -> str:
+        host = self._host
+        silent = sorted(host.membership.known_peers().intersection(host.liveness.detector.silent))
+        if not silent:
+            return ""
+        return f". No answer comes from {', '.join(silent):.200}: evict a dead member before the others leave"
+
+    def last_event(self) -> MembershipChanged | None:
+        host = self._host
+        return (
+            MembershipChanged(left=(host.membership.identity,))
+            if host.membership.must_join_anew and not host.membership.is_evicted
+            else None
+        )
+
+    def unconfirmed(self, refuser: ProcessId) -> list[Lost]:
+        """Return the own publications that some member may lack, as far as this process still has them.
+
+        If `refuser` has never sent a frame, this process may know it only from gossip, and never have been its peer.
+        """
+        host = self._host
+        links = [host.mesh.link(peer) for peer, link in host.links.items() if not link.fate]
+        bodies = {body for link in links for body in link.unacknowledged_bodies()}
+        waves = [each for each in map(host.decode, bodies) if isinstance(each, Publication)]
+        is_in_dispute = host.succession.admission.rival is not None
+        is_stranger = is_in_dispute or refuser not in host.links or host.links[refuser].expected == 1
+        waves += host.pubsub.inventory.in_memory(
+            with_retained=is_stranger or any(link.departed or not link.incarnation for link in links)
+        )
+        own = (each for wave in waves if wave.origin == host.membership.identity for each in (*wave.earlier, wave))
+        payloads = {(each.topic, each.counter): each.payload for each in own}
+        sender = host.cube.roster.unique_name(host.membership.identity)
+        return [
+            Lost(
+                Dot(host.membership.identity, counter),
+                payload,
+                topic,
+                certain=False,
+                id=message_id(sender, counter, topic),
+            )
+            for (topic, counter), payload in sorted(payloads.items())
+        ]
+
+    def note_publication(self, topic: str, counter: int) -> None:
+        """Note an own publication that a bus must have confirmed before it closes."""
+        self._unshared[topic] = counter
+
+    def confirm_in_background(self) -> None:
+        """Ask for receipts for the publications so far, without waiting.
+
+        Otherwise a bus that closes during a partition would report a possible loss for publications that other members
+        have had for long.
+        """
+        if self._unshared and (self._confirming is None or self._confirming.done()):
+            self._confirming = asyncio.create_task(self._confirm(Backoff(SUSPECT_S, SUSPECT_S), None))
+
+    def stop_confirming(self) -> None:
+        """Cancel what `confirm_in_background` has begun."""
+        if self._confirming is not None:
+            self._confirming.cancel()

@@ -1,0 +1,108 @@
+"""Gossip spreads which incarnation holds each name, and which incarnations have ended.
+
+The host routes `Holders` messages to `hear_holders`, and any part calls `review_soon` after a change. The review runs
+in a later iteration of the event loop, because gossip arrives in the middle of an input and acting on it is an input
+too. Each peer is told each fact once per connection. A group whose founders all stay has no gossip.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from causalcast.model import ProcessId, ProtocolViolationError
+from causalcast.runtime.hosts.fixed.rumours import report_two_incarnations
+from causalcast.runtime.hosts.vcube.messages import Holder, Holders
+from causalcast.runtime.journal.inputs import Met
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+    from causalcast.runtime.hosts.vcube.host import VCubeHost
+    from causalcast.runtime.links.link import DurableLink
+
+
+class Gossip:
+    """What one member has heard and told about the holders of names."""
+
+    def __init__(self, host: VCubeHost) -> None:
+        self._host = host
+        self._heard: dict[tuple[ProcessId, Holder], None] = {}
+        """What others have said, and this member has not acted on."""
+        self._told: dict[ProcessId, dict[ProcessId, Holder]] = {}
+        """What each peer was told on its present connection."""
+        self._is_review_due = False
+
+    @property
+    def _has_successors(self) -> bool:
+        host = self._host
+        return host.succession.epoch > 0 or any(link.epoch for link in host.links.values())
+
+    def hear_holders(self, sender: ProcessId, message: Holders) -> None:
+        """Note the gossip of `sender`. Raises `ProtocolViolationError` if it names no member."""
+        host = self._host
+        if strangers := message.by_name.keys() - host.roster.slots.keys():
+            raise ProtocolViolationError(f"{sender!r} speaks of {min(strangers)!r}, which is no member")
+        self._heard |= dict.fromkeys(each for each in message.by_name.items() if each[0] != host.name)
+        self.review_soon()
+
+    def review_soon(self) -> None:
+        """Have the gossip reviewed in the next iteration of the event loop."""
+        # Not at once: gossip comes in the middle of an input.
+        if not self._is_review_due:
+            self._is_review_due = True
+            self._host.loop.call_soon(self._review)
+
+    def _review(self) -> None:
+        """Act on the gossip that has come, and tell the peers what they were not told yet."""
+        host = self._host
+        self._is_review_due = False
+        if not host.membership.is_running or host.membership.is_evicted or host.failure is not None:
+            return
+        self._heard = dict.fromkeys(each for each in list(self._heard) if not self._act_on(*each))
+        host.succession.complete_founders()
+        host.succession.review_spares()
+        if not (self._has_successors or any(link.fate for link in host.links.values())):
+            return
+        holders = {link.peer: Holder(link.epoch, link.incarnation, link.fate) for link in self._subjects()}
+        for peer in self._audience():
+            told = self._told.get(peer, {})
+            self._told[peer] = holders
+            if news := {name: holder for name, holder in holders.items() if told.get(name) != holder}:
+                host.say((peer,), Holders(news))
+
+    def _subjects(self) -> Iterable[DurableLink]:
+        host = self._host
+        links = host.links.values()
+        # In a large group, rumours tell of the founders that still run.
+        return links if host.liveness.rumours is None else (link for link in links if link.epoch or link.fate)
+
+    def _audience(self) -> list[ProcessId]:
+        host = self._host
+        if host.liveness.rumours is None:
+            return host.liveness.listeners
+        return [peer for peer in host.liveness.listeners if peer in host.cube.neighbours]
+
+    def _act_on(self, peer: ProcessId, holder: Holder) -> bool:
+        """Follow gossip about `peer`. Returns false if that must wait for the last frames of a member that leaves."""
+        host = self._host
+        link = host.mesh.link(peer)
+        if holder.epoch > link.epoch:
+            host.membership.follow(peer, holder.epoch, holder.incarnation)
+        if holder.epoch < link.epoch:
+            return True
+        if link.incarnation and holder.incarnation not in (0, link.incarnation):
+            report_two_incarnations(host, peer)
+        if link.fate:
+            return True
+        if holder.incarnation and not link.incarnation:
+            host.perform(Met(peer, holder.incarnation))
+        if holder.fate and holder.incarnation in (0, link.incarnation):
+            if holder.fate == "left" and link.connected:
+                return False
+            host.membership.end(peer, holder.fate)
+        return True
+
+    def tell_again(self, peer: ProcessId) -> None:
+        """Tell a peer that has connected everything, since it may have restarted before it acted on earlier gossip."""
+        self._told.pop(peer, None)
+        self.review_soon()
