@@ -27,7 +27,7 @@ def with_contacts_from_peers(settings: Settings, stack: Stack) -> Settings:
     if not settings.peers or not (stack.dynamic and (stack.session_links or isinstance(stack, TreeStack))):
         return settings
     names = [*settings.peers]
-    if isinstance(stack, TreeStack) and settings.unattended:
+    if isinstance(stack, TreeStack) and settings.policy.starts_without_absentees:
         names.sort()
         if names[0] < settings.name:
             # A bus that has been in a tree is past the cold start, in which programs count on the wait.

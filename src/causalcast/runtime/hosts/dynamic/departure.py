@@ -180,7 +180,7 @@ class TcbDeparture(Departure):
         there.
         """
         host = self._host
-        if host.settings.unattended:
+        if host.settings.policy.flushes_before_close:
             return False  # a bus has waited already, in `wait_until_acknowledged`
         if host.membership.has_ended or not host.process.unstable or not host.protocol.listens_to(link.peer):
             return False

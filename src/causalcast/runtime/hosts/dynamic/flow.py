@@ -180,7 +180,7 @@ class TcbFlow(DurableFlow):
         limit = f"{self.describe(last)}, for which the backlog has reached its limit of {self.backlog_limit:,} bytes"
         if self._reachability.needs_no_majority:
             return limit
-        if self._host.settings.unattended:
+        if not self._host.settings.policy.has_operator:
             return f"{limit}; {remedy}, since a bus beside a journal or a state gives nobody up"
         return f"{limit}; {remedy}, evict it, or raise backlog_limit"
 
@@ -211,7 +211,9 @@ class TcbFlow(DurableFlow):
         mesh = self._mesh
         # The only copy would end with this process, so a founder that has yet to start is waited for.
         alone = self._host.departure.leaves and not any(map(mesh.is_connected, mesh.links))
-        is_awaited_founder = alone and not mesh.book.incarnation(name) and not self._host.settings.unattended
+        is_awaited_founder = (
+            alone and not mesh.book.incarnation(name) and not self._host.settings.policy.starts_without_absentees
+        )
         return self._host.membership.is_member and not is_awaited_founder
 
     def _park(self, name: ProcessId) -> None:

@@ -161,7 +161,7 @@ class LoCaMuDeparture(Departure):
         host = self._host
         tree = host.tree
         isolation = tree.view.isolation
-        if isolation is None or host.settings.unattended:
+        if isolation is None or host.settings.policy.resolves_split_brain:
             return {}
         if not (isolation.has_own_undelivered if only_own else isolation.has_undelivered):
             return {}

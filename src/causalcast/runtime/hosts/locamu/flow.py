@@ -50,7 +50,7 @@ class LoCaMuFlow(DurableFlow):
         if self.full:
             return super().obstacle
         names = ", ".join(host.dissemination.laggards()) or "the near nodes"
-        advice = "" if host.settings.unattended else "; evict a node that will not come back"
+        advice = "; evict a node that will not come back" if host.settings.policy.has_operator else ""
         return f"{names} to take the {OWN_BYTES:,} bytes that are kept{advice}"
 
     def has_room_for(self, size: int) -> bool:

@@ -142,7 +142,7 @@ class LoCaMuMembership(DurableMembership):
                     # The contact's successor needs this root first, so the next start must not wait for the contact.
                     host.perform(inputs.Stranded(f"{who} has not let it in"))
                 # A bus has no operator who could try again.
-                error = ContactLostError if host.settings.unattended else JoinError
+                error = ContactLostError if host.settings.policy.retries_join else JoinError
                 raise error(f"{host.name} was not let in within {JOIN_S:g} s: look after {who}, and try again")
         if not self._is_in():
             raise self.eviction()
@@ -184,7 +184,7 @@ class LoCaMuMembership(DurableMembership):
             host.liveness.probe(holder)
             raise LinkError(f"another {name!r} is running: stop that one, or take a new name", EARLY)
         unheard = host.tree.unheard_behind(path)
-        advice = "" if host.settings.unattended else ", or evict it"
+        advice = ", or evict it" if host.settings.policy.has_operator else ""
         if expected := self._still_expected(unheard, path):
             raise LinkError(f"{host.name} has not heard of {expected[0]} yet: start that node{advice}", EARLY)
         absent = host.liveness.not_answering(
@@ -354,7 +354,7 @@ class LoCaMuMembership(DurableMembership):
     def ancestors_to_tell(self) -> tuple[tuple[str, str], ...]:
         """Return this node's `Hello.ancestors`. A bus needs none, since it joins anew when it has no ancestor left."""
         host = self._host
-        return () if host.settings.unattended else host.tree.staying_above
+        return () if host.settings.policy.resolves_split_brain else host.tree.staying_above
 
     def learn_ancestors(self, hello: Hello) -> None:
         """Take the far ancestors from the hello of the parent, or from that of the contact during a join."""

@@ -42,7 +42,7 @@ class OverlayFlow(FlowControl):
 
     def raise_if_stuck(self) -> None:
         host = self._host
-        if host.own_messages.has_room or not host.detector.alone or host.settings.unattended:
+        if host.own_messages.has_room or not host.detector.alone or host.settings.policy.drops_when_alone:
             self._full_since = None
         elif self._full_since is None:
             self._full_since = time.monotonic()

@@ -51,7 +51,11 @@ class OverlayMembership(Membership):
         sessions = host.mesh
         contact = await host.bootstrap.find() if self._contacts else None
         # No member can know a port that the system has just chosen.
-        if not self._contacts and host.settings.unattended and (host.settings.listen.port or host.settings.advertise):
+        if (
+            not self._contacts
+            and host.settings.policy.resolves_split_brain
+            and (host.settings.listen.port or host.settings.advertise)
+        ):
             self.is_member = False
             contact = await host.bootstrap.await_caller()
         self._contact = contact
@@ -81,7 +85,7 @@ class OverlayMembership(Membership):
         if not await self._wait_for_contact(lambda: self.is_member):
             reason = f"it was not let in within {JOIN_S:g} s; is the contact a member itself?"
             # A bus has no operator who could try again.
-            error = ContactLostError if host.settings.unattended else JoinError
+            error = ContactLostError if host.settings.policy.retries_join else JoinError
             raise error(host.bootstrap.failure(reason))
         if not self.is_member:
             raise ContactLostError(host.bootstrap.failure(f"{contact} went away"))

@@ -114,7 +114,7 @@ class VCubeDeparture(FixedDeparture):
     @property
     def has_unacknowledged(self) -> bool:
         host = self._host
-        if host.settings.unattended:
+        if host.settings.policy.flushes_before_close:
             host.grants.end()
             return bool(self._unshared)
         # A group asks for no receipts, so only its links tell.
@@ -241,9 +241,9 @@ class VCubeDeparture(FixedDeparture):
         host = self._host
         host.mesh.hurry()
         self._is_closing = True
-        if host.settings.unattended and (left_s := self._needed_until - host.loop.time()) > 0:
+        if host.settings.policy.flushes_before_close and (left_s := self._needed_until - host.loop.time()) > 0:
             await asyncio.sleep(left_s)
-        if host.settings.unattended and self.missing:
+        if host.settings.policy.flushes_before_close and self.missing:
             await self._ask_who_stays()
         if host.membership.must_join_anew and not host.membership.is_evicted:
             host.say(
@@ -252,7 +252,7 @@ class VCubeDeparture(FixedDeparture):
             )
             await self.wait_to_be_heard()
             self._is_leave_heard = True
-        if self._is_leave_heard or host.settings.unattended:
+        if self._is_leave_heard or host.settings.policy.flushes_before_close:
             host.liveness.bypass_unstarted()
         await super().finish()
 

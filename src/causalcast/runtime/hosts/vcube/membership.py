@@ -74,7 +74,7 @@ class VCubeMembership(FixedMembership):
         host = self._host
         if (claim := self.claim) is not None:
             await self._claim_name(claim)
-            if host.settings.unattended:
+            if host.settings.policy.starts_without_absentees:
                 await self._join_without(claim.absent)
             if claim.is_answered:
                 # The answer to a claim has no hello, so it does not show whether the member's release is too old.
@@ -90,7 +90,7 @@ class VCubeMembership(FixedMembership):
         while claim.objection() and not self.is_evicted:
             if host.loop.time() > deadline:
                 # A bus starts without the members that do not answer.
-                goes_on_alone = host.settings.unattended and not claim.awaited
+                goes_on_alone = host.settings.policy.starts_without_absentees and not claim.awaited
                 if (objection := claim.objection(is_time_up=True)) and not goes_on_alone:
                     raise JoinError(f"{host.name} cannot enter the group {host.group!r}: {objection}")
                 break
