@@ -16,12 +16,14 @@ import msgspec
 import causalcast
 from causalcast.daemon import control
 from causalcast.protocols.tcb.protocol import TCBProtocol
+from causalcast.runtime.api.internals import GroupInternals
 from causalcast.runtime.hosts.dynamic.bootstrap import Bootstrap
 from causalcast.runtime.hosts.dynamic.host import DynamicHost
 from causalcast.runtime.hosts.dynamic.reachability.failure_detector import FailureDetector
 from causalcast.runtime.hosts.locamu.mesh import RestingLink
 from causalcast.runtime.hosts.overlay.departure import OverlayDeparture
 from causalcast.runtime.hosts.overlay.host import SessionHost
+from causalcast.runtime.hosts.store_options import StoreOptions
 from causalcast.runtime.hosts.vcube.reopening_mesh import ReopeningLink
 from causalcast.runtime.journal import database, tail
 from causalcast.runtime.journal.journal import Journal
@@ -77,6 +79,22 @@ def executing_by(file, execute):
 def host_of(group):
     """Return the host of `group`, or `None` before entering has made one."""
     return group._host
+
+
+def with_store_options(group, **options):
+    """Return `group`, which has not entered yet, with these fields of `StoreOptions`."""
+    GroupInternals(group).use_store_options(StoreOptions(**options))
+    return group
+
+
+def open_all_with_store_options(patch, cluster, **options):
+    """Give these fields of `StoreOptions` to every incarnation of every group that `cluster` starts."""
+    add = cluster._add
+
+    def add_with_options(name, opener, *arguments):
+        return add(name, lambda *given, **named: with_store_options(opener(*given, **named), **options), *arguments)
+
+    patch.setattr(cluster, "_add", add_with_options)
 
 
 def folded_spans(group):

@@ -11,6 +11,7 @@ from causalcast.runtime.hosts.bulk_rows import BulkRows
 from causalcast.runtime.journal.database import encoded_keys
 from tests.runtime.cluster import run
 from tests.runtime.counters import counters
+from tests.runtime.internals import with_store_options
 
 KEYS = st.sampled_from(["", "!", "a", "m", "m0", "n", "z", "é", "\ud800", "\U0001f600"])
 VALUES = st.sampled_from([b"", b"1", bytes(3 * 2**20)])
@@ -63,7 +64,7 @@ def test_load_gets_the_rows_and_later_members_get_them_too(tmp_path, comes_by, t
                     member.state.delegate(own.items)
 
             name, contacts = ("b", [a]) if comes_by == "join" else ("a", [])
-            member = members.group(name, *contacts, load=load, bulk_from="m")
+            member = with_store_options(members.group(name, *contacts, load=load), bulk_from="m")
             async with member:
                 assert (own if takes else dict(member.state)) == ROWS
                 assert not member.state.has_bulk
@@ -74,13 +75,8 @@ def test_load_gets_the_rows_and_later_members_get_them_too(tmp_path, comes_by, t
 
 
 @pytest.mark.parametrize(
-    ("options", "error", "text"),
-    [
-        ({"bulk_from": "m"}, ValueError, "give load too"),
-        ({"bulk_from": "", "load": list}, ValueError, "no control character"),
-        ({"bulk_from": b"m", "load": list}, TypeError, "a key or None"),
-    ],
+    ("bulk_from", "load", "text"), [("m", None, "give load too"), ("", list, "no control character")]
 )
-def test_a_useless_bulk_from_is_refused(options, error, text):
-    with pytest.raises(error, match=text):
-        causalcast.open("a", listen="127.0.0.1:0", apply=repr, **options)
+def test_a_useless_bulk_from_is_refused(bulk_from, load, text):
+    with pytest.raises(ValueError, match=text):
+        with_store_options(causalcast.open("a", listen="127.0.0.1:0", apply=repr, load=load), bulk_from=bulk_from)

@@ -22,8 +22,7 @@ Followers: TypeAlias = Literal["read", "write"] | None
 """What a member lets followers do."""
 
 OWN_OPTIONS: Final = frozenset(
-    {"apply", "load", "flush", "give_state", "take_state", "redeliver", "send_only", "preparing", "founding"}
-    | {"set_aside", "unseal", "bulk_from", "decided_row", "merge", "stable", "echo"}
+    {"apply", "load", "flush", "give_state", "take_state", "redeliver", "send_only", "merge", "stable", "echo"}
 )
 """The arguments of `causalcast.open` that a replica gives itself, or cannot work with."""
 

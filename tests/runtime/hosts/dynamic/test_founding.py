@@ -8,13 +8,13 @@ import pytest
 import causalcast
 from causalcast.runtime.limits import ASK_S, HANDSHAKE_S, SEARCH_S
 from causalcast.testing import Cluster
-from tests.runtime.internals import dialling_host
+from tests.runtime.internals import dialling_host, with_store_options
 
 BOTH = ["a:7400", "b:7400"]
 
 
-def member(name, **options):
-    return causalcast.open(name, listen=f"{name}:7400", **options)
+def member(name, *, founding=False, **options):
+    return with_store_options(causalcast.open(name, listen=f"{name}:7400", **options), founding=founding)
 
 
 def play(story):

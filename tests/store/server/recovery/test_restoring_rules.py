@@ -20,6 +20,7 @@ from harness.ports import free_port
 from harness.redis_data import contents
 from harness.store_sites import Cluster, connect, redis_server
 from tests import clock
+from tests.runtime.internals import with_store_options
 from tests.store.engine import internals
 from tests.store.server.nearby import run
 from tests.store.server.placed import whole
@@ -178,8 +179,8 @@ def test_stored_rules_are_read_and_later_ones_refused():
 def test_a_founder_that_prepares_does_not_wait_for_itself_in_the_list_of_all():
     async def main():
         own, absent = (f"127.0.0.1:{free_port()}" for _ in range(2))
-        options = {"listen": own, "join": [own, absent], "founding": True, "preparing": lambda: True}
-        async with asyncio.timeout(60), causalcast.open("paris", **options) as group:
+        group = causalcast.open("paris", listen=own, join=[own, absent])
+        async with asyncio.timeout(60), with_store_options(group, founding=True, preparing=lambda: True):
             assert list(group.members.names) == ["paris"]
 
     clock.run(main())

@@ -100,7 +100,7 @@ class TcbMembership(DurableMembership):
     def decided(self) -> dict[ProcessId, int]:
         """Return, by origin, the counter of the last message that the application's `decided_row` names."""
         host = self._host
-        key = host.settings.decided_row
+        key = host.settings.store.decided_row
         row = None if key is None else State(host.table).get(key)
         return msgspec.msgpack.decode(row, type=dict[str, int]) if row else {}
 

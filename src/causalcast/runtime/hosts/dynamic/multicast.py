@@ -40,7 +40,7 @@ class TcbMulticast:
     def unseal(self) -> None:
         host = self._host
         multicast = host.protocol.multicast
-        unseal = host.settings.unseal
+        unseal = host.settings.store.unseal
         opened = [
             (origin, counter, payload)
             for origin, counter, sealed in multicast.sealed_payloads()

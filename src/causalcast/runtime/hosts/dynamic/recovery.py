@@ -164,7 +164,7 @@ class HostRecovery:
     def offer_state(self, rejoin_state: RejoinState) -> None:
         """Let the application keep what it needs of the state of this former member, which is closed."""
         host = self._host
-        if host.settings.set_aside is not None and host.membership.lifecycle.entered:
+        if host.settings.store.set_aside is not None and host.membership.lifecycle.entered:
             host.table.stop_tracking()
             inherited = len(host.membership.lifecycle.rejoin_state.unconfirmed)
-            host.settings.set_aside(host.name, State(host.table), rejoin_state.unconfirmed[inherited:])
+            host.settings.store.set_aside(host.name, State(host.table), rejoin_state.unconfirmed[inherited:])

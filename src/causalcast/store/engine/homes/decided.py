@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from causalcast.store.engine.core import SiteCore
 
 DECIDED_ROW: Final = "!decided"
-"""The argument `decided_row` of `causalcast.open`."""
+"""See `StoreOptions.decided_row`."""
 
 
 class DecidedEntries:
