@@ -11,7 +11,7 @@ import pytest
 
 from causalcast.protocols.locamu import locamu
 from causalcast.runtime import limits as runtime_limits
-from causalcast.runtime.hosts.dynamic import bootstrap
+from causalcast.runtime.hosts.tcb import bootstrap
 from causalcast.runtime.journal import writer
 from causalcast.runtime.journal.disk import DiskWorker, finished
 from tests import clock

@@ -7,7 +7,7 @@ from causalcast import Gap, MembershipChanged, Message
 from causalcast.protocols.overlay.history.ledger import Ledger
 from causalcast.runtime.hosts.base import BaseHost
 from causalcast.runtime.hosts.fixed.liveness import FixedLiveness
-from causalcast.runtime.hosts.overlay.host import SessionHost
+from causalcast.runtime.hosts.overlay.host import OverlayHost
 from causalcast.runtime.hosts.roles.liveness import Liveness
 from chaos.forking import run_forked
 from chaos.groups.plan import Fault, Plan
@@ -70,10 +70,10 @@ def call_all_up():
 
 PLANTED = {
     "nothing": (OVERLAY, lambda: None),
-    "twice": (OVERLAY, patch.object(SessionHost, "deliver", deliver_twice).start),
-    "lost": (OVERLAY, patch.object(SessionHost, "deliver", drop).start),
-    "false gap": (OVERLAY, patch.object(SessionHost, "deliver", report_a_gap_too).start),
-    "order": (OVERLAY, patch.object(SessionHost, "deliver", swap).start),
+    "twice": (OVERLAY, patch.object(OverlayHost, "deliver", deliver_twice).start),
+    "lost": (OVERLAY, patch.object(OverlayHost, "deliver", drop).start),
+    "false gap": (OVERLAY, patch.object(OverlayHost, "deliver", report_a_gap_too).start),
+    "order": (OVERLAY, patch.object(OverlayHost, "deliver", swap).start),
     "order of topics": (TREE, patch.object(BaseHost, "deliver", delay_a_topic).start),
     "id": (NEW_SEED, patch.object(Message, "id", property(lambda message: str(message.tag.dot))).start),
     "memory": (OVERLAY, patch.object(Ledger, "age", lambda *_: False).start),

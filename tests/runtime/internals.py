@@ -17,13 +17,13 @@ import causalcast
 from causalcast.daemon import control
 from causalcast.protocols.tcb.protocol import TCBProtocol
 from causalcast.runtime.api.internals import GroupInternals
-from causalcast.runtime.hosts.dynamic.bootstrap import Bootstrap
-from causalcast.runtime.hosts.dynamic.host import DynamicHost
-from causalcast.runtime.hosts.dynamic.reachability.failure_detector import FailureDetector
 from causalcast.runtime.hosts.locamu.mesh import RestingLink
 from causalcast.runtime.hosts.overlay.departure import OverlayDeparture
-from causalcast.runtime.hosts.overlay.host import SessionHost
+from causalcast.runtime.hosts.overlay.host import OverlayHost
 from causalcast.runtime.hosts.store_options import StoreOptions
+from causalcast.runtime.hosts.tcb.bootstrap import Bootstrap
+from causalcast.runtime.hosts.tcb.host import TCBHost
+from causalcast.runtime.hosts.tcb.reachability.failure_detector import FailureDetector
 from causalcast.runtime.hosts.vcube.reopening_mesh import ReopeningLink
 from causalcast.runtime.journal import database, tail
 from causalcast.runtime.journal.journal import Journal
@@ -42,7 +42,7 @@ volume_word = tail._volume_word
 JOIN = Bootstrap, "_join"
 COPY_STATE = Bootstrap, "_copy"
 BE_ADMITTED = Bootstrap, "_be_admitted"
-ENQUEUE_FRAME = SessionHost, "_enqueue"
+ENQUEUE_FRAME = OverlayHost, "_enqueue"
 JUDGE_SILENCE = FailureDetector, "_judge"
 OPEN_PAGE_FILE = PageFile, "_open"
 MOVE_JOURNALS = Replacement, "_move"
@@ -260,7 +260,7 @@ def check_replay(app, folder):
         shutil.copy(f"{journal.path}{end}", f"{copy}{end}")
     again = Journal(copy, group._launch.owner, "interval")
     me = replace(group._launch.me, incarnation=again.incarnation)
-    twin = DynamicHost(me, group._stack, replace(host.settings, contacts=(), peers={}, tls=None), again)
+    twin = TCBHost(me, group._stack, replace(host.settings, contacts=(), peers={}, tls=None), again)
     try:
         # The member goes on in its run: only the starts that are in the journal count.
         now = time.time_ns()

@@ -7,7 +7,7 @@ from contextlib import asynccontextmanager
 from typing import TYPE_CHECKING
 
 import causalcast
-from causalcast.runtime.hosts.overlay.host import SessionHost
+from causalcast.runtime.hosts.overlay.host import OverlayHost
 from harness.ports import free_ports
 from tests.runtime.crowd import Listener
 from tests.runtime.internals import abort_connections, host_of, stop_dialling, stop_listening
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 async def kill(group: Group) -> None:
     """As `kill -9` looks to the others: the sockets are gone, and nobody says a word."""
     host = host_of(group)
-    assert isinstance(host, SessionHost)
+    assert isinstance(host, OverlayHost)
     host.retire()
     stop_dialling(host.mesh)
     stop_listening(host.mesh)

@@ -8,7 +8,7 @@ import redis
 import redis.asyncio
 
 from causalcast.cli.common.errors import CommandError
-from causalcast.runtime.hosts.dynamic.calls import CallLines
+from causalcast.runtime.hosts.tcb.calls import CallLines
 from causalcast.testing import Cluster
 from causalcast.testing.process import VirtualMachine, VirtualProcess
 

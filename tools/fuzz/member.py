@@ -21,11 +21,11 @@ from unittest import mock
 
 from causalcast.model import CausalcastError, Roster
 from causalcast.protocols import stack
-from causalcast.runtime.hosts.dynamic import bootstrap
-from causalcast.runtime.hosts.dynamic.host import DynamicHost
 from causalcast.runtime.hosts.fixed.host import FixedHost
-from causalcast.runtime.hosts.overlay.host import SessionHost
+from causalcast.runtime.hosts.overlay.host import OverlayHost
 from causalcast.runtime.hosts.settings import Settings
+from causalcast.runtime.hosts.tcb import bootstrap
+from causalcast.runtime.hosts.tcb.host import TCBHost
 from causalcast.runtime.links.link import roster_digest
 from causalcast.runtime.transport.address import Address
 from causalcast.runtime.transport.frames import HEADER, data_frame
@@ -44,7 +44,7 @@ PIECES: Final = (1 << 20, 1, 7, 64)
 TABLE_ENTRIES: Final = 64
 """Entries in tables that a process may have at rest; beyond, it may have one for each byte that has come."""
 
-AnyHost = FixedHost | DynamicHost | SessionHost
+AnyHost = FixedHost | TCBHost | OverlayHost
 
 
 class FaultError(AssertionError):
@@ -61,9 +61,9 @@ def make_host(target: str, name: str) -> AnyHost:
     contacts = () if name == ME else (addresses[ME],)
     settings = Settings(name=name, listen=listen, group=me.group, frame_limit=FRAME_LIMIT)
     if made.session_links:
-        return SessionHost(me, made, replace(settings, contacts=contacts))
+        return OverlayHost(me, made, replace(settings, contacts=contacts))
     if made.dynamic:
-        return DynamicHost(me, made, replace(settings, contacts=contacts))
+        return TCBHost(me, made, replace(settings, contacts=contacts))
     peers = {peer: address for peer, address in addresses.items() if peer != name}
     return FixedHost(me, made, replace(settings, peers=peers))
 

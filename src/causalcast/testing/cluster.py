@@ -22,7 +22,7 @@ from causalcast.model import GroupClosedError, NoRoomError, NotAMemberError
 from causalcast.protocols.registry import means_the_system_tcb
 from causalcast.runtime import Bus
 from causalcast.runtime.api.internals import GroupInternals
-from causalcast.runtime.hosts.dynamic.host import DynamicHost
+from causalcast.runtime.hosts.tcb.host import TCBHost
 from causalcast.support.waiting import poll_until
 from causalcast.testing.bottleneck import BUFFER_BYTES, Bottleneck
 from causalcast.testing.disk import Disk
@@ -713,7 +713,7 @@ class Cluster:
                     group.link_health(link.peer)  # the probe brings an acknowledgement that would wait for a heartbeat
         for name, (member, group) in live.items():
             near = [peer for peer in live if peer != name and network.reaches(member.host, live[peer][0].host)]
-            if isinstance(host := group._running, DynamicHost):
+            if isinstance(host := group._running, TCBHost):
                 unrest = _unrest_in_mesh(member, host, {peer: live[peer][0] for peer in near}, network.dial_only)
             else:
                 unrest = unrest_among_few(group, [live[peer][1] for peer in near])
@@ -759,7 +759,7 @@ def _group_of(member: Replica | Group | Bus) -> Group:
     return member.group if isinstance(member, Replica) else member
 
 
-def _unrest_in_mesh(member: _Member, host: DynamicHost, near: dict[str, _Member], dial_only: set[str]) -> str:
+def _unrest_in_mesh(member: _Member, host: TCBHost, near: dict[str, _Member], dial_only: set[str]) -> str:
     """Return one reason why a member of `tcb-dynamic` has not settled with those that it reaches, or nothing."""
     group = member.group
     assert group is not None

@@ -6,7 +6,7 @@ from unittest import mock
 from msgspec.structs import replace
 
 import causalcast
-from causalcast.runtime.hosts.dynamic.snapshots import HostSnapshots
+from causalcast.runtime.hosts.tcb.snapshots import HostSnapshots
 from causalcast.runtime.journal.journal import Journal
 from causalcast.runtime.limits import DELETED_NAME_S, NEW_NAME_S
 from causalcast.runtime.transport.address import Address

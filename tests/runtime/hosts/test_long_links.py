@@ -10,7 +10,7 @@ import pytest
 
 import causalcast
 from causalcast import Delivered, MembershipChanged
-from causalcast.runtime.hosts.dynamic.rpc_server import RpcServer
+from causalcast.runtime.hosts.tcb.rpc_server import RpcServer
 from causalcast.runtime.links.rpc import REQUEST
 from causalcast.testing import Cluster, bottleneck
 from causalcast.testing.bottleneck import Bottleneck

@@ -13,8 +13,8 @@ from hypothesis import strategies as st
 
 import causalcast
 from causalcast import ApplyError, EvictedError, JoinError, JournalError, Lost, NoRoomError, Stable, State
-from causalcast.runtime.hosts.dynamic import transfer
 from causalcast.runtime.hosts.state import StateTable, TableCopy
+from causalcast.runtime.hosts.tcb import transfer
 from causalcast.runtime.journal.journal import Journal
 from tests.clock import until
 from tests.effort import examples

@@ -11,7 +11,7 @@ import pytest
 import causalcast
 from causalcast import Delivered, Subscribed
 from causalcast.protocols.locamu.locamu import COLLECT_BYTES
-from causalcast.runtime.hosts.locamu.host import TreeHost
+from causalcast.runtime.hosts.locamu.host import LoCaMuHost
 from causalcast.runtime.transport.frames import LinkError
 from causalcast.testing import Cluster
 from tests.clock import until
@@ -169,7 +169,7 @@ def test_a_publisher_that_ends_right_after_a_burst_loses_none_of_it(cluster, mem
 
 
 def test_a_burst_is_taken_up_to_a_frame_that_is_no_message(cluster, members, monkeypatch):
-    received = TreeHost.received
+    received = LoCaMuHost.received
     refused = []
 
     def garbling(host, link, bodies):
@@ -182,7 +182,7 @@ def test_a_burst_is_taken_up_to_a_frame_that_is_no_message(cluster, members, mon
             raise
 
     tree = members("locamu", STAR[:2])
-    monkeypatch.setattr(TreeHost, "received", garbling)
+    monkeypatch.setattr(LoCaMuHost, "received", garbling)
     cluster.run(tree.burst("hub.a", 100, ""))
     cluster.advance(10)
     assert refused

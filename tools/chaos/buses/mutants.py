@@ -21,7 +21,7 @@ _BUS_TESTS: Final = (
 )
 _FOUNDING: Final = (
     *(f"protocols/{name}.py" for name in ("deployments", "founding", "giving_way", "unattended")),
-    *(f"runtime/hosts/dynamic/{name}.py" for name in ("bootstrap", "fork_detector", "founders", "rivals")),
+    *(f"runtime/hosts/tcb/{name}.py" for name in ("bootstrap", "fork_detector", "founders", "rivals")),
     *(f"runtime/hosts/locamu/{name}.py" for name in ("bootstrap", "older_tree", "unattended")),
     "runtime/hosts/overlay/bootstrap.py",
     "runtime/transport/foreigners.py",
@@ -32,10 +32,10 @@ _FOUNDING_TESTS: Final = (
     *(f"protocols/test_{name}.py" for name in ("founding", "giving_way")),
     *(f"runtime/contract/test_{name}.py" for name in ("deployments", "ids", "networks", "starts")),
     "runtime/api/test_redelivery.py",
-    *(f"runtime/hosts/dynamic/test_{name}.py" for name in ("forks", "founders", "founding", "members", "rivals")),
-    *(f"runtime/hosts/dynamic/test_{name}.py" for name in ("transfer", "two_groups")),
+    *(f"runtime/hosts/tcb/test_{name}.py" for name in ("forks", "founders", "founding", "members", "rivals")),
+    *(f"runtime/hosts/tcb/test_{name}.py" for name in ("transfer", "two_groups")),
     *(f"runtime/hosts/overlay/test_{name}.py" for name in ("healing", "lost_seeds")),
-    *(f"runtime/hosts/test_{name}.py" for name in ("late_returns", "tree", "tree_networks")),
+    *(f"runtime/hosts/locamu/test_{name}.py" for name in ("late_returns", "networks", "sockets")),
     "runtime/transport/test_join_list.py",
 )
 AREAS: Final = {

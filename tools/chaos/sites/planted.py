@@ -97,7 +97,7 @@ PLANTED: Final = (
     # Flow control
     Planted(
         "slow-site-stops-writes",
-        "runtime/hosts/dynamic/flow.py",
+        "runtime/hosts/tcb/flow.py",
         "= not host.settings.replicates_state",
         "= True",
         drills="bounds.outrun_a_slow_site",
@@ -162,7 +162,7 @@ PLANTED: Final = (
     ),
     Planted(
         "fork-loses-without-a-list",
-        "runtime/hosts/dynamic/lost.py",
+        "runtime/hosts/tcb/lost.py",
         "    earlier = [",
         "    listed = listed[: len(listed) // 2]\n    earlier = [",
         faults=("evict",),

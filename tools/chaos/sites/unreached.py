@@ -13,7 +13,7 @@ from typing import Final
 from chaos.forking import fix_hash_seed
 from chaos.lines import Lines
 
-PARTS: Final = "store/engine/*", "store/server/*", "runtime/hosts/dynamic/*"
+PARTS: Final = "store/engine/*", "store/server/*", "runtime/hosts/tcb/*"
 
 
 def main() -> int:

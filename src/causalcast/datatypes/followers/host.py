@@ -32,7 +32,7 @@ from causalcast.datatypes.hosting.owner import DocumentOwner
 from causalcast.datatypes.replica_base import NotEntered
 from causalcast.model import ApplyError, CausalcastError, GroupClosedError
 from causalcast.runtime import JoinError
-from causalcast.runtime.hosts.dynamic.transfer import whole_rows
+from causalcast.runtime.hosts.tcb.transfer import whole_rows
 from causalcast.runtime.limits import CLOCK_ROUND_TRIP_S, CLOCK_TOLERANCE_S, GOODBYE_S, REDIAL_FIRST_S, REDIAL_MOST_S
 from causalcast.runtime.links.clients import ClientDialler, message_frame
 from causalcast.runtime.links.clocks import wall_clock

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Final
 from msgspec.structs import replace
 
 from causalcast.runtime.hosts.durable.host import DurableHost
-from causalcast.runtime.hosts.dynamic.host import DynamicHost
+from causalcast.runtime.hosts.tcb.host import TCBHost
 from causalcast.runtime.journal.database import JournalError, LastAddress
 from causalcast.runtime.transport.address import Address, is_loopback
 from causalcast.runtime.transport.address_book import EVERYWHERE
@@ -70,7 +70,7 @@ class AddressPin:
             return
         # To confirm such a move would pin an address at which no other machine finds the member.
         has_lost_its_name = _is_local(self._here.address) and not _is_local(last.address)
-        if isinstance(host, DynamicHost) and host.recovery.is_spent:
+        if isinstance(host, TCBHost) and host.recovery.is_spent:
             command = f"run `causalcast moved --journal {journal.path}`"
             advice = _RESTORE_THE_NAME if has_lost_its_name else f"{_IF_MOVED}, {command}"
             raise JournalError(f"{change}, and has to join its group anew; {advice}; it is left as it is")

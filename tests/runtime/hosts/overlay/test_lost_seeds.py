@@ -6,7 +6,7 @@ import pytest
 
 from causalcast.protocols.overlay.membership.arcs import Introduce
 from causalcast.protocols.overlay.membership.hyparview_messages import ForwardJoin
-from causalcast.runtime.hosts.overlay.host import SessionHost
+from causalcast.runtime.hosts.overlay.host import OverlayHost
 from causalcast.runtime.hosts.overlay.rendezvous import MIXING_S, Rendezvous
 from causalcast.runtime.transport.dialling import NEXT_ADDRESS_S
 from tests.runtime.hosts.overlay.fleet import play
@@ -19,14 +19,14 @@ JOINERS = ("m0", "m1", "m2", "m3", "m4", "m5", "m7", "m11")
 @pytest.fixture
 def _unmixed(monkeypatch):
     """The worst case, which chance brings now and then: no news of a joiner passes from one seed to the other."""
-    send = SessionHost.send
+    send = OverlayHost.send
 
     def send_but_no_joiner_to_a_seed(host, peers, message):
         if isinstance(message, Introduce | ForwardJoin):
             peers = [peer for peer in peers if peer not in SEEDS]
         send(host, peers, message)
 
-    monkeypatch.setattr(SessionHost, "send", send_but_no_joiner_to_a_seed)
+    monkeypatch.setattr(OverlayHost, "send", send_but_no_joiner_to_a_seed)
 
 
 @pytest.mark.usefixtures("_unmixed")

@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 from causalcast import Dot, Lost
 from causalcast.protocols.tcb.wire.digests import Fate
-from causalcast.runtime.hosts.dynamic import lost
+from causalcast.runtime.hosts.tcb import lost
 from causalcast.runtime.journal.lifecycle import RejoinState
 from tests.store.server.peers.support import ask, store
 

@@ -73,7 +73,7 @@ class FixedHost(DurableHost):
             self._rumours.departed(link)
 
 
-class FixedTcbHost(DurableHost):
+class FixedTCBHost(DurableHost):
     """The host of `tcb`, the variant of TCB with fixed members. Its ids have suffixes although its messages carry none.
 
     A member draws its suffix when it starts without a journal file, and tells it in each hello. A member that relays

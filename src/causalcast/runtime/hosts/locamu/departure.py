@@ -27,16 +27,16 @@ if TYPE_CHECKING:
 
     from causalcast.protocols.locamu.process import LoCaMuProcess
     from causalcast.runtime.hosts.base import BaseHost
-    from causalcast.runtime.hosts.locamu.host import TreeHost
+    from causalcast.runtime.hosts.locamu.host import LoCaMuHost
     from causalcast.runtime.transport.endpoint import LinkState
 
 
 class LoCaMuDeparture(Departure):
     """The end of one node."""
 
-    _host: TreeHost
+    _host: LoCaMuHost
 
-    def __init__(self, host: TreeHost) -> None:
+    def __init__(self, host: LoCaMuHost) -> None:
         super().__init__(host)
         self._receipts: dict[Row, int] = {}
         """For the own rows that are still kept, the highest number that a former near node has reported."""
@@ -145,7 +145,7 @@ class LoCaMuDeparture(Departure):
 
     def loss_test(self, successor: BaseHost) -> Callable[[ProcessId, str, int], bool]:
         host = self._host
-        heir = cast("TreeHost", successor)
+        heir = cast("LoCaMuHost", successor)
         if not any(map(heir.membership.runs_beside, host.mesh.book.entries(host.tree.view.near))):
             return super().loss_test(successor)  # it may be in another tree
         # Its own tree has what this node no longer keeps. Without a topic, the bus asks for all topics of an origin.

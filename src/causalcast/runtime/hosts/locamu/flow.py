@@ -13,7 +13,7 @@ from causalcast.protocols.locamu.shape import HERE
 from causalcast.runtime.hosts.durable.flow import DurableFlow
 
 if TYPE_CHECKING:
-    from causalcast.runtime.hosts.locamu.host import TreeHost
+    from causalcast.runtime.hosts.locamu.host import LoCaMuHost
 
 OWN_BYTES: Final = 2 * KEPT_BYTES
 """A node that keeps so many bytes of its own messages has no room to send.
@@ -30,7 +30,7 @@ A fast publisher would otherwise cause gaps at a reader that is merely slower.
 class LoCaMuFlow(DurableFlow):
     """The send window of one node."""
 
-    _host: TreeHost
+    _host: LoCaMuHost
 
     def relieve(self) -> None:
         host = self._host

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from collections.abc import Collection, Sequence
 
     from causalcast.model import ProcessId
-    from causalcast.runtime.hosts.locamu.host import TreeHost
+    from causalcast.runtime.hosts.locamu.host import LoCaMuHost
     from causalcast.runtime.transport.endpoint import LinkState
 
 UNCONNECTED_S: Final = 1.0
@@ -30,9 +30,9 @@ UNCONNECTED_S: Final = 1.0
 class LoCaMuLiveness(DurableLiveness):
     """The liveness of the near nodes."""
 
-    _host: TreeHost
+    _host: LoCaMuHost
 
-    def __init__(self, host: TreeHost) -> None:
+    def __init__(self, host: LoCaMuHost) -> None:
         super().__init__(host)
         self.down_since: dict[ProcessId, float] = {}
         self._moved: dict[ProcessId, tuple[int, float]] = {}

@@ -30,7 +30,7 @@ from causalcast.runtime.transport.joining import NOT_IN_YET, ContactLostError, J
 if TYPE_CHECKING:
     from collections.abc import Collection
 
-    from causalcast.runtime.hosts.locamu.host import TreeHost
+    from causalcast.runtime.hosts.locamu.host import LoCaMuHost
     from causalcast.runtime.journal.snapshot import DynamicHostState
     from causalcast.runtime.links.link import DurableLink
     from causalcast.runtime.transport.address import Address
@@ -46,9 +46,9 @@ A running node needs up to one pause of its search, a dial's time-out and a susp
 class LoCaMuMembership(DurableMembership):
     """The membership of one node of a tree."""
 
-    _host: TreeHost
+    _host: LoCaMuHost
 
-    def __init__(self, host: TreeHost) -> None:
+    def __init__(self, host: LoCaMuHost) -> None:
         super().__init__(host)
         self._contacts = host.settings.contacts
         self.lifecycle = Lifecycle()

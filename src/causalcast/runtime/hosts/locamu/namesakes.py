@@ -21,7 +21,7 @@ from causalcast.runtime.transport.identity import member_name
 
 if TYPE_CHECKING:
     from causalcast.model import ProcessId
-    from causalcast.runtime.hosts.locamu.host import TreeHost
+    from causalcast.runtime.hosts.locamu.host import LoCaMuHost
     from causalcast.runtime.hosts.locamu.mesh import TreeMesh
     from causalcast.runtime.hosts.locamu.questions import Locate
     from causalcast.runtime.transport.frames import Hello
@@ -33,7 +33,7 @@ LISTED_NAMES: Final = 16
 class Namesakes:
     """Both ends of the comparison, for one node. Each call costs O(near nodes)."""
 
-    def __init__(self, host: TreeHost, mesh: TreeMesh) -> None:
+    def __init__(self, host: LoCaMuHost, mesh: TreeMesh) -> None:
         self._host = host
         self._mesh = mesh
         self._met_at = -math.inf

@@ -18,7 +18,7 @@ from causalcast.runtime.limits import CONFIRM_SOON_S
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Sequence
 
-    from causalcast.runtime.hosts.overlay.host import SessionHost
+    from causalcast.runtime.hosts.overlay.host import OverlayHost
     from causalcast.runtime.transport.endpoint import LinkState
 
 OWED: Final = ("waiting", "buffered")
@@ -32,7 +32,7 @@ message it waits longer.
 class OverlayDeparture(Departure):
     """The end of one member of an overlay."""
 
-    _host: SessionHost
+    _host: OverlayHost
 
     async def prepare_leave(self, seconds: float) -> None:
         host = self._host

@@ -17,16 +17,16 @@ from causalcast.runtime.hosts.roles.flow import FlowControl
 from causalcast.runtime.limits import ALONE_S
 
 if TYPE_CHECKING:
-    from causalcast.runtime.hosts.overlay.host import SessionHost
+    from causalcast.runtime.hosts.overlay.host import OverlayHost
     from causalcast.runtime.hosts.overlay.session import Session
 
 
 class OverlayFlow(FlowControl):
     """The send window of one member of an overlay."""
 
-    _host: SessionHost
+    _host: OverlayHost
 
-    def __init__(self, host: SessionHost) -> None:
+    def __init__(self, host: OverlayHost) -> None:
         super().__init__(host)
         self._full_since: float | None = None
         """When a broadcast first found no room and no neighbour."""

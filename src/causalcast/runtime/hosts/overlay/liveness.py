@@ -18,13 +18,13 @@ from causalcast.runtime.transport.frames import STUCK, LinkError
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterator, Mapping
 
-    from causalcast.runtime.hosts.overlay.host import SessionHost
+    from causalcast.runtime.hosts.overlay.host import OverlayHost
 
 
 class OverlayLiveness(Liveness):
     """The liveness of the neighbours."""
 
-    _host: SessionHost
+    _host: OverlayHost
 
     def tell(self, news: MembershipChanged) -> None:
         """Queue an event of the host's own, unless the application has long stopped taking them."""

@@ -24,7 +24,7 @@ from causalcast.runtime.transport.joining import ContactLostError, JoinError
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection
 
-    from causalcast.runtime.hosts.overlay.host import SessionHost
+    from causalcast.runtime.hosts.overlay.host import OverlayHost
     from causalcast.runtime.hosts.overlay.session import Session
     from causalcast.runtime.transport.address import Address
 
@@ -35,9 +35,9 @@ _PROGRESS_BYTES: Final = 4096
 class OverlayMembership(Membership):
     """The membership of one member of an overlay."""
 
-    _host: SessionHost
+    _host: OverlayHost
 
-    def __init__(self, host: SessionHost) -> None:
+    def __init__(self, host: OverlayHost) -> None:
         super().__init__(host)
         self._contacts = host.settings.contacts
         self._contact: ProcessId | None = None

@@ -16,16 +16,16 @@ from causalcast.runtime.limits import GOODBYE_S
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from causalcast.runtime.hosts.overlay.host import SessionHost
+    from causalcast.runtime.hosts.overlay.host import OverlayHost
     from causalcast.runtime.journal.database import JournalOwner
 
 
 class OverlayStorage(Storage):
     """The saved state of one member of an overlay, if it has one."""
 
-    _host: SessionHost
+    _host: OverlayHost
 
-    def __init__(self, host: SessionHost) -> None:
+    def __init__(self, host: OverlayHost) -> None:
         super().__init__(host)
         self._saved: SavedState | None = None
 

@@ -1,0 +1,68 @@
+"""This part tells the application which members have consumed a message, and lets it wait for more of them.
+
+`Group.holders`, `replicated`, `disks` and `stored` call it. It owns the `requests` for prompt acknowledgements and the
+`waiters`. The counts come from the protocol, so nothing here is journalled or replayed.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from causalcast.runtime.hosts.tcb.ack_requests import AckRequests
+from causalcast.runtime.hosts.tcb.ack_waiters import AckWaiters
+from causalcast.runtime.transport.identity import is_expected_back, member_name
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable
+
+    from causalcast.model import ProcessId, Tag
+    from causalcast.runtime.hosts.tcb.host import TCBHost
+
+
+class TCBAcknowledgements:
+    """The `Acknowledgements` of a TCB member."""
+
+    def __init__(self, host: TCBHost) -> None:
+        self._host = host
+        self.requests = AckRequests(host, change=host.change, hurry=host.storage.hurry)
+        self.waiters = AckWaiters(host, self.requests, change=host.change)
+        self.has_waiters = False
+        """Whether callers waited for acknowledgements at the last tick."""
+
+    def count_receivers(self, tag: Tag) -> int:
+        host = self._host
+        host.grants.end()
+        # A member that has lost its state is here under two identities until the first is evicted.
+        return len(set(map(member_name, host.protocol.multicast.acknowledged_by(tag))))
+
+    def watch(self, tag: Tag) -> None:
+        host = self._host
+        if host.mesh.defers and host.settings.stable:
+            host.mesh.stop_deferring()
+            self.requests.ask(tag.origin, tag.counter)
+
+    def request(self, tag: Tag, *, more_follow: bool) -> None:
+        self.requests.ask(tag.origin, tag.counter, more_follow=more_follow)
+
+    def change(self, tag: Tag) -> Awaitable[None]:
+        self._host.reachability.look_soon()  # the tick repeats a lost request
+        return self.waiters.add(tag.origin, tag.counter)
+
+    def disks(self, tag: Tag | None) -> frozenset[str]:
+        host = self._host
+        host.grants.end()
+        identities = host.membership.members if tag is None else host.protocol.multicast.acknowledged_by(tag)
+        return frozenset(member_name(each) for each in identities if self._has_journal(each))
+
+    def _has_journal(self, identity: ProcessId) -> bool:
+        host = self._host
+        if identity == host.name:
+            return host.storage.recorder is not None
+        incarnation = host.mesh.book.incarnation(identity)
+        return incarnation != 0 and is_expected_back(incarnation)
+
+    def tick(self) -> None:
+        """Repeat lost requests, and have all waiters check their conditions again."""
+        self.requests.tick()
+        self.has_waiters = bool(self.waiters)
+        self.waiters.wake_all()

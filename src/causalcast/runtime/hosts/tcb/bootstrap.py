@@ -1,0 +1,560 @@
+"""This module makes a process without a usable journal a member of `tcb-dynamic`: it founds a group, or joins one.
+
+The process asks every address that it was given, again and again. If a member answers, the process joins there.
+Otherwise `peers` are founders together, and of a `join` list `protocols.founding` chooses the founder. The list may be
+one DNS name, see `JoinList`. A member that is not on the list may call meanwhile, see `rivals`.
+
+A join has these steps, each of which may fail and leave the group as it was:
+
+* Claim the name at the contact, which evicts earlier holders. Take a new identity if the group has seen the name.
+* With `apply`, copy the contact's rows, and then their changes while these become fewer.
+* Open a link to the contact, ask to be let in, and wait for the admission.
+* Fetch the rest of the state: what had changed up to the moment of the admission. The welcomes come meanwhile.
+
+The joiner picks the member with the fewest waiting events as its contact. It waits for its admission for as long as
+the contact makes progress, and at most 3 s for the welcomes of a majority, so dead members cannot block a join. If
+the contact is evicted before any other member has heard of the joiner, the joiner gets `EvictedError`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import secrets
+import time
+from collections import deque
+from functools import partial
+from typing import TYPE_CHECKING, Final, Literal, TypeAlias, TypeVar
+
+from causalcast.model import Roster
+from causalcast.model.roster import is_name
+from causalcast.protocols.founding import Seeker, who_founds
+from causalcast.runtime.hosts.settings import WayBack
+from causalcast.runtime.hosts.tcb.contact_line import ContactLines
+from causalcast.runtime.hosts.tcb.transfer import whole_rows
+from causalcast.runtime.journal.inputs import AskedToJoin, Assumed, Founded, SuffixDrawn, WentAhead
+from causalcast.runtime.journal.lifecycle import RejoinState
+from causalcast.runtime.limits import (
+    ASK_AGAIN_S,
+    ASK_S,
+    BUSY_CONTACT_S,
+    JOIN_S,
+    REDIAL_FIRST_S,
+    RESTART_S,
+    RESUME_S,
+    SEED_LISTENING_S,
+    STATE_CHUNK_BYTES,
+    STATE_SAVE_BYTES,
+    SUSPECT_S,
+)
+from causalcast.runtime.links.link import roster_digest
+from causalcast.runtime.links.rpc import ANSWER, ROWS, Fetch, PeerAnswer, Question
+from causalcast.runtime.transport.address import Address
+from causalcast.runtime.transport.address_book import BookEntry
+from causalcast.runtime.transport.frames import EARLY, REFUSED, LinkError, PeerClosedError
+from causalcast.runtime.transport.identity import new_identity, new_suffix
+from causalcast.runtime.transport.joining import ContactLostError, JoinError, NameTakenError
+from causalcast.support.waiting import Backoff
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable, Iterable, Sequence
+
+    from causalcast.runtime.hosts.tcb.host import TCBHost
+
+T = TypeVar("T")
+Replies: TypeAlias = dict[Address, PeerAnswer | LinkError]
+"""By address, the answer of whoever listens there, or why there is none."""
+_REMEMBERED_WAITS: Final = 16
+"""So many reasons for waiting are not logged again, since the errors of one address can alternate."""
+
+
+class Bootstrap:
+    """One attempt to become a member. A new attempt needs a new host, and so a new `Bootstrap`."""
+
+    def __init__(self, host: TCBHost, *, asked_before: bool) -> None:
+        self.forced = host.settings.store.founding
+        """Whether the operator has said to found the group without the addresses that do not answer."""
+        self._asked_before = asked_before
+        """Whether an earlier attempt has asked to be let in. Its contact may have admitted it and told nobody yet."""
+        self.waiting = ""
+        """What the process waits for now, for `status`."""
+        self.may_found = True
+        """False while this process knows that another is to found the group, or that it is not on its own list."""
+        self._host = host
+        self._has_unreachable_caller = False
+        """Whether a member has called this process as its seed, and cannot be dialled, as behind NAT."""
+        self._mesh = host.mesh
+        self._lines = ContactLines(host.mesh)
+        self._settings = host.settings
+        self._fixed_roster = host.founders is not None
+        """Whether the application expects its `peers` to be the members for good."""
+        self._name = host.name
+        self._began = time.monotonic()
+        self._said: deque[tuple[str, int]] = deque(maxlen=_REMEMBERED_WAITS)
+        """The text and level of the last line that `wait_for` has logged."""
+        self._resumes_at: Address | None = None
+        """The contact's address, if the contact can resume a state transfer that has broken."""
+        self._copy_began = 0.0
+        self._is_copy_current = False
+        """See `RowChunk.is_current`."""
+        self._fetches = 0
+        """The number of the present fetch."""
+        self._received = 0
+        """How many chunks of the state have come, in all fetches."""
+
+    def force(self) -> None:
+        """Found the group without the addresses that do not answer, as an operator has said."""
+        self.forced = True
+
+    async def enter(self) -> None:
+        """Return as a member that has the group's state. Raises `JoinError`."""
+        try:
+            await self._found_or_join()
+        finally:
+            self._lines.close()
+
+    async def _found_or_join(self) -> None:
+        host = self._host
+        self._began = time.monotonic()
+        donor = host.membership.lifecycle.rejoin_state.donor and Address(*host.membership.lifecycle.rejoin_state.donor)
+        backoff = Backoff(REDIAL_FIRST_S, ASK_AGAIN_S, jitter=0)
+        seekers = set[int]()
+        answers: dict[Address, PeerAnswer] = {}
+        starts_without_absentees = self._settings.policy.starts_without_absentees
+        least_s = SEED_LISTENING_S if self._settings.listening_s is None else self._settings.listening_s
+        winner, former = self._settings.way_back or WayBack()
+        self.waiting = f"an answer from {', '.join(map(str, host.membership.seeds))}" if host.membership.seeds else ""
+        while True:
+            await host.join_list.look_up(answers)
+            asked = dict.fromkeys(filter(None, (donor, winner, *host.membership.seeds, *former)))
+            replies = await self.ask_all(list(asked), donor or winner)
+            listening_s = time.monotonic() - self._began
+            answers = {address: reply for address, reply in replies.items() if isinstance(reply, PeerAnswer)}
+            members = {address: answer for address, answer in answers.items() if answer.stage == "member"}
+            candidates = self._candidates(answers.values())
+            listed = any(each.is_me for each in candidates)
+            all_are_seeking = all(each.stage == "seeking" for each in answers.values()) and (
+                starts_without_absentees or self.has_heard_seeds(replies)
+            )
+            founding = who_founds(candidates, all_have_answered=all_are_seeking)
+            self.may_found = founding.claims
+            before = seekers
+            seekers = {each.incarnation for each in answers.values() if each.stage == "seeking"}
+            if donor and donor not in members:
+                raise self._error(f"the member at {donor} has gone", ContactLostError)
+            if members and self._settings.store.founding:
+                names = ", ".join(sorted(answer.identity for answer in members.values()))
+                raise JoinError(f"{self._name} is to found a new group, but one runs at {names}: stop that one first")
+            if replies and not donor and winner not in members and self._is_founder(list(answers.values())):
+                self._found()
+                break
+            members = members or await self._members_among_callers()
+            if members:
+                is_restarted_founder = self._fixed_roster and host.departure.leaves
+                if is_restarted_founder and time.monotonic() - self._began < RESTART_S:
+                    # By joining a group that is about to end, it would miss the first messages of the next group.
+                    self.wait_for("the other founders may be restarting too")
+                elif self._is_name_free(members):
+                    preferred = donor or winner
+                    await self._join({preferred: members[preferred]} if preferred in members else members)
+                    break
+            elif not replies or (all_are_seeking and listed):
+                has_listened = listening_s >= least_s or not (replies or self._may_be_called)
+                # Two rounds with the same processes prove a moment at which none of them was a member.
+                is_founder = founding.founds and (seekers == before or starts_without_absentees)
+                # The one that is to found the group may be no bus, and wait for an address for ever.
+                if has_listened and (not replies or is_founder or (starts_without_absentees and listening_s > JOIN_S)):
+                    has_missed_some = len(answers) < len(replies) or self._has_unreachable_caller
+                    host.membership.note_bootstrap(
+                        found_nobody=has_missed_some and seekers <= {self._mesh.me.incarnation}
+                    )
+                    if host.membership.found_nobody:
+                        self._mesh.unreached_seeds = {
+                            each: False for each in host.membership.seeds if each not in answers
+                        }
+                    self._found()
+                    break
+                self.wait_for(f"no group yet: {founding.founder or self._name} is to found it")
+                if seekers != before or not has_listened:
+                    backoff.reset()
+            else:
+                self.wait_for_group(replies, patient=listed or host.join_list.has_missed_own_name)
+            await backoff.pause()
+        self.end_wait()
+
+    # ------------------------------------------------------------------ finding the group
+
+    @property
+    def _may_be_called(self) -> bool:
+        """Whether running members may have this process for a seed. None can know a port that was just chosen."""
+        return bool(self._settings.listen.port or self._settings.advertise) and not self.forced
+
+    @property
+    def _patience_s(self) -> float:
+        """How long a round of questions lasts at most."""
+        if self._mesh.listed or self.forced:
+            return ASK_S
+        return self._settings.policy.discovery_round_s
+
+    async def ask_all(self, addresses: Sequence[Address], wanted: Address | None) -> Replies:
+        """Ask every address at once. After a member has answered, only the address `wanted` is still waited for."""
+        tasks = {each: asyncio.create_task(self._answer_of(each)) for each in addresses}
+        pending = set(tasks.values())
+        began = time.monotonic()
+        found = False
+        try:
+            while pending:
+                done, pending = await asyncio.wait(pending, timeout=ASK_AGAIN_S)
+                found = found or any(getattr(task.result(), "stage", "") == "member" for task in done)
+                is_wanted_pending = wanted and tasks[wanted] in pending
+                if (found and not is_wanted_pending) or time.monotonic() - began >= self._patience_s:
+                    break
+        finally:
+            for task in pending:
+                task.cancel()
+            await asyncio.gather(*pending, return_exceptions=True)
+        return {
+            address: LinkError(f"{address} does not answer") if task in pending else task.result()
+            for address, task in tasks.items()
+        }
+
+    async def _members_among_callers(self) -> dict[Address, PeerAnswer]:
+        """Return the related members that have lately called this process as their seed, if their state fits."""
+        rivals = self._host.forks.rivals
+        callers = [] if self._settings.store.founding else rivals.take_callers()
+        replies = await self.ask_all(callers, None) if callers else {}
+        self._has_unreachable_caller |= any(isinstance(reply, LinkError) for reply in replies.values())
+        return {
+            address: reply
+            for address, reply in replies.items()
+            if isinstance(reply, PeerAnswer) and reply.stage == "member"
+            if rivals.is_related(reply) and self._fits(reply)
+        }
+
+    def _fits(self, member: PeerAnswer) -> bool:
+        """Return whether `member` has the kind of state that this process needs."""
+        return member.state == self._settings.takes or self._settings.send_only
+
+    def has_heard_seeds(self, replies: Replies) -> bool:
+        """Return whether every process of `join`, of `peers`, or else of the former group has answered."""
+        answers = {address: reply.incarnation for address, reply in replies.items() if isinstance(reply, PeerAnswer)}
+        if self._settings.contacts:
+            return self._host.join_list.all_have_answered(replies, answers)
+        return all(seed in answers for seed in self._host.membership.seeds)
+
+    async def _answer_of(self, address: Address) -> PeerAnswer | LinkError:
+        """Ask what the process at `address` is. Only a member's connection is kept, since it may become the contact."""
+        try:
+            answer = await self._ask(address)
+        except LinkError as error:
+            return error
+        if answer.stage != "member" or self._host.membership.lifecycle.entered:
+            self._lines.hang_up(address)
+        return answer
+
+    def _candidates(self, answers: Iterable[PeerAnswer]) -> list[Seeker]:
+        """Return those that may found the group. A bus that has run before is among them, whatever its list says."""
+        seekers = [*map(self._seeker, answers)]
+        if self._settings.way_back is not None and not any(each.is_me for each in seekers):
+            seekers.append(Seeker(self._name, is_me=True, incarnation=self._mesh.me.incarnation))
+        return seekers
+
+    def _seeker(self, answer: PeerAnswer) -> Seeker:
+        is_me = answer.incarnation == self._mesh.me.incarnation
+        return Seeker(
+            answer.identity, is_me, answer.may_found, send_only=answer.send_only, incarnation=answer.incarnation
+        )
+
+    def _is_founder(self, answers: list[PeerAnswer]) -> bool:
+        """Return whether `answers` allow this process to found the group at once, alone or with its `peers`."""
+        host = self._host
+        if self._mesh.listed and not host.membership.lifecycle.rejoin_state.contacts:
+            nobody_objects = all(answer.stage == "seeking" or answer.expects for answer in answers)
+            is_expected = any(answer.expects for answer in answers)
+            was_member = any(answer.knows and not answer.expects for answer in answers)
+            return nobody_objects or (is_expected and not was_member)
+        # A process that has been a member knows that there was a group.
+        all_new = bool(self._mesh.listed) and len(answers) == len(host.membership.seeds)
+        # A founder that is preparing tells everybody that it is busy, itself too.
+        others = [answer for answer in answers if answer.incarnation != self._mesh.me.incarnation]
+        return (self.forced or all_new) and all(answer.stage == "seeking" for answer in others)
+
+    def _found(self) -> None:
+        """Found the group. Founders that list each other all derive the same id from their names."""
+        host = self._host
+        founders = [BookEntry(name, *address, 0) for name, address in self._mesh.listed.items()]
+        group_id = roster_digest(Roster((self._name, *self._mesh.listed))) if founders else secrets.token_hex(16)
+        self._assume(self._name, group_id, founders, {})
+        host.perform(Founded())
+        host.log(logging.INFO, "founds the group" + (f" with {', '.join(self._mesh.listed)}" if founders else ""))
+
+    def _assume(self, identity: str, group_id: str, founders: list[BookEntry], gone: dict[str, int]) -> None:
+        """Take an identity in a group. A plain name gets a suffix for its ids, since another group may have had it."""
+        self._host.perform(Assumed(identity, group_id, founders, gone, self._settings.apply is not None))
+        if identity == self._name:
+            self._host.perform(SuffixDrawn(new_suffix()))
+
+    def _is_name_free(self, members: dict[Address, PeerAnswer]) -> bool:
+        """Return whether no other holder of the name is connected. Raises `JoinError` if one keeps answering."""
+        heard = [answer.namesake for answer in members.values() if answer.namesake is not None]
+        if not heard:
+            return True
+        # The connection of a machine that has stopped seems to stand until it is silent for long enough.
+        if time.monotonic() - self._began > min(SUSPECT_S, JOIN_S) and min(heard) < SUSPECT_S:
+            raise self._error(
+                f"the name {self._name!r} is another member's, which is running; stop that one, or take another name",
+                NameTakenError,
+            )
+        self.wait_for(f"an earlier {self._name} is still connected")
+        return False
+
+    def wait_for_group(self, replies: Replies, *, patient: bool) -> None:
+        """Report why no member was found.
+
+        Raises `JoinError` if all addresses refuse, or after `JOIN_S` unless the process is `patient`. A process is
+        patient if it is on its own list, since the others of the list may start at any time.
+        """
+        reasons = []
+        for address, reply in replies.items():
+            if isinstance(reply, LinkError):
+                reasons.append(reply.reason if str(address) in reply.reason else f"{address}: {reply.reason}")
+            elif reply.preparing:
+                self._began = time.monotonic()
+                reasons.append(f"{reply.identity} is preparing its data")
+            elif reply.stage == "busy":
+                reasons.append(f"{reply.identity} is joining or leaving")
+            elif not patient:
+                reasons.append(f"{reply.identity} is not a member yet")
+        refused = all(isinstance(reply, LinkError) and reply.code == REFUSED for reply in replies.values())
+        if refused or (not patient and time.monotonic() - self._began >= JOIN_S):
+            if self._host.membership.lifecycle.rejoin_state.contacts or self._host.membership.lifecycle.entered:
+                reasons.append("if its former group is gone for good, move its journal away; it may hold the last data")
+            raise self._error("; ".join(reasons))
+        self.wait_for(f"no group yet: {'; '.join(reasons)}")
+
+    # ------------------------------------------------------------------ joining it
+
+    async def _join(self, members: dict[Address, PeerAnswer]) -> None:
+        """Join through one of `members`. Raises `JoinError`: `ContactLostError` if another attempt may work."""
+        host = self._host
+        address = self._choose(members)
+        self.waiting = f"{members[address].identity} to let it in"
+        has_predecessor = host.membership.lifecycle.rejoin_state != RejoinState() or self._asked_before
+        is_name_used = has_predecessor or any(answer.knows for answer in members.values())
+        # Dots are numbered by identity, so one that may have sent anything must never be used again.
+        identity = new_identity(self._name) if is_name_used else self._name
+        if not is_name(identity):
+            raise self._error("its name was used before and leaves no room for a suffix of 9 bytes; shorten it")
+        try:
+            answer = await self._ask(address, claim=True)
+            self._resumes_at = address if answer.stage == "member" else None
+            self._copy_began = time.monotonic()
+            self._assume(identity, answer.group_id, [], answer.gone)
+            host.reachability.inherit_silence(answer.silence)
+            if self._settings.apply is not None:
+                self.wait_for(f"the state is coming from {answer.identity}")
+                await self._copy(address)
+            contact = await self._persist(address, partial(self._mesh.introduce, address))
+            if self._mesh.book.incarnation(contact) != answer.incarnation:
+                # The former members of the answer are those of the contact's predecessor, and may be running.
+                raise LinkError(f"{contact} has taken the place of {answer.identity}")
+            host.perform(AskedToJoin(contact, bool(self._settings.takes and answer.state)))
+            # Welcomes come by the links, which must be read although nobody takes events yet.
+            host.inbox.add_waiting(1)
+            await self._be_admitted(address)
+            if host.membership.lifecycle.takes_state:
+                giver = host.protocol.contact
+                self.wait_for(f"the state is coming from {giver}")
+                there = address if giver == contact else self._mesh.address_of(giver) or address
+                await self._fetch(there, "rest")
+            await self._be_welcomed()
+            host.inbox.add_waiting(-1)
+        except LinkError as error:
+            raise self._error(error.reason, ContactLostError) from None
+        host.log(logging.INFO, f"has joined through {contact}")
+
+    async def _ask(self, address: Address, *, claim: bool = False) -> PeerAnswer:
+        rpc = await self._lines.request(address, Question(self._name, claim=claim))
+        answer = await rpc.read(ANSWER)
+        if self._settings.contact_check is not None:
+            self._settings.contact_check.check(address, answer)
+        return answer
+
+    async def _persist(self, address: Address, step: Callable[[], Awaitable[T]]) -> T:
+        """Run `step`, and repeat it whenever its connection breaks. Raises `LinkError`.
+
+        It gives up when no chunk has come for as long as the transfer has taken, since beginning anew is then no
+        slower.
+        """
+        received = -1
+        limit = 0.0
+        backoff = Backoff(REDIAL_FIRST_S, ASK_AGAIN_S, jitter=0)
+        while True:
+            try:
+                return await step()
+            except LinkError as error:
+                now = time.monotonic()
+                refused = error.code == REFUSED or (isinstance(error, PeerClosedError) and error.code != EARLY)
+                is_stalled = received == self._received and now > limit
+                if refused or address != self._resumes_at or is_stalled:
+                    raise
+                if received != self._received:
+                    received = self._received
+                    backoff.reset()
+                    limit = now + min(max(now - self._copy_began, ASK_S), RESUME_S)
+                    self._host.log(logging.WARNING, f"will go on with its join where it broke: {error.reason}")
+            await backoff.pause()
+
+    def _choose(self, members: dict[Address, PeerAnswer]) -> Address:
+        """Return the contact: of the members whose kind of state fits, the one with the fewest untaken events."""
+        # Two groups of buses settle that by themselves.
+        if len({answer.group_id for answer in members.values()}) > 1 and not self._settings.policy.resolves_split_brain:
+            names = ", ".join(f"{answer.identity} of {answer.group_id[:8]}" for answer in members.values())
+            raise self._error(f"there are two groups of this name ({names}); stop one and remove its journals")
+        settings = self._settings
+        fitting = [each for each, answer in members.items() if self._fits(answer)]
+        if fitting:
+            return min(fitting, key=lambda each: members[each].untaken)
+        answer = max(members.values(), key=lambda answer: answer.state)
+        if answer.state:
+            raise self._error(f"{answer.identity} hands a state to joiners; open this member with {answer.state}=")
+        full = [each for each, answer in members.items() if not answer.send_only]
+        if full and settings.apply is None:
+            self._host.log(logging.WARNING, f"{members[full[0]].identity} has no give_state: take_state is not called")
+            return full[0]
+        raise self._error(f"{answer.identity} has no state to give to {settings.takes}=; open all members alike")
+
+    async def _be_admitted(self, address: Address) -> None:
+        """Wait to be admitted, for as long as the contact makes progress.
+
+        Raises `JoinError`, or `LinkError` if the contact is gone.
+        """
+        host = self._host
+        progress = (0, 0)
+        moved = time.monotonic()
+        contact = host.protocol.contact
+        pause = ASK_AGAIN_S
+        while not await host.until(lambda: self._is_admitted() or self._has_failed(), pause):
+            asked_at = time.monotonic()
+            try:
+                answer = await self._persist(address, partial(self._ask, address))
+            except LinkError as error:
+                # The question only looks for progress. A busy contact may fail it, and admit this process all the same.
+                is_contact_busy = self._mesh.is_connected(contact) and error.code != REFUSED
+                if self._is_admitted() or (is_contact_busy and time.monotonic() - moved < BUSY_CONTACT_S):
+                    pause = ASK_S
+                    continue
+                raise
+            # A contact that is slow to answer is asked less often, since all its joiners ask.
+            pause = min(max(ASK_AGAIN_S, time.monotonic() - asked_at), ASK_S)
+            if answer.incarnation != self._mesh.book.incarnation(contact):
+                raise LinkError(f"{contact} was started again without its state")
+            self.wait_for(f"the application of {answer.identity} has to take its events first")
+            now = (answer.progress, sum(link.progress + link.partial_bytes for link in self._mesh.links.values()))
+            if progress != now:
+                progress = now
+                moved = time.monotonic()
+            elif time.monotonic() - moved > JOIN_S:
+                raise self._error(
+                    f"the application of {answer.identity} has taken none of its {answer.untaken:,} events for "
+                    f"{JOIN_S:g} s; join through another member"
+                )
+        self._raise_if_failed()
+
+    async def _be_welcomed(self) -> None:
+        """Wait for the welcomes of a majority, or go ahead after `welcome_s`. Raises as `_be_admitted` does."""
+        host = self._host
+        patience_s = self._settings.policy.welcome_s
+        while not await host.until(lambda: host.protocol.is_member or self._has_failed(), ASK_AGAIN_S):
+            self.wait_for(f"no welcome yet from {', '.join(sorted(host.protocol.awaited))}")
+            if not await host.until(lambda: not host.protocol.awaits_welcomes, patience_s):
+                host.perform(WentAhead())
+        self._raise_if_failed()
+
+    def _is_admitted(self) -> bool:
+        return self._host.protocol.is_member or self._host.protocol.awaits_welcomes
+
+    def _has_failed(self) -> bool:
+        return self._host.membership.is_evicted or bool(self._host.membership.violation)
+
+    def _raise_if_failed(self) -> None:
+        host = self._host
+        if host.membership.violation:
+            raise self._error(host.membership.violation)
+        if host.membership.is_evicted:
+            raise LinkError(host.protocol.refusal or "the group does not let it in: its contact has left or failed")
+
+    async def _copy(self, address: Address) -> None:
+        """Fetch the rows, and then their changes for as long as those become much fewer."""
+        mesh = self._mesh
+        # The joiner has promised nothing yet, and heartbeats that wait for a slow disk would end the transfer.
+        barrier = mesh.barrier
+        mesh.barrier = None
+        try:
+            size = await self._fetch(address, "rows")
+            while size > STATE_CHUNK_BYTES and not self._is_copy_current:
+                before = size
+                size = await self._fetch(address, "changes")
+                if 2 * size > before:
+                    break
+        finally:
+            mesh.barrier = barrier
+
+    async def _fetch(self, address: Address, part: Literal["rows", "changes", "rest"]) -> int:
+        """Load a part of the state, and bring it to the disk; returns its size in bytes."""
+        pieces: list[bytes] = []
+        size = 0
+        saved = 0
+        first = self._received
+        self._fetches += 1
+
+        async def go_on() -> None:
+            nonlocal size, saved
+            last = False
+            rpc = await self._lines.request(address, Fetch(part, self._fetches, self._received - first))
+            try:
+                while not last:
+                    reply = await rpc.read(ROWS)
+                    self._received += 1
+                    self._mesh.update_reading()
+                    last = reply.last
+                    self._is_copy_current = reply.is_current
+                    size += sum(len(key) + len(piece or b"") for key, piece, _ in reply.parts)
+                    self._take(whole_rows(reply, pieces))
+                    if size - saved >= STATE_SAVE_BYTES or last:
+                        saved = size
+                        await self._host.snapshots.save()
+                    await asyncio.sleep(0)
+            finally:
+                if not last:
+                    self._lines.hang_up(address)
+
+        await self._persist(address, go_on)
+        return size
+
+    def _take(self, rows: list[tuple[str, bytes | None]]) -> None:
+        """Give rows of the contact's state to the host, or its one row to `take_state`."""
+        host = self._host
+        if self._settings.take_state is None:
+            host.snapshots.load_rows(rows)
+        elif rows:
+            try:
+                self._settings.take_state(rows[0][1] or b"")
+            except Exception as error:
+                raise self._error(f"it cannot take the state that it was given: {error}") from error
+
+    def wait_for(self, what: str) -> None:
+        """Show `what` in the status, and log it unless it was logged lately. After `JOIN_S` it is a warning."""
+        self.waiting = what
+        level = logging.WARNING if time.monotonic() - self._began > JOIN_S else logging.INFO
+        if (what, level) not in self._said:
+            self._said.append((what, level))
+            self._host.log(level, f"waits to join: {what}")
+
+    def end_wait(self) -> None:
+        """Show in the status that nothing is waited for any more."""
+        self.waiting = ""
+
+    def _error(self, reason: str, kind: type[JoinError] = JoinError) -> JoinError:
+        through = ", ".join(map(str, self._settings.contacts or self._host.membership.seeds))
+        return kind(f"{self._name} cannot join the group through {through}: {reason}")

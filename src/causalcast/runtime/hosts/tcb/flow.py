@@ -1,0 +1,297 @@
+"""Flow control decides whom a sender of `tcb-dynamic` waits for: a slow member, but never an absent one.
+
+`Group` asks it before each send, and the host calls `tick` periodically. It owns the send window, the limit of the
+backlog, and the times at which members were parked.
+
+A member is *behind* when its link is full, or when it has not taken `UNSTABLE_MESSAGES` of this sender's messages. If
+it is still heard, the sender waits. If it is absent, as `LastHeard.is_heard` defines that, it is *parked*: it is sent
+no more broadcasts, what it lacks goes to the backlog, and it fetches that later. So a member whose machine hangs delays
+a sender once, by `ABSENT_S`, and only if the sender is that far ahead by then.
+
+Once a parked member is heard again, the sender may go `UNSTABLE_MESSAGES` further, plus a share of what that member
+takes. The member's backlog may grow by `RESEND_BYTES`, as much as a link holds. So a member that returns catches up
+under any load, and one whose application is slow or stuck slows the sender again.
+
+Replicated state must stay writable, so a slow member must cost it no more than an absent one. With
+`Settings.replicates_state`, a member that is behind is parked although it is heard, and only the backlog's limit
+holds the sender up. Fetching adds up to a second of delay, so a link first gets `_DRAIN_S` to take a short burst. It
+holds at most twice `RESEND_BYTES` meanwhile.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import time
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from causalcast.model import NoRoomError
+from causalcast.runtime.hosts.durable.flow import DurableFlow
+from causalcast.runtime.limits import BUS_BACKLOG_BYTES, EVENTS_AT_ONCE, RESEND_BYTES, UNSTABLE_MESSAGES, VOTING_S
+
+if TYPE_CHECKING:
+    from collections.abc import Collection, Iterable
+
+    from causalcast.model import ProcessId
+    from causalcast.runtime.hosts.status import ObstacleKind
+    from causalcast.runtime.hosts.tcb.host import TCBHost
+    from causalcast.runtime.links.link import DurableLink
+
+_LOOK_S: Final = 0.1
+"""How often a member that is behind is looked at, to see whether it has become absent."""
+_DRAIN_S: Final = 0.5
+"""With replicated state, how long the link of a member that is heard may be full before that member is parked."""
+
+
+class _Return(NamedTuple):
+    """How things stood when a parked member was heard again."""
+
+    sent: int
+    """How many messages this member had sent."""
+    taken: int
+    """How many messages of others the parked member had taken."""
+    backlog_bytes: int
+    """How much of the backlog it lacked."""
+
+
+class TCBFlow(DurableFlow):
+    """The send window of a TCB member, and its `Backlog`. A check costs O(members squared), and covers many sends."""
+
+    _host: TCBHost
+
+    def __init__(self, host: TCBHost) -> None:
+        super().__init__(host)
+        self._reachability = host.reachability
+        self._last_heard = host.reachability.last_heard
+        self.given_limit = host.settings.backlog_limit
+        self.is_declared_full = False
+        """Whether the application has said to act as if the backlog were full."""
+        self._mesh = host.mesh
+        self._waits_for_the_slow = not host.settings.replicates_state
+        self._parked_at: dict[ProcessId, float] = {}
+        self._link_full_at: dict[ProcessId, float] = {}
+        """For each link that was full at the last look, since when it is."""
+        self._returned: dict[ProcessId, _Return] = {}
+        """The parked members that are heard again."""
+        self._backlog_ceiling = 0.0
+        """While the backlog is smaller, no member of `_returned` can be too far behind."""
+        self._full_since: float | None = None
+        """Since when the backlog is at its bound while a member is silent."""
+        self._soon: asyncio.TimerHandle | None = None
+
+    @property
+    def backlog_limit(self) -> int:
+        """The bound of the backlog, in bytes."""
+        return BUS_BACKLOG_BYTES if self._reachability.needs_no_majority else self.given_limit
+
+    @property
+    def is_out_of_room(self) -> bool:
+        """Whether what is kept for other members has reached its bound."""
+        protocol = self._host.protocol
+        is_at_limit = protocol.backlog_bytes >= self.backlog_limit and not protocol.is_releasing_backlog
+        return is_at_limit or self.is_declared_full
+
+    def allowances(self) -> dict[ProcessId, int]:
+        """Return, for each member that is waited for, how many more messages may be sent. This changes nothing."""
+        protocol = self._host.protocol
+        allowed = dict.fromkeys(protocol.gauges.neighbours, UNSTABLE_MESSAGES)
+        allowed.update((name, UNSTABLE_MESSAGES - lag) for name, lag in protocol.lags().items() if name in allowed)
+        if not self._waits_for_the_slow:
+            # The broadcast that uses up an allowance parks its member.
+            return {name: max(count, 1) if self._may_park(name) else count for name, count in allowed.items()}
+        for name, (sent, taken, _) in self._returned.items():
+            if name in protocol.parked:
+                share = max(0, protocol.progress(name) - taken) // (len(protocol.present()) + 1)
+                allowed[name] = sent + UNSTABLE_MESSAGES + share - protocol.delivered(self._host.name)
+        return allowed
+
+    def passes_over(self, full: Iterable[DurableLink]) -> bool:
+        """Return whether a broadcast may go although these links are full. It may then park their members."""
+        return not self._waits_for_the_slow and all(self._may_park(link.peer) for link in full)
+
+    def outrun(self) -> list[ProcessId]:
+        """Return the returned members whose backlog has grown by `RESEND_BYTES`. This mostly costs O(1)."""
+        protocol = self._host.protocol
+        if protocol.backlog_bytes < self._backlog_ceiling or not self._waits_for_the_slow:
+            return []
+        returned = ((name, each) for name, each in self._returned.items() if name in protocol.parked)
+        room = {name: each.backlog_bytes + RESEND_BYTES - protocol.backlog_size(name) for name, each in returned}
+        self._backlog_ceiling = protocol.backlog_bytes + min(room.values(), default=math.inf)
+        return [name for name, size in room.items() if size <= 0]
+
+    def park_those_behind(self) -> None:
+        """Park the members that are behind and are not waited for, and look again soon if another one remains."""
+        protocol = self._host.protocol
+        loop = asyncio.get_running_loop()
+        lagging = {name for name, lag in protocol.lags().items() if lag >= UNSTABLE_MESSAGES}
+        full = (name for name, link in self._mesh.links.items() if link.resend_bytes and link.full)
+        self._link_full_at = {name: self._link_full_at.get(name) or loop.time() for name in full}
+        for name in sorted(lagging.union(self._link_full_at).intersection(protocol.gauges.neighbours)):
+            has_time = self._waits_for_the_slow or (name not in lagging and self._may_drain(name))
+            if not (has_time and self._last_heard.is_heard(name)):
+                self._park(name)
+            elif self._soon is None:
+                self._soon = loop.call_later(_LOOK_S, self._look_again)
+
+    def tick(self) -> None:
+        """Notice members that have gone or returned."""
+        protocol = self._host.protocol
+        self.park_those_behind()
+        for name in sorted(self._reachability.unheard.intersection(protocol.gauges.neighbours)):
+            # Such a member gets the messages by a relay. Its link would bring them all again when it returns.
+            is_relayed = not self._mesh.is_connected(name) and self._reachability.supplier_of(name)
+            # A member that sends nothing itself keeps the others' messages too.
+            if is_relayed or protocol.excess_weight > 0:
+                self._park(name)
+        self._parked_at = {name: self._parked_at.get(name, 0.0) for name in protocol.parked}
+        self._returned = {
+            name: self._returned.get(name)
+            or _Return(protocol.delivered(self._host.name), protocol.progress(name), protocol.backlog_size(name))
+            for name, since in self._parked_at.items()
+            if self._last_heard.has_returned_since(name, since)
+        }
+        self._backlog_ceiling = 0.0
+        will_evict = self._reachability.postpones_a_vote or self._reachability.needs_no_majority
+        stuck = self.is_out_of_room and self._reachability.silent and not will_evict
+        self._full_since = (self._full_since or time.monotonic()) if stuck else None
+
+    def stop(self) -> None:
+        """Cancel the next look."""
+        if self._soon is not None:
+            self._soon.cancel()
+
+    def absent(self) -> tuple[ProcessId, ...]:
+        """Return the members that have no connection, or have missed their heartbeats."""
+        return tuple(name for name in self._host.protocol.present() if not self._last_heard.is_heard(name))
+
+    def raise_if_stuck(self) -> None:
+        """Raise `NoRoomError` if a silent member has filled the backlog, and no majority has evicted it in time."""
+        if self._full_since is not None and time.monotonic() - self._full_since > VOTING_S and self.is_out_of_room:
+            raise NoRoomError(f"{self._host.name} has no room to send: it waits for {self.full_backlog()}")
+
+    def full_backlog(self) -> str:
+        """Return what a broadcast waits for while the backlog is at its bound, in words."""
+        protocol = self._host.protocol
+        sizes = protocol.backlog_sizes() or {name: protocol.lag(name) for name in protocol.present()}
+        last = [name for name, size in sizes.items() if size == max(sizes.values())]
+        remedy = "let that member catch up" if all(map(self._is_present, last)) else "bring that member back"
+        if self.is_declared_full:
+            return f"{self.describe(last)}, whose backlog takes too much memory; {remedy}, or evict it"
+        limit = f"{self.describe(last)}, for which the backlog has reached its limit of {self.backlog_limit:,} bytes"
+        if self._reachability.needs_no_majority:
+            return limit
+        if not self._host.settings.policy.has_operator:
+            return f"{limit}; {remedy}, since a bus beside a journal or a state gives nobody up"
+        return f"{limit}; {remedy}, evict it, or raise backlog_limit"
+
+    def describe(self, names: Iterable[ProcessId]) -> str:
+        """Return the `names` for a message, each with the time since which it is absent."""
+        return ", ".join(f"{name}{self._absence(name)}" for name in sorted(names))
+
+    def _is_present(self, name: ProcessId) -> bool:
+        """Return whether a member is heard, and has been since any absence for which it was parked."""
+        is_still_away = self._waits_for_the_slow and name in self._parked_at.keys() - self._returned
+        return self._last_heard.is_heard(name) and not is_still_away
+
+    def _absence(self, name: ProcessId) -> str:
+        if not self._last_heard.was_ever_heard(name):
+            return " (not heard since this member started)"
+        if self._is_present(name):
+            return ""
+        seconds = self._last_heard.quiet_s(name)
+        since = time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime(time.time() - seconds))
+        return f" (silent for {seconds:.0f} s, since {since})"
+
+    def _may_drain(self, name: ProcessId) -> bool:
+        """Return whether a member's full link may be taking only a short burst."""
+        full_s = asyncio.get_running_loop().time() - self._link_full_at[name]
+        return full_s < _DRAIN_S and self._mesh.links[name].resend_bytes < 2 * RESEND_BYTES
+
+    def _may_park(self, name: ProcessId) -> bool:
+        mesh = self._mesh
+        # The only copy would end with this process, so a founder that has yet to start is waited for.
+        alone = self._host.departure.leaves and not any(map(mesh.is_connected, mesh.links))
+        is_awaited_founder = (
+            alone and not mesh.book.incarnation(name) and not self._host.settings.policy.starts_without_absentees
+        )
+        return self._host.membership.is_member and not is_awaited_founder
+
+    def _park(self, name: ProcessId) -> None:
+        if self._may_park(name):
+            self._parked_at[name] = asyncio.get_running_loop().time()
+            self._returned.pop(name, None)
+            self._host.park(name)
+
+    def _look_again(self) -> None:
+        self._soon = None
+        self.park_those_behind()
+
+    def has_room(self) -> bool:
+        host = self._host
+        # This is one expression because it runs for every send. `obstacle` tells its parts apart.
+        return (
+            (not self.full or self.passes_over(self.full))
+            and (self.allowance > 0 or self.renew_allowance())
+            and not host.admission.pausing
+            # With `apply` a step cannot be refused in its middle, so none begins while the journal is unwritable.
+            and not (host.storage.recorder is not None and host.storage.recorder.obstacle and host.is_atomic)
+            # A backlog that is at a bound, or cannot be written, must not grow.
+            and not (host.pages.table and (self.is_out_of_room or host.pages.trouble or self.outrun()))
+            and not self.is_declared_full
+        )
+
+    def renew_allowance(self) -> bool:
+        """Compute how many more messages the slowest member allows, and return whether that is at least one."""
+        host = self._host
+        self.allowance = min(self.allowances().values(), default=EVENTS_AT_ONCE)
+        if self.allowance <= 0:
+            host.acknowledgements.requests.ask_the_rest(host.name, host.protocol.delivered(host.name))
+        return self.allowance > 0
+
+    def on_no_room(self) -> None:
+        self.park_those_behind()
+
+    def limit_backlog(self, size: int) -> None:
+        host = self._host
+        host.grants.end()
+        self.given_limit = size
+        host.notify()
+
+    def declare_backlog_full(self, *, full: bool) -> None:
+        host = self._host
+        host.grants.end()
+        self.is_declared_full = full
+        host.notify()
+
+    @property
+    def obstacle(self) -> str:
+        host = self._host
+        # The member's own disk comes first: no remedy for another obstacle helps before the disk works.
+        if host.storage.unwritable:
+            return host.storage.unwritable
+        if host.pages.trouble:
+            return f"room on the disk: {host.pages.trouble}"
+        if self.is_out_of_room:
+            return self.full_backlog()
+        if self.full and not self.passes_over(self.full):
+            return f"{self.describe(link.peer for link in self.full)} to acknowledge"
+        if outrun := self.outrun():
+            return f"{self.describe(outrun)} to catch up"
+        if slow := [name for name, allowed in self.allowances().items() if allowed <= 0]:
+            return f"{super().obstacle}: {self.describe(slow)} must take them"
+        return "a joiner to be given the state"
+
+    @property
+    def obstacle_kind(self) -> ObstacleKind:
+        host = self._host
+        if host.storage.unwritable or host.pages.trouble:
+            return "disk"
+        return "backlog" if self.is_out_of_room else "other"
+
+    def spend_granted(self, count: int) -> None:
+        """Count messages that were sent under a grant, which always leaves some room."""
+        self.allowance -= count
+
+    def wait_only_for(self, members: Collection[ProcessId]) -> None:
+        """Stop waiting for the full links of all but these members."""
+        self.full = {link for link in self.full if link.peer in members}

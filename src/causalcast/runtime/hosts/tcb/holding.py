@@ -1,0 +1,502 @@
+"""This module lets a member of `tcb-dynamic` begin to multicast, and take up and drop topics.
+
+A new holder copies the topic's rows from a *giver* over one RPC, while the giver goes on changing them. For the last
+round the new holder pauses the topic, and gets the giver's cut with the last changes. The cut says which messages the
+rows contain, so each multicast is either in the rows or applied afterward, and never both.
+
+If anything goes wrong, the new holder ends the pause, deletes what it has, and asks another holder. A call of `hold` or
+`drop` does not outlast its process: the next start takes back what was half done.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import random
+import time
+from collections import defaultdict
+from typing import TYPE_CHECKING, Final
+
+import msgspec
+
+from causalcast.model import LastHolderError, TopicError
+from causalcast.protocols.tcb.multicast.holders import COMING, GOING, HOLDING
+from causalcast.protocols.tcb.multicast.layer import TopicCut
+from causalcast.runtime.hosts.state import TableCopy
+from causalcast.runtime.hosts.tcb.transfer import chunks_of, whole_rows
+from causalcast.runtime.journal.inputs import HoldingStep, Installed
+from causalcast.runtime.limits import ABSENT_S, ASK_AGAIN_S, ASK_S, CUT_S, SILENCE_S, STATE_CHUNK_BYTES
+from causalcast.runtime.links.rpc import ROWS, FetchTopic, PeerAnswer, Question
+from causalcast.runtime.transport.frames import LinkError
+from causalcast.runtime.transport.identity import member_name
+from causalcast.support.waiting import poll_until
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Collection, Iterable, Iterator
+
+    from causalcast.model import ProcessId
+    from causalcast.protocols.tcb.multicast.layer import Multicast
+    from causalcast.runtime.hosts.state import StateTable
+    from causalcast.runtime.hosts.tcb.core import MemberCore
+    from causalcast.runtime.hosts.tcb.reachability import Reachability
+    from causalcast.runtime.links.rpc import Rpc
+    from causalcast.runtime.transport.address import Address
+
+
+class Round(msgspec.Struct, frozen=True):
+    """The new holder asks for the rows that have changed since the last round."""
+
+    needed: dict[str, int] | None = None
+    """Set in the last round, when the new holder has paused: it asks for a cut that covers these dots."""
+
+
+ASKED_AT_ONCE: Final = 128
+"""How many names of topics fit into one `Question`."""
+
+_ROUND: Final = msgspec.msgpack.Decoder(Round)
+_CUT: Final[msgspec.msgpack.Decoder[TopicCut | None]] = msgspec.msgpack.Decoder(TopicCut | None)
+
+
+class Holding:
+    """The topics of one member. The `check` argument of a method raises once the member has stopped.
+
+    One call at a time holds or drops a topic, and one topic at a time is paused.
+    """
+
+    def __init__(
+        self,
+        host: MemberCore,
+        table: StateTable,
+        reachability: Reachability,
+        flush_application: Callable[[], object],
+    ) -> None:
+        self._reachability = reachability
+        self._flush_application = flush_application
+        self._host = host
+        self._mesh = host.mesh
+        self._table = table
+        self._turns: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)
+        """For each topic, the lock that a call of `hold` or `drop` takes."""
+        self._pausing = asyncio.Lock()
+        self._waits: list[str] = []
+        """What the present calls wait for, in words."""
+        self.unreachable_sender: ProcessId = ""
+        """The sender of the payload that events wait for, once no linked member has had it for `ABSENT_S`."""
+        self._awaited: tuple[object, float] = None, 0.0
+        """The payload that events waited for at the last tick, and since when."""
+        self.preparing = 0
+        """How many blocks of `prepare` are open.
+
+        `Lost` events wait while there is one, because only a holder can tell what is void and send it again as before.
+        """
+
+    @property
+    def multicast(self) -> Multicast:
+        """The protocol's layer for multicasts. It is only queried here, and changed through `perform`."""
+        return self._host.protocol.multicast
+
+    @property
+    def waiting(self) -> str:
+        """What the member's events, or a call of `hold` or `drop`, wait for."""
+        if (dot := self.multicast.wants.state.first) is None:
+            return "; ".join(self._waits)
+        waits = f"its events wait for the payload of {dot[0]}:{dot[1]}"
+        undecided = list(self.multicast.wants.yet_to_deny(dot))
+        if undecided and dot[0] not in undecided:
+            names = ", ".join(undecided)
+            return f"{waits}, whose sender has gone; it needs an answer over a direct link from {names}"
+        waits += f", which {dot[0]} or a recipient must send"
+        return f"{waits}; it has no link to {dot[0]}" if self.unreachable_sender else waits
+
+    def tick(self) -> None:
+        """Bring `unreachable_sender` up to date."""
+        now = time.monotonic()
+        awaited = self.multicast.wants.state.first
+        if awaited != self._awaited[0]:
+            self._awaited = awaited, now
+        self.unreachable_sender = ""
+        is_overdue = now - self._awaited[1] > ABSENT_S
+        if awaited is not None and is_overdue and not self._reachability.last_heard.is_heard(awaited[0]):
+            self.unreachable_sender = awaited[0]
+
+    @property
+    def held(self) -> Collection[str]:
+        """The topics that this member holds, as of the events taken."""
+        return self.multicast.held
+
+    def holdings(self) -> dict[str, tuple[ProcessId, ...]]:
+        """Return the holders of each topic that is or was held."""
+        holders = self.multicast.holders
+        return {topic: tuple(holders.of(topic)) for topic in holders.roles if topic}
+
+    def is_mine(self, topic: str, to: Collection[ProcessId]) -> bool:
+        """Return whether this member is a recipient of what it multicasts now."""
+        return self.multicast.is_mine(topic, to)
+
+    def take_up(self) -> None:
+        """After a start, take back the pause, and each `hold` and `drop` that was half done."""
+        multicast = self.multicast
+        if multicast.paused:
+            self._host.perform(HoldingStep("pause", ""))
+        for topic in list(multicast.holders.roles) if self._host.membership.is_member else ():
+            self._take_back(topic)
+
+    def _take_back(self, topic: str) -> None:
+        """Undo a `hold` or `drop` of `topic` that is half done, and delete rows that no holder owns."""
+        role = self.multicast.holders.role(topic)
+        if role in (COMING, GOING) and self._host.membership.is_member:
+            self._host.perform(HoldingStep("drop" if role == COMING else "stay", topic))
+        if role < HOLDING and topic not in self.multicast.held and self._host.membership.is_member:
+            self._table.discard(topic)
+
+    @contextlib.contextmanager
+    def prepare(self) -> Iterator[None]:
+        """Count a block in `preparing`."""
+        self.preparing += 1
+        try:
+            yield
+        finally:
+            self.preparing -= 1
+
+    @contextlib.contextmanager
+    def _waiting(self, what: str) -> Iterator[None]:
+        self._waits.append(what)
+        try:
+            yield
+        finally:
+            self._waits.remove(what)
+
+    async def _until(self, condition: Callable[[], bool], check: Callable[[], None], what: str) -> None:
+        """Wait for `condition` without a time limit, and show `what` in the status meanwhile."""
+        with self._waiting(what):
+            check()
+            while not await self._host.until(condition, ASK_AGAIN_S):
+                check()
+            check()
+
+    # ------------------------------------------------------------------ beginning
+
+    async def begin(self, check: Callable[[], None]) -> None:
+        """Let the group multicast, once every member has answered."""
+        able: set[ProcessId] = set()
+        while not self.multicast.is_on:
+            check()
+            if not (names := sorted({*self._host.protocol.present()} - able)):
+                self._host.perform(HoldingStep("begin", ""))
+                return
+            with self._waiting(f"before the first multicast, {', '.join(names)} must answer or be evicted"):
+                answers = await asyncio.gather(*map(self._is_able, names))
+                able.update(name for name, is_able in zip(names, answers, strict=True) if is_able)
+                if not all(answers):
+                    await self._host.until(lambda: self.multicast.is_on, ASK_AGAIN_S)
+
+    async def _ask(self, name: ProcessId) -> PeerAnswer | None:
+        """Return what the member `name` says of itself, if it answers soon."""
+        address = self._mesh.address_of(name)
+        answer = None
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(2 * ASK_S):
+                answer = address and await self._mesh.ask(address, Question(member_name(self._host.name)))
+        return answer if isinstance(answer, PeerAnswer) and answer.identity == name else None
+
+    async def _is_able(self, name: ProcessId) -> bool:
+        # One that does not answer may be behind NAT.
+        return await self._ask(name) is not None or self._reachability.has_way_from(name)
+
+    async def wait_for_holders(self, topic: str) -> None:
+        """Give news of a first holder time to come, and a pause of `topic` time to end."""
+        multicast = self.multicast
+        multicast.holders.check(topic)
+        if not multicast.holders.of(topic):
+            await self._host.until(lambda: bool(multicast.holders.of(topic)), ASK_S)
+        if multicast.is_changing_hands(topic):
+            await self._host.until(lambda: not multicast.is_changing_hands(topic), 2 * CUT_S)
+
+    # ------------------------------------------------------------------ the new holder
+
+    async def hold(self, topic: str, check: Callable[[], None], *, anew: bool) -> None:
+        """Announce that this member comes to hold `topic`, copy its rows, and wait until `Held` is taken."""
+        multicast = self.multicast
+        holders = self.multicast.holders
+        holders.check(topic)
+        await self.begin(check)
+        async with self._turns[topic]:
+            await self._settled(topic, check)
+            if topic in multicast.held:
+                return
+            self._host.perform(HoldingStep("hold", topic))
+            undialled: dict[ProcessId, float] = {}
+            try:
+                while holders.role(topic) == COMING:
+                    await self._fetch(topic, check, undialled, anew=anew)
+            finally:
+                self._take_back(topic)
+            await self._settled(topic, check)
+
+    async def _settled(self, topic: str, check: Callable[[], None]) -> None:
+        """Wait until the application has taken the `Held` or `Dropped` that matches this member's role in `topic`."""
+
+        def is_told() -> bool:
+            return (topic in self.multicast.held) == (self.multicast.holders.role(topic) >= HOLDING)
+
+        await self._until(is_told, check, f"the application has to take its events, for {topic!r} to change hands")
+
+    async def _fetch(
+        self, topic: str, check: Callable[[], None], undialled: dict[ProcessId, float], *, anew: bool
+    ) -> None:
+        """Make one attempt to copy `topic` from a holder, or to begin it without rows if it has none.
+
+        A copy needs a link and a new connection. `undialled` has the holders that run and allow only one of these or
+        none, as behind NAT, each with the time since when. They are given `SILENCE_S`. A holder that is away is
+        waited for, since it may come back.
+        """
+        host = self._host
+        holders = self.multicast.holders
+
+        def able() -> list[ProcessId]:
+            return [name for name in holders.of(topic) if self.multicast.may_copy_from(topic, name)]
+
+        def givers() -> list[ProcessId]:
+            return list(filter(self._mesh.is_connected, able()))
+
+        def check_holders() -> None:
+            check()
+            now = time.monotonic()
+            running = list(filter(self._reachability.is_reachable, able()))
+            for name in undialled.keys() - running:
+                del undialled[name]
+            for name in {*running} - {*givers()}:
+                undialled.setdefault(name, now)
+            if running and all(now - undialled.get(name, now) > SILENCE_S for name in running):
+                raise TopicError(
+                    f"{host.name} cannot hold {topic!r}: it cannot dial its holder {', '.join(running)}, and no relay "
+                    "carries a copy; open that port, or let a member that all can dial be the first holder"
+                )
+
+        what = f"a holder of {topic!r} must answer, or all members that it has none"
+        await self._until(lambda: bool(givers()) or holders.is_orphaned(topic), check_holders, what)
+        if not givers():
+            if holders.is_orphaned(topic) and not anew:
+                raise TopicError(f"all holders of {topic!r} have gone, with its state: hold it with anew=True")
+            host.perform(HoldingStep("hold", topic))
+            return
+        giver = random.choice([name for name in givers() if name not in undialled] or givers())
+        undialled.setdefault(giver, time.monotonic())
+        try:
+            with self._waiting(f"the state of {topic!r} is coming from {giver}"):
+                await self._copy(topic, giver, check, lambda: undialled.pop(giver, None))
+        except LinkError as error:
+            host.log(logging.WARNING, f"could not copy {topic!r} from {giver}, and tries again: {error.reason}")
+            check()
+            self._table.discard(topic)
+            await asyncio.sleep(random.uniform(0, ASK_AGAIN_S))
+
+    async def _copy(
+        self, topic: str, giver: ProcessId, check: Callable[[], None], on_answer: Callable[[], object]
+    ) -> None:
+        """Copy the rows from `giver`, then their changes while these become fewer, then the cut. Raises `LinkError`."""
+        if (address := self._mesh.address_of(giver)) is None:
+            raise LinkError(f"the address of {giver} is not known")
+        async with self._mesh.rpc(address, FetchTopic(topic)) as rpc:
+            await rpc.until(lambda: bool(rpc.peer))
+            on_answer()
+            size = await self._load(rpc, topic, check)
+            if rpc.peer != giver or not self._mesh.is_linked(rpc):
+                raise LinkError(f"{rpc.peer} listens in its place")
+            while size > STATE_CHUNK_BYTES:
+                await rpc.write(Round())
+                before = size
+                size = await self._load(rpc, topic, check)
+                if 2 * size > before:
+                    break
+            while self.multicast.may_copy_from(topic, giver):
+                async with self._pausing:
+                    if await self._finish(rpc, topic, check):
+                        return
+                await asyncio.sleep(random.uniform(0, ASK_AGAIN_S))
+            raise LinkError("it has gone, or holds the topic no longer")
+
+    async def _finish(self, rpc: Rpc, topic: str, check: Callable[[], None]) -> bool:
+        """Pause the topic, ask for the last changes and their cut, and return whether the topic is held with them."""
+        host = self._host
+        multicast = self.multicast
+        check()
+        host.perform(HoldingStep("pause", topic))
+        try:
+            await rpc.write(Round(multicast.passed_on()))
+            await self._load(rpc, topic, check)
+            if (cut := await rpc.read(_CUT)) is None:
+                return False
+            await self._until_stalled(lambda: multicast.has_delivered(cut))
+            check()
+            if not multicast.has_delivered(cut) or not multicast.may_copy_from(topic, rpc.peer):
+                raise LinkError("it has gone, or messages that its state has seen do not come")
+            host.perform(Installed(msgspec.msgpack.encode(cut)))
+            return True
+        finally:
+            if multicast.paused and host.membership.is_member:
+                host.perform(HoldingStep("pause", ""))
+
+    async def _until_stalled(self, condition: Callable[[], bool]) -> bool:
+        """Wait for `condition`, which messages bring about, and return whether it holds.
+
+        The wait ends `CUT_S` after all that was under way has come, since giving up means to copy the topic again.
+        """
+        host = self._host
+        if await host.until(condition, ASK_AGAIN_S):
+            return True
+        arrivals = self._mesh.spawn(self._reachability.arrivals_of(host.protocol.present()))
+        try:
+            await poll_until(lambda: condition() or arrivals.done())
+        finally:
+            arrivals.cancel()
+        return await host.until(condition, CUT_S)
+
+    async def _load(self, rpc: Rpc, topic: str, check: Callable[[], None]) -> int:
+        """Take the rows of one round; returns their size."""
+        pieces: list[bytes] = []
+        size = 0
+        last = False
+        while not last:
+            reply = await rpc.read(ROWS)
+            self._mesh.update_reading()
+            check()
+            size += sum(len(key) + len(piece or b"") for key, piece, _ in reply.parts)
+            for key, value in whole_rows(reply, pieces):
+                self._table.part(topic).write(key, value)
+            last = reply.last
+            await asyncio.sleep(0)
+        return size
+
+    # ------------------------------------------------------------------ the giver
+
+    async def serve(self, rpc: Rpc, topic: str) -> None:
+        """Give the rows of `topic`, and a cut, until the caller ends the RPC, which raises `LinkError`."""
+        host = self._host
+        multicast = self.multicast
+
+        def may_give() -> bool:
+            return topic in multicast.held and multicast.holders.role(topic, rpc.peer) == COMING
+
+        if not await self._until_stalled(may_give) or not self._mesh.is_linked(rpc):
+            raise LinkError(f"{host.name} does not hold {topic!r}, or has not heard that {rpc.peer} does")
+        rpc.keep_open()
+        part = self._table.part(topic)
+        with contextlib.closing(TableCopy(part)) as copy:
+            await self._write(rpc, copy.rows())
+            while True:
+                needed = (await rpc.read(_ROUND)).needed
+                self._mesh.update_reading()
+                cut = None if needed is None else await self._cut(topic, needed)
+                if part.is_discarded or not host.membership.is_member:
+                    raise LinkError(f"{host.name} holds {topic!r} no longer")
+                await self._write(rpc, copy.changes())
+                if needed is not None:
+                    await rpc.write(cut)
+
+    async def _cut(self, topic: str, needed: dict[str, int]) -> TopicCut | None:
+        """Return the cut of the rows of `topic` once it covers `needed`, or `None` if that takes too long."""
+        host = self._host
+        multicast = self.multicast
+        # Two members that have paused could wait for each other, and a payload may be long in coming.
+        await host.until(lambda: multicast.has_taken(needed) or multicast.may_be_stuck, CUT_S)
+        self._flush_application()
+        return multicast.cut(topic) if multicast.has_taken(needed) else None
+
+    @staticmethod
+    async def _write(rpc: Rpc, rows: Iterable[tuple[str, bytes | None]]) -> None:
+        for chunk in chunks_of(rows):
+            await rpc.write(chunk)
+            await asyncio.sleep(0)
+
+    # ------------------------------------------------------------------ ceasing to hold
+
+    def held_alone(self) -> list[str]:
+        """Return the held topics whose rows no other member is known to keep."""
+        return sorted(topic for topic in self.multicast.held if not self.multicast.holders.heirs(topic))
+
+    async def kept_without(self, name: ProcessId, topics: Collection[str]) -> tuple[str, ...]:
+        """Return those of `topics` that a member other than `name` shows to hold now.
+
+        A connection proves nothing: the holder at its other end may have given way too, and be asking the same.
+        """
+        multicast = self.multicast
+        me = self._host.name
+
+        def others(topic: str) -> list[ProcessId]:
+            holders = (each for each in multicast.holders.of(topic) if each != name)
+            return [each for each in holders if multicast.may_copy_from(topic, each) and self._mesh.is_connected(each)]
+
+        elsewhere = [topic for topic in topics if me not in multicast.holders.of(topic)]
+        asked = sorted({each for topic in elsewhere for each in others(topic)})
+        answers = await asyncio.gather(*map(self._ask, asked))
+        members = {answer.identity for answer in answers if answer is not None and answer.stage == "member"}
+        return tuple(topic for topic in topics if topic not in elsewhere or not members.isdisjoint(others(topic)))
+
+    async def missing_at(self, address: Address) -> str | None:
+        """Return a held topic of which the member at `address` reaches no other holder. Raises `LinkError`.
+
+        An evicted member cannot tell by itself: the other holders may have been evicted with it.
+        """
+        held = sorted(self.multicast.held)
+        for first in range(0, len(held), ASKED_AT_ONCE):
+            topics = tuple(held[first : first + ASKED_AT_ONCE])
+            answer = await self._mesh.ask(address, Question(member_name(self._host.name), topics=topics))
+            if isinstance(answer, LinkError):
+                raise answer
+            if missing := {*topics} - {*answer.kept}:
+                return min(missing)
+        return None
+
+    async def drop(self, topic: str, check: Callable[[], None], *, force: bool) -> None:
+        """Hand `topic` over to another holder, unless `force`. Then drop it, and wait until `Dropped` is taken."""
+        async with self._turns[topic]:
+            await self._settled(topic, check)
+            if topic in self.multicast.held:
+                if not force:
+                    await self._hand_over([topic], check)
+                self._host.perform(HoldingStep("drop", topic))
+                await self._settled(topic, check)
+
+    async def prepare_leave(self, check: Callable[[], None], seconds: float) -> None:
+        """Wait until others have all that only this member may have. Raises `LastHolderError`."""
+        multicast = self.multicast
+        if not multicast.is_on or not self._host.protocol.present():
+            return
+        topics = sorted(topic for topic in multicast.holders.roles if multicast.holders.role(topic) >= HOLDING)
+        try:
+            async with asyncio.timeout(seconds), contextlib.AsyncExitStack() as turns:
+                for topic in topics:
+                    await turns.enter_async_context(self._turns[topic])
+                topics = [topic for topic in topics if multicast.holders.role(topic) >= HOLDING]
+                await self._until(lambda: not multicast.unshared(), check, "recipients must take its multicasts")
+                await self._hand_over(topics, check)
+        except TimeoutError:
+            names = multicast.unshared() or sorted({name for each in topics for name in multicast.holders.heirs(each)})
+            raise LastHolderError(
+                f"{self._host.name} has data that {', '.join(names) or 'no other member'} has not taken within "
+                f"{seconds:g} s: leave again when it is back, or with force=True to give that data up"
+            ) from None
+
+    async def _hand_over(self, topics: Collection[str], check: Callable[[], None]) -> None:
+        """Return once another holder of each topic has all that this one has. Raises `LastHolderError`."""
+        holders = self.multicast.holders
+
+        def is_done() -> bool:
+            if alone := [topic for topic in topics if not holders.heirs(topic) + holders.heirs(topic, COMING)]:
+                raise LastHolderError(
+                    f"{self._host.name} is the last holder of {alone[0]!r}: have another member hold it first, "
+                    "or pass force=True to give its data up"
+                )
+            return all(map(holders.is_handed_over, topics))
+
+        is_done()  # raises before anything has changed
+        try:
+            for topic in topics:
+                self._host.perform(HoldingStep("go", topic))
+            await self._until(is_done, check, f"another holder of {', '.join(map(repr, topics))} must take over")
+        except BaseException:
+            for topic in topics:
+                self._take_back(topic)
+            raise

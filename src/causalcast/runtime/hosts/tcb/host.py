@@ -1,0 +1,772 @@
+"""`TCBHost` runs `tcb-dynamic`, whose members come and go. Its links begin and end with the members.
+
+It keeps links to the processes that are or may become members, and splits messages that are longer than a frame. Unlike
+its base class it never pauses one link for waiting messages, because their causes may come over any link.
+
+The host itself decides little. Its parts (see the package) decide, and pass each decision to `perform` as an input.
+`_act` carries out each such input, both when the input happens and when a journal is replayed.
+"""
+
+from __future__ import annotations
+
+import logging
+from operator import length_hint
+from pathlib import Path
+from typing import TYPE_CHECKING, Final, cast
+
+import msgspec
+from msgspec.structs import replace
+
+from causalcast.model import (
+    CausalcastError,
+    MembershipChanged,
+    ProtocolViolationError,
+    Roster,
+    Tag,
+)
+from causalcast.protocols.tcb.delivery.relay import RelayedBatch
+from causalcast.protocols.tcb.delivery.repair import REPAIR_TIMER
+from causalcast.protocols.tcb.multicast.layer import decode_cut
+from causalcast.protocols.tcb.protocol import TCBProtocol
+from causalcast.protocols.tcb.state.phantoms import PHANTOM_TIMER
+from causalcast.protocols.tcb.wire.messages import DottedMessage
+from causalcast.protocols.wire import UNDECODABLE
+from causalcast.runtime.hosts.bulk_rows import BulkRows
+from causalcast.runtime.hosts.durable.host import DurableHost
+from causalcast.runtime.hosts.grants import ends_grant
+from causalcast.runtime.hosts.state import StateTable
+from causalcast.runtime.hosts.tcb.acknowledgements import TCBAcknowledgements
+from causalcast.runtime.hosts.tcb.admission import Admission
+from causalcast.runtime.hosts.tcb.bootstrap import Bootstrap
+from causalcast.runtime.hosts.tcb.calls import CallLines
+from causalcast.runtime.hosts.tcb.deferral import Deferral
+from causalcast.runtime.hosts.tcb.departure import TCBDeparture
+from causalcast.runtime.hosts.tcb.flow import TCBFlow
+from causalcast.runtime.hosts.tcb.fork_detector import ForkDetector
+from causalcast.runtime.hosts.tcb.holding import Holding
+from causalcast.runtime.hosts.tcb.liveness import TCBLiveness
+from causalcast.runtime.hosts.tcb.membership import TCBMembership
+from causalcast.runtime.hosts.tcb.multicast import TCBMulticast
+from causalcast.runtime.hosts.tcb.outgoing import OutgoingSpan, read_span
+from causalcast.runtime.hosts.tcb.reachability import Reachability
+from causalcast.runtime.hosts.tcb.recovery import HostRecovery
+from causalcast.runtime.hosts.tcb.rejoin import Rejoin
+from causalcast.runtime.hosts.tcb.rpc_server import RpcServer
+from causalcast.runtime.hosts.tcb.snapshots import HostSnapshots
+from causalcast.runtime.hosts.tcb.timers import TCBTimers
+from causalcast.runtime.journal import inputs
+from causalcast.runtime.journal.lifecycle import RejoinState
+from causalcast.runtime.journal.page_file import PageFile
+from causalcast.runtime.limits import (
+    LINGER_S,
+)
+from causalcast.runtime.links.dynamic_mesh import DynamicMesh
+from causalcast.runtime.links.span_frames import SPAN_MARK, frames_in
+from causalcast.runtime.transport.address import Address
+from causalcast.runtime.transport.fragments import MARK_BYTES, join, split
+from causalcast.runtime.transport.frames import EARLY, EVICTED, LinkError, data_frame
+from causalcast.runtime.transport.join_list import JoinList
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from causalcast.model import Event, ProcessId
+    from causalcast.protocols import Stack, Timer, WireMessage
+    from causalcast.protocols.tcb.delivery.relay import RelayCursor
+    from causalcast.runtime.hosts.settings import Settings
+    from causalcast.runtime.hosts.status import Status
+    from causalcast.runtime.hosts.tcb.founders import Founders
+    from causalcast.runtime.journal.journal import Journal
+    from causalcast.runtime.journal.snapshot import DynamicHostState, HostState, RecoveredSteps, SentMessage
+    from causalcast.runtime.links.link import DurableLink
+    from causalcast.runtime.links.member_link import MemberLink
+    from causalcast.runtime.links.rpc import Rpc
+    from causalcast.runtime.transport.identity import Identity
+
+_RELAYED: Final = msgspec.msgpack.Decoder(RelayedBatch)
+
+
+class TCBHost(DurableHost):
+    """The `Port` of a process of `tcb-dynamic`, and the `DynamicMeshHost` of its links.
+
+    A host serves one incarnation, see `membership`. Invariants:
+
+    * `protocol`, `_process`, `_take` and `_gauges` belong to one process. `_adopt` renews them together.
+    * A joiner is let in by an `Admitted` input, so that a replay admits it at the same point.
+    * Once the member has ended, no frame reaches its process. Unless it has failed, it still acknowledges frames.
+    * Flow control counts a link as full only if broadcasts are sent to it. So an absent member stops no sender.
+    """
+
+    __slots__ = (
+        "_frame_limit",
+        "_gauges",
+        "_routed",
+        "_unencoded",
+        "admission",
+        "busy",
+        "deferral",
+        "is_live",
+        "outgoing",
+        "pages",
+        "protocol",
+    )
+
+    mesh: DynamicMesh
+    timers: TCBTimers
+    membership: TCBMembership
+    liveness: TCBLiveness
+    flow: TCBFlow
+    departure: TCBDeparture
+    calls: CallLines
+    acknowledgements: TCBAcknowledgements
+    multicast: TCBMulticast
+    holding: Holding
+
+    table: StateTable
+
+    def __init__(
+        self,
+        me: Identity,
+        stack: Stack,
+        settings: Settings,
+        journal: Journal | None = None,
+        founders: Founders | None = None,
+        *,
+        asked_before: bool = False,
+    ) -> None:
+        """The group is looked for at the contacts and peers of `settings`, see `bootstrap`.
+
+        `asked_before` says that an earlier host of this start has asked to be let in, and may have used up the name.
+        """
+        self.founders = founders
+        """Set if the application expects a fixed roster."""
+        self.busy = False
+        """Whether the application is still at work on the event that it took last."""
+        self._frame_limit = me.frame_limit
+        self._unencoded: WireMessage | None = None
+        """The last message if it went to nobody, or into a span. It is encoded only if a trace asks for its size."""
+        super().__init__(me, stack, settings, journal)
+        self.membership = TCBMembership(self)
+        self.liveness = TCBLiveness(self)
+        self.departure = TCBDeparture(self)
+        self.join_list = JoinList(settings.contacts, self.mesh.names, self.mesh.spawn, settings.own_address)
+        self.outgoing = OutgoingSpan(self.mesh.links, self._push)
+        self.table = StateTable()
+        self.table.awaits_load = settings.load is not None
+        if settings.store.bulk_from is not None:
+            self.table.bulk = BulkRows(settings.store.bulk_from)
+        memory_bytes = settings.policy.backlog_memory_bytes
+        self.pages = PageFile(None if journal is None else Path(f"{journal.path}-backlog"), self.fail, memory_bytes)
+        """The file for the backlog: the messages that absent members lack."""
+        self._adopt()
+        self.is_live = False
+        """Whether the host listens, so that what happens is no replay."""
+        self.bootstrap = Bootstrap(self, asked_before=asked_before)
+        self.reachability: Reachability = Reachability(
+            self,
+            on_look=self.tick,
+            is_out_of_room=lambda: self.flow.is_out_of_room,
+            has_work=self._has_work,
+            takes_messages=lambda: self.takes_messages,
+            next_relayed=self.next_relayed,
+            defers=lambda: self.deferral.is_on,
+        )
+        self.deferral: Deferral = Deferral(
+            self,
+            self.reachability.last_heard,
+            set_timer=self.timers.set_phantom_timer,
+            fire=lambda: self.fire(PHANTOM_TIMER),
+        )
+        self.mesh.on_tick = self.deferral.beat
+        self.mesh.on_prompt = self.deferral.interrupt
+        self.forks: ForkDetector = ForkDetector(
+            self,
+            seeds=lambda: self.membership.seeds,
+            former_members=self.membership.former_members,
+            decided=self.membership.decided,
+            silent=lambda: self.reachability.silent,
+            phantom_wait_s=lambda: (settings.ack_delay or 0) + self.deferral.longest_s,
+            look_soon=self.reachability.look_soon,
+        )
+        self.rejoin = Rejoin(self)
+        self.admission = Admission(self)
+        self.flow = TCBFlow(self)
+        self.backlog = self.flow
+        self.resyncing = self.membership
+        self.acknowledgements = TCBAcknowledgements(self)
+        self.multicast = TCBMulticast(self)
+        self.calls = CallLines(self.mesh)
+        self.holding = Holding(self, self.table, self.reachability, self._flush_application)
+        self._rpc_server = RpcServer(self.admission, self.holding, self.calls, self.reachability, self.forks)
+        self.is_atomic = settings.apply is not None
+        """Whether the application uses `apply`, so that its rows are stored together with the inputs."""
+        self.snapshots = HostSnapshots(self)
+        self.recovery = HostRecovery(self)
+        if journal is not None:
+            journal.least_log = self.snapshots.least_log
+        if self.is_atomic:
+            self.storage.store_rows_of(self.table)
+
+    def _make_mesh(self, me: Identity) -> DynamicMesh:
+        mesh = DynamicMesh(self, me, self.settings.listen, self.settings.tls, self.settings.advertise)
+        mesh.listed = self.settings.peers
+        mesh.reads_spans = True
+        mesh.announces = True
+        mesh.defers = not self.settings.shows_stable
+        mesh.saves_acknowledgements = True
+        mesh.resting_peers = lambda: self.protocol.spared if self.membership.is_member else ()
+        mesh.closed_because = LinkError(f"{me.name} is not a member yet", EARLY)
+        return mesh
+
+    def _make_timers(self) -> TCBTimers:
+        return TCBTimers(self)
+
+    def _flush_application(self) -> None:
+        """Call `flush_application`, which the application sets only after the parts are made."""
+        self.flush_application()
+
+    def _adopt(self) -> None:
+        """Attach the host to a process that is new, or was restored."""
+        protocol = TCBProtocol(self.process, self.mesh, self.pages)
+        self.protocol = protocol
+        protocol.expect_state(on=self.membership.lifecycle.takes_state)
+        protocol.pace_repair(on=True)
+        protocol.enqueue_with(self.inbox.queue.extend)
+        self._take = protocol.take
+        self._gauges = protocol.gauges
+        """The attributes of the process that the host reads for every message."""
+        self._routed = self._gauges.neighbours
+        """The members to which broadcasts are sent. `after_input` notices a change by the identity of this object."""
+
+    async def start(self) -> None:
+        """Listen, and become a member or come back. Raises `OSError` if the address cannot be had, and `JoinError`."""
+        await self.listen()
+        await self.membership.enter()
+
+    async def listen(self) -> None:
+        """Listen and dial, unless that has begun. From now on nothing that happens is a replay."""
+        if not self.is_live:
+            self.is_live = True
+            await self.mesh.start()
+
+    def begin(self) -> None:
+        super().begin()
+        self.holding.take_up()
+        if self.founders:
+            self.founders.hidden = sum(map(self.founders.hides, self.inbox.queue))
+        self.reachability.start()
+
+    @ends_grant
+    def tick(self) -> None:
+        """Do the periodic work of all parts. The failure detector calls this while the process is a member."""
+        self.admission.tick()
+        self.join_list.refresh()
+        self.forks.tick(self.reachability.unheard)
+        self.reachability.tick()
+        self.holding.tick()
+        self.pages.maintain()
+        self.flow.tick()
+        self.acknowledgements.tick()
+        self.flow.renew_allowance()
+        self.departure.judge_losses()
+        self.after_input(None)
+        self.snapshots.tick()
+
+    def _has_work(self) -> bool:
+        """Return whether a part has work in hand that the next `tick` continues, so that this must come soon."""
+        protocol = self.protocol
+        has_backlog = bool(protocol.parked or self.pages.table) or self.pages.needs_maintenance
+        awaits_payload = protocol.multicast.wants.state.first is not None
+        has_losses_to_judge = self.membership.lifecycle.rejoin_state != RejoinState()
+        return (
+            has_backlog
+            or awaits_payload
+            or has_losses_to_judge
+            or self.acknowledgements.has_waiters
+            or self.forks.has_work
+        )
+
+    def _act(self, entry: inputs.AnyInput) -> None:  # noqa: PLR0912, PLR0915 - a case for each input
+        lifecycle = self.membership.lifecycle
+        protocol = self.protocol
+        mesh = self.mesh
+        match entry:
+            case inputs.Assumed():
+                self._assume(entry)
+            case inputs.SuffixDrawn(suffix):
+                protocol.take_suffix(suffix)
+            case inputs.Founded():
+                lifecycle.begin()
+                lifecycle.enter()
+                self.mesh.closed_because = None
+            case inputs.AskedToJoin(contact, takes_state):
+                lifecycle.begin(takes_state=takes_state)
+                self.mesh.closed_because = None
+                self._adopt()
+                self.process.join(contact)
+            case inputs.Inherited(rejoin_state):
+                lifecycle.inherit(rejoin_state)
+            case inputs.Admitted(with_state, most, ahead):
+                protocol.admit(with_state=with_state, most=most, ahead=ahead)
+            case inputs.JoinerRefused(peer, reason):
+                protocol.refuse(peer, reason)
+            case inputs.Withdrawn(peer):
+                protocol.withdraw(peer)
+                self.membership.let_go_soon(peer, EVICTED)  # its link would keep the unacknowledged pages for good
+            case inputs.WentAhead():
+                protocol.go_ahead()
+            case inputs.Introduced(peer, address):
+                protocol.introduce_to(peer, address)
+            case inputs.MemberParked(peer):
+                protocol.park(peer)
+            case inputs.Voted(peers):
+                protocol.vote(peers)
+            case inputs.HoldingStep(step, topic):
+                protocol.step(step, topic)
+            case inputs.Installed(cut):
+                protocol.multicast.install(decode_cut(cut))
+            case inputs.Unsealed(payloads):
+                protocol.multicast.take_unsealed(payloads)
+            case inputs.Relayed(supplier, batch):
+                self._take_relayed(supplier, batch)
+            case inputs.AskedToBeSpared(origins):
+                protocol.ask_to_be_spared(origins)
+            case inputs.AnsweredRequests(askers):
+                protocol.acknowledge_to(askers)
+            case inputs.Suspected(peer):
+                self.process.suspect(peer)
+            case inputs.Expelled(peer) if not self.membership.has_ended:
+                protocol.expelled(peer)
+            case inputs.Ousted():
+                self.membership.step_down(entry)
+            case inputs.Revived():
+                self.membership.revive()
+            case inputs.Noticed(event):
+                super()._act(entry)
+                if self.founders and event:
+                    self.founders.queued(event)
+            case inputs.Left(absent):
+                protocol.leave(absent)
+            case inputs.LetGo(peer, code):
+                self.membership.let_go(peer, code)
+            case inputs.Received(peer, bodies):
+                link = mesh.links[peer]
+                for body in () if self.membership.has_ended else bodies:
+                    self._receive(link, body)
+                link.recall(frames=sum(map(frames_in, bodies)))
+            case inputs.Changed(rows):
+                self.table.load_changes(rows)
+                self.table.keep(rows)
+            case inputs.Met(peer, incarnation, host, port, last_seen_at):
+                mesh.recall(peer, incarnation, Address(host, port))
+                mesh.names.saw(mesh.address_of(peer), last_seen_at)
+            case inputs.Departed(peer):
+                mesh.recall_departure(peer)
+                self.membership.take_goodbye(peer)
+            case inputs.Ended():
+                lifecycle.close_for_good()
+            # 0.1.0 admitted joiners whenever the application rested, and sent the state inside the protocol.
+            case inputs.Rested():
+                protocol.release_joiners()
+            case inputs.Given(state):
+                self.recovery.give_as_first_release(state)
+            case _:
+                super()._act(entry)
+
+    def _take_relayed(self, supplier: ProcessId, batch: bytes) -> None:
+        """Give a relayed batch to the process. This never raises, since a replay must stop where this call has."""
+        try:
+            self.protocol.take_relayed(supplier, _RELAYED.decode(batch))
+        except (*UNDECODABLE, ProtocolViolationError) as error:
+            self.log(logging.ERROR, f"{supplier} relayed what no correct member sends: {error}")
+
+    @ends_grant
+    def next_relayed(self, cursor: RelayCursor) -> bytes:
+        """Return the next batch of `cursor`, encoded; empty if there is no news."""
+        return self.encode(cursor.next()) if cursor.has_news else b""
+
+    def fire(self, timer: Timer) -> None:
+        if timer != REPAIR_TIMER:
+            super().fire(timer)
+            return
+        handle = self.timers.pending[timer]
+        fire = super().fire
+        self.reachability.delay_repair(lambda: fire(timer) if self.timers.pending.get(timer) is handle else None)
+
+    def _assume(self, entry: inputs.Assumed) -> None:
+        """Take the identity and the group of `entry`, and begin a new process under them."""
+        self.name = entry.identity
+        self.membership.lifecycle.assume(entry.identity, entry.group_id, applies=entry.applies)
+        self.mesh.gone = dict(entry.gone)
+        self.mesh.assume(entry.identity, entry.group_id, entry.founders)
+        self.roster = Roster((self.name, *(each.name for each in entry.founders)), group=self.group)
+        self.process = self.stack.process(self, self.roster)
+        self.process.start()
+        self._adopt()
+        # The protocol admits nobody until `Admitted` says so.
+        self.protocol.delay_joiners()
+
+    # ------------------------------------------------------------------ towards the application
+
+    def sent(self, tag: Tag, topic: str, payload: bytes) -> SentMessage:
+        if self._unencoded is not None:
+            self.encoded_bytes = len(self.encode(self._unencoded))
+        return super().sent(tag, topic, payload)
+
+    def park(self, name: ProcessId) -> None:
+        """Stop sending to `name`. Unlike `perform` it admits no joiner, so it may be called within a broadcast."""
+        self._act(entry := inputs.MemberParked(name))
+        if self.storage.recorder is not None:
+            self.storage.recorder.append(entry)
+        self._routed = self._gauges.neighbours
+        self.flow.wait_only_for(self._routed)
+        self.notify()
+
+    def enable_grants(self, counts: dict[type, int]) -> None:
+        if self.link_rows is None:
+            spans = self.protocol.spans
+            recorder = self.storage.recorder
+            store_take = None if recorder is None else recorder.journal.take_if_quick
+            store_send = None if recorder is None else recorder.write_broadcast_ahead
+            self.grants.takes.enable(
+                self.inbox.queue, counts, spans, self.protocol.following, self._take_span, store_take
+            )
+            self.grants.sends.enable(counts, spans, self._next_tags, self._broadcast_span, store_send)
+
+    def _next_tags(self, most: int) -> list[Tag]:
+        """Return the tags of at most `most` next messages, if these would continue a burst and leave some room."""
+        if self.flow.full or not (self.outgoing.has_room(most) and self.flow.has_room()):
+            return []
+        return self.protocol.next_tags(min(most, self.flow.allowance - 1))
+
+    def _broadcast_span(self, tags: list[Tag], payloads: list[bytes], topic: str) -> None:
+        """Do what `broadcast` does, for messages to which the group has given `tags` under a grant.
+
+        They are in the journal already, and `_next_tags` has seen to it that they leave some room.
+        """
+        self.flow.spend_granted(len(payloads))
+        messages = self.protocol.extend_span(tags, payloads)
+        if messages is None:
+            for payload in payloads:
+                self.process.broadcast(payload, topic)
+            if self.inbox.queue:
+                self.inbox.on_arrival()
+            return
+        destinations = self._gauges.neighbours
+        # The last message goes the usual way, which does all else that a send needs.
+        if self.outgoing.extend(destinations, messages[:-1]):
+            del messages[:-1]
+        for message in messages:
+            self.send(destinations, message)
+
+    def _take_span(self, events: Sequence[Event]) -> None:
+        """Do what `take` does, for `events` that have left the queue under a grant."""
+        steady = self._gauges.is_steady
+        self.protocol.take_span(events)
+        if self._watchers or not steady:
+            if self._gauges.joiners:
+                self.admission.took()
+            self.after_input(None)
+
+    def take(self) -> Event:
+        if self.grants.open is not None:
+            self.grants.end()
+        steady = self._gauges.is_steady
+        if self.storage.recorder is not None:
+            self.storage.recorder.take()
+        event = self.inbox.queue.popleft()
+        self.busy = True
+        take = self._take  # CPython is slow to call an attribute that is no method
+        take(event)
+        if self._watchers or not steady:
+            if self._gauges.joiners:
+                self.admission.took()
+            self.after_input(None)
+        return event
+
+    @ends_grant
+    def between_events(self) -> None:
+        super().between_events()
+        self.busy = False
+        if self._gauges.joiners:
+            self.admission.consider()
+
+    def status(self, given: Status) -> Status:
+        self.mesh.clocks.notice_step()
+        return replace(
+            super().status(given),
+            backlog_bytes=self.protocol.backlog_bytes,
+            backlog_ratio=self.protocol.backlog_bytes / self.flow.backlog_limit,
+            waiting=self.bootstrap.waiting or self.holding.waiting or self.forks.waiting,
+            awaited_message=self.protocol.multicast.awaited_message(),
+            unreachable_sender=self.holding.unreachable_sender,
+            clock_offsets={name: round(each, 3) for name, each in self.mesh.clocks.offsets.items()},
+            conflict=self.forks.conflict or self.rejoin.conflict,
+            given_up=self.membership.lifecycle.given_up,
+            unconfirmed=len(self.membership.lifecycle.rejoin_state.unconfirmed),
+        )
+
+    def wake_all(self) -> None:
+        super().wake_all()
+        self.acknowledgements.waiters.wake_all()
+
+    @ends_grant
+    def fail(self, failure: CausalcastError) -> None:
+        super().fail(failure)
+        self.acknowledgements.waiters.wake_all()
+        self.membership.stop()
+        self.departure.expect_return()
+        self.mesh.update_reading()
+        if self.storage.recorder is not None:
+            self.storage.recorder.journal.close()
+
+    async def close(self, timeout: float = LINGER_S) -> None:
+        self.departure.record_end()
+        if self.departure.leaves:
+            self.membership.stop()
+        self.reachability.stop()
+        self.flow.stop()
+        self.admission.stop()
+        try:
+            await super().close(timeout)
+        finally:
+            self.timers.cancel_all()
+            self.membership.cancel_link_timers()
+            if not self.membership.is_evicted:
+                # An evicted member is still asked for its unconfirmed messages.
+                self.pages.close()
+
+    # ------------------------------------------------------------------ `Port`
+
+    def send(self, destinations: Sequence[ProcessId], message: WireMessage) -> None:
+        """Push `message` to the link of each destination, alone or in a span. It is written in a later turn."""
+        if self.link_rows is not None:
+            self._trace_sent(destinations, message)
+        self._has_sent = True
+        outgoing = self.outgoing
+        if outgoing.last is not None and outgoing.add(destinations, message):
+            self._unencoded = message
+        elif destinations:
+            self._unencoded = None
+            self._push(destinations, message)
+            # A replay has no connections, and so makes no spans.
+            if type(message) is DottedMessage and self.is_live:
+                outgoing.follow(destinations, message)
+        else:
+            self._unencoded = message
+            return
+        self.mesh.flush_soon()
+
+    def may_write(self) -> bool:
+        if self.grants.open is not None and not self.grants.lingers:
+            self.grants.end()
+        may_write = super().may_write()
+        # Not earlier: the application may send while its inputs are being stored.
+        self.outgoing.push()
+        if may_write and self.acknowledgements.requests.unsent:
+            self.acknowledgements.requests.push()
+        return may_write
+
+    def _push(self, destinations: Sequence[ProcessId], message: WireMessage) -> None:
+        """Encode `message` once, and push it to the link of each destination."""
+        body = self.encode(message)
+        size = len(body)
+        self.encoded_bytes = size
+        mesh = self.mesh
+        links = mesh.links
+        for part in (body,) if size + MARK_BYTES <= self._frame_limit else split(body, self._frame_limit):
+            number = 0
+            frame = b""
+            for destination in destinations:
+                link = links.get(destination) or mesh.link_to(destination)
+                if link is None:
+                    continue
+                # Links that have carried the same number of frames share one.
+                if link.next_number != number:
+                    number = link.next_number
+                    frame = data_frame(number, part)
+                if link.push(frame) and destination in self._routed:
+                    self.flow.full.add(link)
+
+    def announce(self, event: Event) -> None:
+        super().announce(event)
+        if isinstance(event, MembershipChanged):
+            self.membership.note_change(event)
+
+    def retire(self) -> None:
+        self.timers.cancel_all()
+
+    # ------------------------------------------------------------------ `DynamicMeshHost`
+
+    def received(self, link: DurableLink, bodies: Sequence[bytes]) -> None:
+        """Give the messages in `bodies` to the process, and record those that it has accepted.
+
+        `follow` is the fast path: it consumes messages until one needs the general `receive`, and returns that one. A
+        body that cannot be decoded may be a fragment or a span, and goes to `_receive`. All paths draw from the one
+        iterator `rest`, so its length tells how many bodies are done. A body that no correct member sends raises
+        `LinkError`, and is neither recorded nor acknowledged.
+        """
+        if self.grants.open is not None:
+            self.grants.end()
+        peer = link.peer
+        self._trace_bodies(peer, bodies, self.decode)
+        # A former member acknowledges what comes, and ignores it.
+        done = len(bodies) if self.membership.has_ended else 0
+        rest = iter(bodies[done:])
+        messages = map(self.decode, rest)
+        receive = self.process.receive
+        follow = self.protocol.follow
+        try:
+            while done < len(bodies):
+                try:
+                    message = follow(peer, messages)
+                except UNDECODABLE:
+                    self._receive(cast("MemberLink", link), bodies[len(bodies) - length_hint(rest) - 1])
+                else:
+                    if message is not None:
+                        receive(peer, message)
+                done = len(bodies) - length_hint(rest)
+        except (*UNDECODABLE, ProtocolViolationError) as error:
+            why = f"{peer} sent what no correct member sends: {error}"
+            self.membership.note_violation(peer, why)
+            raise LinkError(why) from None
+        finally:
+            if done < len(bodies):
+                # The body that raised was drawn from `rest`, but not accepted.
+                done = max(done, len(bodies) - length_hint(rest) - 1)
+            if done and self.storage.recorder is not None:
+                self.storage.recorder.append(inputs.Received(peer, bodies[:done]))
+            if done < len(bodies):
+                link.unprocessed(sum(map(frames_in, bodies[done:])))
+            self.after_input(None)
+            if self.inbox.is_full:  # an overdue link was still being read
+                self.mesh.update_reading()
+        if self.deferral.is_on and link.owes_own_acknowledgement:
+            self.deferral.press()
+
+    def _receive(self, link: MemberLink, body: bytes) -> None:
+        """Give the process the message or span that is all of `body`, or of which `body` is the last fragment."""
+        if body.startswith(SPAN_MARK):
+            span = read_span(body)
+            if self.link_rows is not None:
+                self._trace_received(link.peer, span.unfolded(link.peer))
+            self.protocol.receive_span(link.peer, span)
+            return
+        whole = join(link.fragments, body)
+        if whole is not None:
+            self._trace_bodies(link.peer, (whole,), self.decode)
+            self.process.receive(link.peer, self.decode(whole))
+
+    def met(self, link: DurableLink) -> None:
+        link = cast("MemberLink", link)
+        assert link.where is not None
+        self.reachability.look_soon()
+        self.deferral.met()
+        if link.connected:
+            self.forks.connected(link.peer)
+            if link.peer_has_restarted:
+                self.calls.restarted(link.peer)
+            else:
+                self.calls.reconnected(link.peer)
+        if self.storage.recorder is not None:
+            self.snapshots.record_meeting(inputs.Met(link.peer, link.incarnation, *link.where))
+
+    def links_changed(self) -> None:
+        super().links_changed()
+        self.deferral.interrupt()
+        self.reachability.look_soon()
+
+    def departed(self, link: DurableLink) -> None:
+        self.membership.take_goodbye(link.peer)
+        self.storage.record(inputs.Departed(link.peer))
+
+    async def serve(self, rpc: Rpc) -> None:
+        """Reply to the RPC of a caller."""
+        try:
+            await self._rpc_server.serve(rpc)
+        finally:
+            self.reachability.look_soon()  # a question may have begun a dispute
+
+    def may_read(self, link: DurableLink) -> bool:
+        if self.failure is not None:
+            return False
+        is_queue_full = self.inbox.is_full and not self.mesh.is_overdue(link)
+        # The request of a joiner is read even while the queue is full.
+        return not (is_queue_full or self.admission.draining) or link.peer not in self.protocol.known
+
+    @property
+    def takes_messages(self) -> bool:
+        """Whether the links of members are read."""
+        return not (self.inbox.is_full or self.admission.draining)
+
+    # ------------------------------------------------------------------ inside
+
+    def after_input(self, link: DurableLink | None) -> None:
+        routed = self._gauges.neighbours
+        if routed is not self._routed or not self._gauges.is_steady:
+            self.reachability.look_soon()
+            self.deferral.interrupt()
+        elif self.deferral.is_on and self.protocol.multicast.is_on:
+            self.deferral.interrupt()
+        if routed is not self._routed:
+            self._routed = routed
+            if self.inbox.is_full:
+                self.mesh.update_reading()
+            # No broadcast waits for a member that is sent nothing any more.
+            self.flow.wait_only_for(routed)
+        if self.is_live and (self._gauges.joiners or self.admission.draining):
+            self.admission.consider()
+        if self.protocol.multicast.awaits_unsealing:
+            self.inbox.on_arrival()
+        super().after_input(link)
+
+    # ------------------------------------------------------------------ the journal: see `snapshots` and `recovery`
+
+    def _tally(self) -> inputs.ReplayTally:
+        self.outgoing.push()
+        return super()._tally()
+
+    def snapshot(self, rows: int) -> bytes:
+        self.outgoing.push()
+        return super().snapshot(rows)
+
+    def write_snapshot(self) -> bool:
+        return self.snapshots.write()
+
+    def _dynamic_state(self) -> DynamicHostState:
+        return self.snapshots.state({name: code for name, (code, _) in self.membership.ending_links.items()})
+
+    def recover(self) -> RecoveredSteps | None:
+        if self.storage.recorder is None:
+            return None
+        past = self.recovery.complete(super().recover())
+        self.flow.wait_only_for(self._gauges.neighbours)
+        self.departure.resume_leave()
+        self.membership.resume_stage()
+        # `give_state` has nothing to give before the application has loaded what it keeps, and asks for an event.
+        self.busy = self.membership.lifecycle.entered
+        return past
+
+    def _begin_generation(self, number: int) -> None:
+        self.mesh.generation = number
+
+    def _restore(self, snapshot: bytes) -> int:
+        if not snapshot:
+            self.pages.restore(b"")
+        rows = super()._restore(snapshot)
+        self._adopt()
+        self.protocol.follow_rules_of(self.replay.release)
+        self.protocol.delay_joiners(on=self.membership.lifecycle.busy)
+        return rows
+
+    def _restore_links(self, state: HostState) -> None:
+        assert state.moving is not None
+        self.membership.restore_lifecycle(state.moving.lifecycle)
+        self.name = self.membership.lifecycle.identity or self.name
+        self.recovery.restore(state)
+        self.roster = Roster((self.name,), group=self.group)
+        for name, code in state.moving.ending_links.items():
+            self.membership.let_go_soon(name, code)
+
+    def _repeat(self, entry: inputs.AnyInput) -> tuple[int, SentMessage | Event | None] | None:
+        return self.recovery.repeat(entry, self.replay.release, super()._repeat)

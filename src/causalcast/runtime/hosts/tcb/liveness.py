@@ -1,0 +1,79 @@
+"""TCB's liveness reports what the `reachability` package has found out, in the terms that all protocols share.
+
+A peer is reachable over its own link or through a relay. Its lag counts the messages that its application has not
+consumed, which the protocol's ledger knows, and not the frames in its link. This part has no state of its own.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from msgspec.structs import replace
+
+from causalcast.model import MembershipChanged, ProcessId, Tag
+from causalcast.runtime.hosts.durable.liveness import DurableLiveness
+from causalcast.runtime.hosts.lag_watch import Unacknowledged
+from causalcast.runtime.hosts.tcb.reachability.link_report import described
+
+if TYPE_CHECKING:
+    from collections.abc import Collection, Iterator, Mapping
+
+    from causalcast.runtime.hosts.tcb.host import TCBHost
+    from causalcast.runtime.transport.endpoint import LinkState
+    from causalcast.runtime.transport.health import LinkHealth
+
+
+class TCBLiveness(DurableLiveness):
+    """The liveness of the peers of a TCB member."""
+
+    _host: TCBHost
+
+    @property
+    def needs_no_majority(self) -> bool:
+        """Whether this member is a bus, and no other member has a journal or a state."""
+        return self._host.reachability.needs_no_majority
+
+    def _raw_link_states(self) -> tuple[LinkState, ...]:
+        host = self._host
+        host.grants.end()
+        host.outgoing.push()
+        sizes = host.protocol.backlog_sizes()
+        return tuple(described(each, host, host.reachability, sizes.get(each.peer, 0)) for each in host.mesh.states())
+
+    def unacknowledged(self, counts: Mapping[type, int]) -> Iterator[Unacknowledged]:
+        # The ledger also knows of messages that wait on the disk, take another way, or wait for the peer's application.
+        for peer, lag in self._host.protocol.lags().items():
+            yield Unacknowledged("own messages", counts[Tag], lag, (peer,))
+
+    def is_behind_on(self, peer: ProcessId) -> bool:
+        host = self._host
+        # An acknowledgement also waits for its causes, which may come over any link.
+        return any(map(host.mesh.is_behind_on, host.links))
+
+    def link_health(self, peer: ProcessId) -> LinkHealth:
+        health = super().link_health(peer)
+        supplier = self._host.reachability.supplier_of(peer)
+        return replace(health, relayed_by=supplier) if supplier else health
+
+    @property
+    def suspects(self) -> dict[ProcessId, float]:
+        host = self._host
+        # The detector's last look may be older than an eviction.
+        return {name: seconds for name, seconds in host.reachability.silent.items() if host.protocol.accepts(name)}
+
+    @property
+    def watched(self) -> Collection[ProcessId]:
+        return self._host.protocol.listened()
+
+    def relay_of(self, name: ProcessId) -> ProcessId | None:
+        return self._host.reachability.supplier_of(name) or None
+
+    def heard_s(self, name: ProcessId) -> float | None:
+        last_heard = self._host.reachability.last_heard
+        return last_heard.silence_s(name) if last_heard.was_ever_heard(name) or last_heard.was_relayed(name) else None
+
+    def announce_suspicions(self, unstarted: Collection[ProcessId] = ()) -> MembershipChanged | None:
+        host = self._host
+        if self.suspects and host.storage.recorder is None:
+            host.departure.count_acknowledged()  # an eviction erases what the suspect has acknowledged
+        return super().announce_suspicions(unstarted)

@@ -1,0 +1,175 @@
+"""This module lists the messages that an evicted member gives up, and later decides which of them are lost.
+
+The list has every unstable message that the group may lack, of any origin. It passes to the next incarnation in the
+`RejoinState`. That incarnation strikes off what it finds in its own history, twice: at once, while it still knows most
+digests, and again when the old identity's eviction is decided, since nothing more can arrive then.
+
+A remaining message is *lost* if the group has fewer messages of its origin, or another digest or run under its dot.
+Otherwise it is *unproven* if the histories had forked, and kept if they had not.
+
+An own multicast whose header is kept may still be void. A next incarnation that holds its topic knows which. For any
+other the multicast is unproven, unless recipients were known to have taken it.
+
+A verdict holds only for the history against which it was found. If the member gives way again before the list is
+decided, the next history may well have a message that the last one has refuted. So the list is then judged anew.
+
+A member that must resynchronize stops at once, so that its list cannot grow while it copies the state.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from msgspec.structs import replace
+
+from causalcast.model import Dot, Lost
+from causalcast.protocols.tcb.wire.digests import Fate
+from causalcast.runtime.transport.identity import member_name
+
+if TYPE_CHECKING:
+    from collections.abc import Collection, Iterator, Mapping
+
+    from causalcast.model import ProcessId
+    from causalcast.protocols.tcb.protocol import TCBProtocol
+    from causalcast.runtime.hosts.tcb.fork_detector import HistoryComparison
+    from causalcast.runtime.journal.lifecycle import RejoinState
+
+REFUTED: Final = -1
+"""A listed message has `REFUTED - run` for its run if the group was seen to have another message under the same dot."""
+
+
+def with_unconfirmed(
+    rejoin_state: RejoinState,
+    protocol: TCBProtocol,
+    me: ProcessId,
+    comparison: HistoryComparison | None,
+    *,
+    outdated: bool,
+) -> RejoinState:
+    """Return `rejoin_state` with the messages of this incarnation added that the donor may lack.
+
+    `comparison` is that with the donor, if there was one. `outdated` says that this member has lost state, so that it
+    may have used a dot twice.
+    """
+    counts = protocol.counts()
+    if comparison is None:
+        after = dict.fromkeys(counts if outdated else (me,), 0)
+        uncertain = {me} if outdated else set()
+    else:
+        mine = comparison.mine
+        theirs = comparison.theirs
+        # Only a copy of a running process makes other messages in the same run. That is not suspected of other origins
+        # where this member's own journal, or a newer run, explains the fork.
+        if not comparison.is_forked:
+            uncertain = set()
+        elif mine.behind or mine.newer:
+            uncertain = {me}
+        else:
+            uncertain = set(counts)
+        shared = {origin: column.count for origin, column in comparison.other.columns.items()}
+        after = {
+            origin: shared.get(origin, 0) if origin in mine.has_all_of or not comparison.is_forked else 0
+            for origin in counts.keys() - theirs.has_all_of
+        }
+    gone = {origin for origin, column in comparison.other.columns.items() if column.final} if comparison else set()
+    listed = list(_listed(protocol, after, uncertain, me, gone))
+    earlier = [
+        (each, run) if run > REFUTED else (replace(each, certain=False), REFUTED - run)
+        for each, run in zip(rejoin_state.unconfirmed, _runs(rejoin_state), strict=True)
+    ]
+    unconfirmed = tuple(each for each, _ in earlier + listed)
+    return replace(rejoin_state, unconfirmed=unconfirmed, runs=tuple(run for _, run in earlier + listed), identity=me)
+
+
+def unconfirmed(protocol: TCBProtocol, origins: Mapping[ProcessId, int]) -> tuple[Lost, ...]:
+    """Return the unstable messages of `origins` above the given counters, for a member without a journal."""
+    return tuple(each for each, _ in _listed(protocol, origins, set(origins)))
+
+
+def _listed(
+    protocol: TCBProtocol,
+    after: Mapping[ProcessId, int],
+    uncertain: set[ProcessId],
+    me: ProcessId = "",
+    gone: Collection[ProcessId] = (),
+) -> Iterator[tuple[Lost, int]]:
+    """Yield each unstable message above the counters `after`, and each own multicast that may become void.
+
+    Each comes with the run in which it was sent. Messages of `uncertain` origins are marked as not certain.
+    """
+    own = {me: 0} if me and protocol.multicast.is_on else {}
+    for each, run in protocol.unstable_messages({**after, **own}):
+        if each.counter <= after.get(each.origin, each.counter) and not protocol.multicast.may_become_void(each, gone):
+            continue
+        if (opened := protocol.multicast.opened(each)) is not None:
+            dot = Dot(each.origin, each.counter)
+            payload, topic, to = opened
+            certain = each.origin not in uncertain
+            lost = Lost(dot, payload, topic, certain, stamp=each.digest, to="holders" if to == () else to)
+            yield replace(lost, id=protocol.id_of(dot, topic)), run
+
+
+def _runs(rejoin_state: RejoinState) -> tuple[int, ...]:
+    """Return the run of each listed message. Earlier releases stored none, which gives 0."""
+    return rejoin_state.runs or (0,) * len(rejoin_state.unconfirmed)
+
+
+def _fates(rejoin_state: RejoinState, protocol: TCBProtocol) -> list[tuple[Lost, int, Fate]]:
+    """Return the listed messages that are not known to be kept, each with its run and its fate.
+
+    A matching digest proves the earlier messages of the same origin and run too.
+    """
+    fates = [
+        (each, run, Fate.LOST if run <= REFUTED else protocol.fate(each.dot, each.stamp, run))
+        for each, run in zip(rejoin_state.unconfirmed, _runs(rejoin_state), strict=True)
+    ]
+    proven = {(each.dot.origin, run): each.dot.counter for each, run, fate in fates if fate is Fate.KEPT}
+    found = []
+    for each, run, fate in fates:
+        is_kept = fate is not Fate.LOST and each.dot.counter <= proven.get((each.dot.origin, run), 0)
+        if fate is not Fate.LOST and _is_own_multicast(each, rejoin_state):
+            is_void = protocol.multicast.is_void(each.dot, each.topic) if each.to == "holders" else None
+            if is_void is not False:
+                found.append((each, run, Fate.LOST if is_void else Fate.UNKNOWN))
+                continue
+        if not is_kept:
+            found.append((each, run, fate))
+    return found
+
+
+def _is_own_multicast(each: Lost, rejoin_state: RejoinState) -> bool:
+    return each.to is not None and member_name(each.dot.origin) == member_name(rejoin_state.identity)
+
+
+def narrowed(rejoin_state: RejoinState, protocol: TCBProtocol) -> RejoinState:
+    """Return `rejoin_state` without the messages that the group has. Those that it contradicts become `REFUTED`."""
+    counts = protocol.counts()
+    fates = _fates(rejoin_state, protocol)
+    runs = [
+        REFUTED - run
+        if fate is Fate.LOST and run > REFUTED and each.dot.counter <= counts.get(each.dot.origin, 0)
+        else run
+        for each, run, fate in fates
+    ]
+    return replace(rejoin_state, unconfirmed=tuple(each for each, _, _ in fates), runs=tuple(runs))
+
+
+def is_decided(rejoin_state: RejoinState, protocol: TCBProtocol) -> bool:
+    """Return whether none of the listed messages can arrive any more."""
+    if not rejoin_state.unconfirmed:
+        return True
+    if protocol.multicast.may_be_stuck:  # a payload may be about to become void
+        return False
+    return (
+        not protocol.evicts_anybody
+        and (rejoin_state.identity or rejoin_state.unconfirmed[0].dot.origin) not in protocol.present()
+    )
+
+
+def losses(rejoin_state: RejoinState, protocol: TCBProtocol) -> tuple[Lost, ...]:
+    """Return the `Lost` events for the application. Call this once the list `is_decided`."""
+    return tuple(
+        replace(each, certain=fate is Fate.LOST)
+        for each, _, fate in _fates(rejoin_state, protocol)
+        if fate is not Fate.LIKELY_KEPT or not each.certain
+    )

@@ -1,0 +1,293 @@
+"""TCB's membership follows one incarnation from its bootstrap or join to its leave or eviction.
+
+It owns the `Lifecycle` that the journal keeps, and the timers that end the links to former members. The host calls it
+at the start, for each membership event of the protocol, and for the inputs that change the lifecycle. The exchanges
+with other members are in `bootstrap`, `admission`, `fork_detector` and `rejoin`. Invariants:
+
+* `stage` is derived from recorded facts, so a replay reaches the same stage.
+* Only the input `Revived` moves a stage back: an evicted member continues alone, since no member has the state.
+* The link to a former member stays for `LET_GO_S`, so that this member can still tell it of its removal.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from contextlib import suppress
+from typing import TYPE_CHECKING
+
+import msgspec
+
+from causalcast.model import EvictedError, MembershipChanged, NotAMemberError, ProcessId
+from causalcast.runtime.hosts.durable.membership import DurableMembership
+from causalcast.runtime.hosts.state import State
+from causalcast.runtime.hosts.tcb import lost
+from causalcast.runtime.hosts.tcb.stage import ENDS, MemberStage, stage_of
+from causalcast.runtime.journal import inputs
+from causalcast.runtime.journal.lifecycle import HAS_LEFT, WAS_EVICTED, Lifecycle
+from causalcast.runtime.limits import ASK_S, LET_GO_S
+from causalcast.runtime.transport.address import Address
+from causalcast.runtime.transport.frames import EVICTED, LEAVING
+
+if TYPE_CHECKING:
+    from collections.abc import Collection, Mapping
+
+    from causalcast.runtime.hosts.tcb.host import TCBHost
+    from causalcast.runtime.links.member_link import MemberLink
+
+
+class TCBMembership(DurableMembership):
+    """The membership of one incarnation of a TCB member."""
+
+    _host: TCBHost
+
+    def __init__(self, host: TCBHost) -> None:
+        super().__init__(host)
+        self.lifecycle = Lifecycle()
+        self.violation = ""
+        """What was wrong with the last message of this joiner's contact, if anything was."""
+        self._is_stopped = False
+        """Whether the host has failed, or has closed for good."""
+        self.ending_links: dict[ProcessId, tuple[int, asyncio.TimerHandle]] = {}
+        """The former members whose links end after `LET_GO_S`, each with its close code and its timer."""
+
+    @property
+    def members(self) -> tuple[ProcessId, ...]:
+        """The members as far as this process knows, itself included unless it has ended."""
+        host = self._host
+        own = () if self.has_ended else (host.name,)
+        return tuple(sorted((*own, *host.protocol.present())))
+
+    @property
+    def is_member(self) -> bool:
+        """Whether this process has entered its group with the state, and is not on its way out."""
+        return self.stage is MemberStage.MEMBER
+
+    @property
+    def is_leaving(self) -> bool:
+        return self.left or self.stage is MemberStage.LEAVING
+
+    @property
+    def stage(self) -> MemberStage:
+        """Where this member stands in its group."""
+        return stage_of(self.lifecycle, self._host.protocol, is_stopped=self._is_stopped)
+
+    @property
+    def has_ended(self) -> bool:
+        """Whether the member has left, was evicted, has failed or has closed for good."""
+        return self.stage in ENDS
+
+    @property
+    def seeds(self) -> list[Address]:
+        """The addresses at which the group is looked for: those of the settings, or else of former members."""
+        host = self._host
+        given = (*host.settings.peers.values(), *host.join_list.addresses)
+        return list(dict.fromkeys(given or (Address(*each) for each in self.lifecycle.rejoin_state.contacts)))
+
+    @property
+    def state_rank(self) -> int:
+        """How complete the state of this evicted member is, see `PeerAnswer.state_rank`."""
+        host = self._host
+        former = host.is_atomic and self.lifecycle.entered and self.lifecycle.ended_as == WAS_EVICTED
+        return 1 + sum(host.protocol.counts().values()) if former else 0
+
+    def former_members(self) -> dict[ProcessId, int]:
+        """Return the identities that can be no members again, each with the close code that tells it so."""
+        host = self._host
+        ending_links = {name: code for name, (code, _) in self.ending_links.items()}
+        return {**dict.fromkeys(host.protocol.gone, EVICTED), **ending_links, **host.mesh.gone}
+
+    def decided(self) -> dict[ProcessId, int]:
+        """Return, by origin, the counter of the last message that the application's `decided_row` names."""
+        host = self._host
+        key = host.settings.store.decided_row
+        row = None if key is None else State(host.table).get(key)
+        return msgspec.msgpack.decode(row, type=dict[str, int]) if row else {}
+
+    @property
+    def has_stored_writes(self) -> bool:
+        """Whether the journal or the state of a member that has always been alone has anything to lose."""
+        host = self._host
+        # Rows can also come from an import, without a message.
+        return not host.settings.is_stateless and bool(host.protocol.delivered(host.name) or len(State(host.table)))
+
+    async def enter(self) -> None:
+        """Bootstrap or join a group, or return to the group of the journal. Raises `JoinError`."""
+        host = self._host
+        if not self.lifecycle.entered:
+            await host.bootstrap.enter()
+            if self.lifecycle.rejoin_state.unconfirmed:
+                host.perform(inputs.Inherited(lost.narrowed(self.lifecycle.rejoin_state, host.protocol)))
+        elif not self.is_evicted:
+            host.mesh.closed_because = None
+            for name in host.protocol.present():
+                # This member dials, because it may have a new address at which the others would not find it.
+                host.mesh.link_to(name)
+            # Compare histories first, so that the application does not start on a member that must give way at once.
+            others = sorted(name for name in host.protocol.present() if name != host.name)
+            host.bootstrap.waiting = f"{', '.join(others)} to compare their histories with its own"
+            with suppress(TimeoutError):
+                async with asyncio.timeout(ASK_S):
+                    if searches := host.forks.check_all():
+                        await asyncio.wait(searches)
+                    while not self.is_evicted and not all(map(host.forks.is_settled, host.protocol.present())):
+                        await host.change()
+            host.bootstrap.end_wait()
+
+    def revive(self) -> None:
+        """Undo the eviction of this member, which goes on alone because no other has the group's state."""
+        host = self._host
+        self.lifecycle.revive()
+        self.ending = ""
+        self.is_evicted = False
+        host.departure.expect_return()
+        if host.inbox.queue and host.inbox.queue[-1] == MembershipChanged(evicted=(host.name,)):
+            host.inbox.queue.pop()
+        host.protocol.revive()
+
+    def _remove(self, identity: ProcessId) -> None:
+        self._host.perform(inputs.Suspected(identity))
+
+    def found(self) -> None:
+        self._host.bootstrap.force()
+
+    async def resync(self, name: str) -> None:
+        host = self._host
+        if self.is_member:
+            await host.forks.resync(name)
+        elif self.state_rank and host.is_live:
+            await host.rejoin.choose(name)
+        else:
+            raise NotAMemberError(f"{host.name} is joining or leaving, and has no state to replace")
+
+    @property
+    def has_namesake(self) -> bool:
+        return self._host.forks.rivals.has_namesake
+
+    def eviction(self) -> EvictedError:
+        host = self._host
+        # No journal carries the list to a next incarnation, so an outdated member lists others' messages here too.
+        is_last = host.storage.recorder is None and self.lifecycle.outdated
+        return EvictedError(
+            f"{host.name!r} is out of group {host.group!r}: {self.ending or 'it was evicted'}; close it and open it "
+            "again, and it joins with the group's state",
+            lost.unconfirmed(host.protocol, dict.fromkeys(host.protocol.counts() if is_last else (host.name,), 0)),
+        )
+
+    @property
+    def counted(self) -> Collection[ProcessId]:
+        return self._host.protocol.present()
+
+    @property
+    def split_off(self) -> Mapping[ProcessId, Address]:
+        return self._host.forks.rivals.related_members()
+
+    def address_of(self, peer: ProcessId) -> Address | None:
+        return self._host.mesh.address_of(peer)
+
+    def first_event(self) -> MembershipChanged | None:
+        event = super().first_event()
+        if event is not None:
+            self.lifecycle.enter()
+            self._host.between_events()
+        return event
+
+    def note_change(self, event: MembershipChanged) -> None:
+        """Update the lifecycle for an event of the process, end the links of former members, and log the change."""
+        host = self._host
+        if host.founders:
+            host.founders.queued(event)
+        if host.name in event.evicted:
+            self.is_evicted = True
+            self.lifecycle.end(WAS_EVICTED)
+        if host.name in event.left:
+            self.left = True
+            self.lifecycle.end(HAS_LEFT)
+        self._end_links(event)
+        host.acknowledgements.waiters.wake_all()
+        if host.is_live and self.lifecycle.entered:
+            for name in event.evicted:
+                if self.ending or name == host.name:
+                    host.log(logging.WARNING, self.ending or f"{name} was evicted")
+                else:
+                    host.log_news(f"{name} was evicted")
+            for name in (*event.joined, *event.left):
+                host.log(logging.INFO, f"{name} has {'joined' if name in event.joined else 'left'}")
+
+    def _end_links(self, event: MembershipChanged) -> None:
+        """Let go of the members that are gone as of `event`."""
+        host = self._host
+        for code, names in ((LEAVING, event.left), (EVICTED, event.evicted)):
+            for name in names:
+                self.let_go_soon(name, code)
+        if host.name in event.joined:
+            # No event tells a joiner of those that went just before its join, and the process may still send to them.
+            for name in sorted(host.protocol.gone - host.mesh.gone.keys()):
+                self.let_go_soon(name, LEAVING if host.protocol.has_left(name) else EVICTED)
+
+    def let_go_soon(self, name: ProcessId, code: int) -> None:
+        """End the link to a former member after `LET_GO_S`, in which it can still be told of its end."""
+        host = self._host
+        if name != host.name and name not in self.ending_links:
+            handle = asyncio.get_running_loop().call_later(LET_GO_S, host.perform, inputs.LetGo(name, code))
+            self.ending_links[name] = (code, handle)
+
+    def take_goodbye(self, peer: ProcessId) -> None:
+        """Tell the process that `peer` has closed for good, and so will send nothing more."""
+        host = self._host
+        host.grants.end()
+        # A copy of an evicted member would take `LEAVING` for this member's own goodbye, and evict it.
+        if peer in self.ending_links:
+            host.mesh.gone[peer] = self.ending_links[peer][0]
+        if not self.has_ended:
+            host.protocol.said_goodbye(peer)
+
+    def expelled(self, link: MemberLink) -> None:
+        """React to a peer that says that this member is evicted. A member first compares histories with that peer."""
+        host = self._host
+        if self.is_member and host.protocol.accepts(link.peer):
+            host.forks.expelled(link.peer)
+        elif not self.has_ended:
+            host.perform(inputs.Expelled(link.peer))
+
+    def outdated(self, peer: ProcessId, reason: str) -> None:
+        host = self._host
+        if self.is_member and host.protocol.accepts(peer):
+            host.forks.outdated(peer, reason)
+
+    def is_wanted(self, name: ProcessId) -> bool:
+        """Return whether the link to `name` is kept while it has no connection."""
+        return self._host.protocol.needs_link(name)
+
+    def step_down(self, entry: inputs.Ousted) -> None:
+        """Act on the input with which this member leaves its side of a split brain, or learns that it is outdated."""
+        self.ending = entry.outdated
+        self.lifecycle.give_way(entry.donor, entry.address, outdated=bool(entry.outdated), forced=entry.forced)
+        self._host.protocol.put_out()
+
+    def let_go(self, peer: ProcessId, code: int) -> None:
+        """End the link to a former member now."""
+        self.ending_links.pop(peer)[1].cancel()
+        self._host.mesh.let_go(peer, code)
+
+    def cancel_link_timers(self) -> None:
+        """Cancel the timers of `let_go_soon`. A snapshot still lists their links."""
+        for _, handle in self.ending_links.values():
+            handle.cancel()
+
+    def note_violation(self, peer: ProcessId, why: str) -> None:
+        """Remember a protocol violation if `peer` is this joiner's contact, so that the join can fail with it."""
+        if peer == self._host.protocol.contact:
+            self.violation = why
+
+    def stop(self) -> None:
+        """End this incarnation without a membership event, because the host has failed or closes for good."""
+        self._is_stopped = True
+
+    def restore_lifecycle(self, lifecycle: Lifecycle) -> None:
+        """Continue with the lifecycle of a snapshot."""
+        self.lifecycle = lifecycle
+
+    def resume_stage(self) -> None:
+        """Take over an eviction that the journal has recorded."""
+        self.is_evicted = self.stage is MemberStage.EVICTED

@@ -1,0 +1,179 @@
+"""This package says whether a peer can be reached, and by which way: its own link, a relay, or the collector.
+
+`Reachability` owns the parts that find this out, and the rest of the host asks only it:
+
+* `last_heard` has the times at which each peer was heard, and their thresholds.
+* `failure_detector` looks at those periodically, reports silent members, and votes.
+* `relay` gets around a bad link, and `collector` is the relay by which the idle links of a large group rest.
+* `repair_pacing` keeps the protocol from fetching what one of these ways still brings.
+* `link_report` tells an operator what a peer lacks, and why.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from typing import TYPE_CHECKING
+
+from causalcast.runtime.hosts.tcb.reachability.collector import Collector, Subscription
+from causalcast.runtime.hosts.tcb.reachability.failure_detector import FailureDetector, is_patient
+from causalcast.runtime.hosts.tcb.reachability.last_heard import LastHeard
+from causalcast.runtime.hosts.tcb.reachability.relay import Relays
+from causalcast.runtime.hosts.tcb.reachability.repair_pacing import RepairPacing
+from causalcast.support.waiting import QUICK_POLL_S, poll_until
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable, Mapping
+
+    from causalcast.model import ProcessId
+    from causalcast.protocols.tcb.delivery.relay import RelayCursor
+    from causalcast.runtime.hosts.tcb.core import MemberCore
+    from causalcast.runtime.links.rpc import OpenRelay, Rpc
+
+
+class Reachability:
+    """The ways from one member to the others."""
+
+    def __init__(
+        self,
+        host: MemberCore,
+        *,
+        on_look: Callable[[], None],
+        is_out_of_room: Callable[[], bool],
+        has_work: Callable[[], bool],
+        takes_messages: Callable[[], bool],
+        next_relayed: Callable[[RelayCursor], bytes],
+        defers: Callable[[], bool],
+    ) -> None:
+        """`on_look` is called after each look of the failure detector. `defers` tells whether phantoms are deferred.
+
+        The other callbacks are the host's methods.
+        """
+        self._host = host
+        self.last_heard = LastHeard(host.mesh)
+        """Answers the questions about a peer's own link."""
+        self._relays = Relays(host, self.last_heard, takes_messages, next_relayed)
+        self._collector = Collector(host, self.last_heard, next_relayed, defers)
+        self._subscription = Subscription(
+            host, self.last_heard, self.look_soon, defers, is_patient=is_patient(host.settings)
+        )
+        self._detector = FailureDetector(
+            host,
+            self.last_heard,
+            self._subscription,
+            on_look,
+            is_out_of_room,
+            lambda: self._relays.has_work or has_work(),
+        )
+        self._pacing = RepairPacing(host, self._relays)
+
+    # ------------------------------------------------------------------ questions
+
+    @property
+    def silent(self) -> dict[ProcessId, float]:
+        """The members that no way has heard for too long, each with its seconds of silence."""
+        return self._detector.silent
+
+    @property
+    def unheard(self) -> set[ProcessId]:
+        """The peers whose own link was down or had missed its heartbeats at the last look. A tick visits only these."""
+        return self._detector.unheard
+
+    @property
+    def needs_no_majority(self) -> bool:
+        """Whether this member is a bus, and no other member has a journal or a state."""
+        return self._detector.needs_no_majority
+
+    @property
+    def postpones_a_vote(self) -> bool:
+        """Whether this member has just regained a majority, and gives a silent member a few seconds to return too."""
+        return self._detector.postpones_a_vote
+
+    def total_silence(self) -> dict[ProcessId, float]:
+        """See `FailureDetector.total_silence`."""
+        return self._detector.total_silence()
+
+    def inherit_silence(self, silence: Mapping[ProcessId, float]) -> None:
+        """Go on counting from the `total_silence` of this joiner's contact."""
+        self._detector.inherited = dict(silence)
+
+    def is_reachable(self, name: ProcessId) -> bool:
+        """Return whether the messages of `name` come now, by its own link or through a relay."""
+        return self.has_way_from(name) and name not in self.silent
+
+    def has_way_from(self, name: ProcessId) -> bool:
+        """Return whether `name` is connected or relayed."""
+        return self._host.mesh.is_connected(name) or bool(self._relays.supplier_of(name))
+
+    async def wait_for_listener(self, unless: Callable[[], bool] = bool) -> bool:
+        """Wait until some member has answered after the call and has all frames so far, or no other member is left.
+
+        The wait also ends once `unless()` is true. Returns whether a member has answered.
+        """
+        mesh = self._host.mesh
+        protocol = self._host.protocol
+        asked_at = asyncio.get_running_loop().time()
+        sent = {name: link.next_number for name, link in mesh.links.items()}
+
+        def listens(name: ProcessId) -> bool:
+            if name in protocol.parked:
+                sent.pop(name, None)  # what it lacks is not in its link yet
+            if name in protocol.parked or mesh.health(name).is_silent:  # asking sends a probe
+                return False
+            link = mesh.links[name]
+            has_all = link.next_number - link.unacknowledged >= sent.setdefault(name, link.next_number)
+            return has_all and self.last_heard.has_returned_since(name, asked_at)
+
+        def is_over() -> bool:
+            others = protocol.present()
+            return not (self._host.membership.is_member and others) or unless() or any(map(listens, others))
+
+        await poll_until(is_over, every_s=QUICK_POLL_S)
+        return self._host.membership.is_member and any(map(listens, protocol.present()))
+
+    def supplier_of(self, origin: ProcessId) -> ProcessId:
+        """Return the member that relays `origin` now; empty if none does."""
+        return self._relays.supplier_of(origin)
+
+    async def arrivals_of(self, origins: Iterable[ProcessId]) -> None:
+        """Wait until the messages that `origins` have made so far have come, or come neither by link nor by relay."""
+        await self._pacing.arrivals_of(origins)
+
+    async def catch_up_with(self, name: ProcessId) -> bool:
+        """Wait until all that `name` has sent or acknowledged so far is delivered, and return whether it is."""
+        protocol = self._host.protocol
+        await self._pacing.arrivals_of((name,))
+        is_heard = bool(self.supplier_of(name)) or not self._host.mesh.health(name).is_silent
+        if not (is_heard and self.is_reachable(name)) or protocol.fetches_from(name):
+            return False
+        missing = protocol.missing_dots()
+        return await poll_until(lambda: not (protocol.awaits_causes and any(protocol.lacks(*dot) for dot in missing)))
+
+    def delay_repair(self, fire: Callable[[], None]) -> None:
+        """Call `fire` once nothing that the protocol's repair waits for is under way."""
+        self._pacing.delay(fire)
+
+    # ------------------------------------------------------------------ what the host does
+
+    def start(self) -> None:
+        """Begin to look at the members periodically."""
+        self._detector.start()
+
+    def stop(self) -> None:
+        """Stop looking."""
+        self._detector.stop()
+
+    def look_soon(self) -> None:
+        """Look at the members again soon, because something has happened."""
+        self._detector.look_soon()
+
+    def tick(self) -> None:
+        """Begin the relays that are needed, and choose the collector."""
+        self._relays.tick(self.unheard)
+        self._subscription.tick()
+
+    async def serve(self, rpc: Rpc, request: OpenRelay) -> None:
+        """Relay to another member until it ends the RPC, which raises `LinkError`."""
+        if request.origins:
+            await self._relays.serve(rpc, request)
+        else:
+            await self._collector.serve(rpc)

@@ -1,0 +1,270 @@
+"""The failure detector of `tcb-dynamic` notices silent members, and decides whom this member wants evicted.
+
+Silence alone evicts nobody unless `evict_after` is set. Otherwise this member only votes, and the protocol evicts a
+member once a majority has voted against it. So the smaller side of a partition cannot evict the larger one. A member
+that a relay or the collector hears is not silent. A bus also evicts without a majority, see `protocols.unattended`.
+
+Only the time in which this member hears a majority counts against a silent one, and the count begins anew whenever the
+majority is lost. For example, a is cut off for 55 s, and b's line fails just before a returns. By then a has not heard
+b for 55 s, but that says nothing about b. So a gives b a whole grace period from its own return on. Likewise, when a
+partition heals, the first members that meet do not evict those whose links come up a second later.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import math
+from typing import TYPE_CHECKING
+
+from causalcast.protocols.unattended import given_up_together
+from causalcast.runtime.journal.inputs import Suspected, Voted, Withdrawn
+from causalcast.runtime.limits import (
+    ABSENT_S,
+    BUS_FORMER_MEMBERS,
+    BUS_OPEN_EVICTIONS,
+    CALM_S,
+    COLLECTED_MEMBERS,
+    DETECTIONS,
+    SILENCE_S,
+)
+from causalcast.runtime.transport.identity import is_expected_back, is_stateless, member_name
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Collection
+
+    from causalcast.model import ProcessId
+    from causalcast.runtime.hosts.settings import Settings
+    from causalcast.runtime.hosts.tcb.core import MemberCore
+    from causalcast.runtime.hosts.tcb.reachability.collector import Subscription
+    from causalcast.runtime.hosts.tcb.reachability.last_heard import LastHeard
+
+
+def is_patient(settings: Settings) -> bool:
+    """Return whether nothing is decided before `SILENCE_S`, which leaves the time to wake a resting link."""
+    return min(settings.grace_period or SILENCE_S, settings.evict_after or SILENCE_S) >= SILENCE_S
+
+
+class FailureDetector:
+    """Looks at the other members periodically, in O(members), and gives the host its `tick`.
+
+    The group is *calm* while all members are heard, none comes or goes, and no part of the host has work in hand. The
+    looks then share the wake-up of the heartbeats. Whatever can end the calm must call `look_soon`.
+    """
+
+    def __init__(
+        self,
+        host: MemberCore,
+        last_heard: LastHeard,
+        subscription: Subscription,
+        on_look: Callable[[], None],
+        is_out_of_room: Callable[[], bool],
+        has_work: Callable[[], bool],
+    ) -> None:
+        self._has_work = has_work
+        self._is_calm = False
+        self._last_heard = last_heard
+        self._subscription = subscription
+        self._on_look = on_look
+        self._is_out_of_room = is_out_of_room
+        self.silent: dict[ProcessId, float] = {}
+        """The members that were not heard for longer than `_patience`, each with its seconds of silence."""
+        self.unheard: set[ProcessId] = set()
+        """See `Reachability.unheard`."""
+        self.needs_no_majority = False
+        """Whether this member is a bus, and at the last look no other member had a journal or a state."""
+        self._host = host
+        self._mesh = host.mesh
+        self._settings = host.settings
+        self._silence: dict[ProcessId, float] = {}
+        """The seconds of silence of every member and joiner, counting only time in which this process was running."""
+        self.inherited: dict[ProcessId, float] = {}
+        """At a bus: for how long each member had been silent at the contact, until it is heard here.
+
+        Without this, a dead member would stay for ever where no process lives as long as the grace period.
+        """
+        self._looked = 0.0
+        self._returned_at = -math.inf
+        """When a silent member has last come back."""
+        self._ticking: asyncio.TimerHandle | None = None
+        self._patience = min(SILENCE_S, host.settings.grace_period or SILENCE_S)
+        self._absence: dict[ProcessId, float] = {}
+        """For each silent member that a majority could evict now, the seconds of silence that count against it."""
+        self._step = min(self._patience / 2, host.settings.evict_after or SILENCE_S) / DETECTIONS
+        self._pause = self._step
+        """The longest time from the last look to the next. It is longer than `_step` only while the group is calm."""
+
+    def start(self) -> None:
+        """Begin to look periodically."""
+        self._looked = asyncio.get_running_loop().time()
+        self._look()
+
+    def stop(self) -> None:
+        """Stop looking."""
+        self._is_calm = False
+        if self._ticking is not None:
+            self._ticking.cancel()
+
+    def look_soon(self) -> None:
+        """End a calm pause, because something has happened."""
+        if self._is_calm and self._ticking is not None:
+            self._is_calm = False
+            self._ticking.cancel()
+            self._ticking = asyncio.get_running_loop().call_later(self._step, self._look)
+
+    @property
+    def postpones_a_vote(self) -> bool:
+        """Whether a majority was regained so lately that a silent member may still be about to return."""
+        return any(seconds <= self._patience for seconds in self._absence.values())
+
+    def total_silence(self) -> dict[ProcessId, float]:
+        """Return the members that are silent here or were so at the contact, each with the sum of both times."""
+        names = (*self.inherited, *self.silent)
+        return {name: self.inherited.get(name, 0.0) + self._silence.get(name, 0.0) for name in names}
+
+    def _look(self) -> None:
+        host = self._host
+        loop = asyncio.get_running_loop()
+        self._ticking = loop.call_later(self._step, self._look)
+        now = loop.time()
+        # Time in which this process was stopped or busy itself is no silence of the others.
+        passed = min(now - self._looked, self._pause + self._step)
+        self._looked = now
+        self._pause = self._step
+        self._is_calm = False
+        if not host.membership.is_member:
+            return
+        protocol = host.protocol
+        present = protocol.listened()
+        incarnations = map(self._mesh.book.incarnation, present)
+        self.needs_no_majority = self._settings.policy.evicts_without_quorum and all(map(is_stateless, incarnations))
+        joiners = list(filter(protocol.waits, {*self._mesh.links, *protocol.gauges.joiners}))
+        silence, self.unheard = self._last_heard.survey((*protocol.known, *joiners))
+        before = self._silence
+        self._silence = {name: min(before.get(name, 0.0) + passed, silence[name]) for name in (*present, *joiners)}
+        for name in [name for name in joiners if self._silence[name] > self._patience]:
+            host.perform(Withdrawn(name))
+        were_silent = self.silent
+        self._announce(present)
+        self._count_absences(were_silent, passed)
+        self._judge(present)
+        self._on_look()
+        pause = self._calm_pause(max(silence.values(), default=0.0))
+        if pause > self._step and not self._ticking.cancelled():
+            self._pause = pause
+            self._is_calm = True
+            self._ticking.cancel()
+            self._ticking = self._mesh.timers.call_within(pause, self._look)
+
+    def _calm_pause(self, longest_silence: float) -> float:
+        """Return how long the next look may wait; 0 unless the group is calm."""
+        protocol = self._host.protocol
+        if not protocol.gauges.is_steady or protocol.awaits_causes or self._has_work():
+            return 0.0
+        if self._subscription.covers_all:
+            return min(CALM_S, self._patience - longest_silence)
+        # A large group is about to have a collector. An impatient member must notice when it was stopped itself.
+        if self.unheard or len(self._mesh.links) + 1 >= COLLECTED_MEMBERS or not is_patient(self._settings):
+            return 0.0
+        # Frequent looks would notice missed heartbeats no sooner, at worst.
+        return ABSENT_S + self._step - longest_silence
+
+    def _announce(self, present: list[ProcessId]) -> None:
+        """Update `silent`, and tell the application and the log who has become silent or is back."""
+        host = self._host
+        before = self.silent
+        self.silent = {name: self._silence[name] for name in present if self._silence[name] > self._patience}
+        unstarted = {name for name in self.silent if not self._has_started(name)}
+        for name in sorted(unstarted.difference(before)):
+            host.log(logging.INFO, f"waits for {name}, which has not started yet")
+        if (news := host.liveness.announce_suspicions(unstarted)) is not None:
+            for name in news.silent:
+                host.log_news(
+                    f"{name} is silent: nothing was heard for {self.silent[name]:.0f} s; what it lacks is kept"
+                )
+            for name in news.back:
+                self._returned_at = self._looked
+                host.log_news(f"{name} is back")
+
+    def _count_absences(self, were_silent: Collection[ProcessId], passed: float) -> None:
+        """Add the `passed` seconds to the absence of each silent member against which there is a majority."""
+        silent = frozenset(self.silent)
+        before = self._absence
+        self._absence = {
+            name: before.get(name, 0.0) + passed if name in were_silent else seconds
+            for name, seconds in self.silent.items()
+            if self._host.protocol.could_outvote(name, silent)
+        }
+
+    def _has_started(self, name: ProcessId) -> bool:
+        mesh = self._mesh
+        return bool(mesh.book.incarnation(name) or mesh.refusal(name) or self._host.protocol.delivered(name))
+
+    def _judge(self, present: list[ProcessId]) -> None:
+        """Evict the members that need no vote, and bring this member's vote up to date."""
+        host = self._host
+        patience = self._settings.evict_after
+        for name in present:
+            if patience is not None and self._silence[name] > patience and host.protocol.accepts(name):
+                host.log(logging.WARNING, f"nothing was heard of {name} for {self._silence[name]:.1f} s: it is evicted")
+                host.perform(Suspected(name))
+        own_name = member_name(host.name)
+        for name in [name for name in present if own_name in name]:
+            # A clone and its original may join at once, and a returning contact may bring a join that was given up.
+            is_namesake = member_name(name) == own_name and host.protocol.listens_to(name)
+            # Of two that are connected only the smaller identity evicts, so that they do not evict each other.
+            prevails = name in self.silent or (host.name < name and self._mesh.is_connected(name))
+            if is_namesake and prevails:
+                host.log(logging.WARNING, f"{name} has the same name: it is evicted")
+                host.perform(Suspected(name))
+        for name in [name for name in self.inherited if name not in present or self._mesh.is_connected(name)]:
+            del self.inherited[name]
+        if self.needs_no_majority and (self.silent or self.unheard):
+            self._give_up()
+        self._vote()
+
+    def _give_up(self) -> None:
+        """Evict the silent members for which a bus keeps nothing more."""
+        host = self._host
+        protocol = host.protocol
+        is_stalled = len(protocol.present()) - len(protocol.listened()) >= BUS_OPEN_EVICTIONS
+        is_full = is_stalled or len(protocol.gone) >= BUS_FORMER_MEMBERS or self._is_out_of_room()
+        grace_s = self._settings.grace_period
+        # Stalled evictions end only if the last dead member is given up before the next one dies.
+        absent = [name for name in self.unheard if is_stalled and self._silence.get(name, 0.0) > ABSENT_S]
+        silence = {name: self._silence[name] + self.inherited.get(name, 0.0) for name in {*self.silent, *absent}}
+        # A member that is back may have heard the others until now. It would take their eviction over, and carry it to
+        # a majority that still counts that member.
+        waited = {name: min(seconds, self._looked - self._returned_at) for name, seconds in silence.items()}
+        expected = {name for name in silence if is_expected_back(self._mesh.book.incarnation(name))}
+        for name in given_up_together(waited, expected, is_full=is_full, grace_s=grace_s):
+            if protocol.listens_to(name):
+                host.log_news(f"gives up {name}, of which nothing was heard for {silence[name]:.0f} s")
+                host.perform(Suspected(name))
+        self._absence = {name: seconds for name, seconds in self._absence.items() if protocol.listens_to(name)}
+
+    def _vote(self) -> None:
+        """Vote against the silent members that are due."""
+        host = self._host
+        voted = host.protocol.own_vote
+        wanted = set(filter(self._wants_evicted, self._absence))
+        if wanted != voted:
+            for name in sorted(wanted.difference(voted)):
+                if not self._settings.policy.has_operator:
+                    host.log_news(f"votes to evict {name}")
+                else:
+                    host.log(logging.WARNING, f"votes to evict {name}; without a majority, `causalcast evict` decides")
+            host.perform(Voted(sorted(wanted)))
+
+    def _wants_evicted(self, name: ProcessId) -> bool:
+        """Return whether this member votes against the silent member `name`."""
+        host = self._host
+        grace = self._settings.grace_period
+        seconds = self._absence[name]
+        if grace is None or seconds <= self._patience:
+            return False
+        is_overdue = seconds > grace and not is_expected_back(self._mesh.book.incarnation(name))
+        if is_overdue or self._is_out_of_room():
+            return True
+        # Only members that send reach their bound, and they need the votes of the others.
+        return any(voter != host.name for voter in host.protocol.voters_against(name))

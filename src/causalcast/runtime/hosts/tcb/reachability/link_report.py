@@ -1,0 +1,43 @@
+"""This module tells an operator what another member lacks, and why."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from msgspec.structs import replace
+
+if TYPE_CHECKING:
+    from causalcast.model import ProcessId
+    from causalcast.runtime.hosts.tcb.core import MemberCore
+    from causalcast.runtime.hosts.tcb.reachability import Reachability
+    from causalcast.runtime.transport.endpoint import LinkState
+
+
+def described(link: LinkState, host: MemberCore, reachability: Reachability, backlog_bytes: int) -> LinkState:
+    """Return the state of a link with all that only `tcb-dynamic` knows. This costs O(members)."""
+    peer = link.peer
+    count_writes = host.settings.count_writes
+    lacking = {origin: count_writes(origin, *counts) for origin, counts in host.protocol.lacking(peer).items()}
+    return replace(
+        link,
+        backlog_bytes=backlog_bytes,
+        lag=host.protocol.lag(peer),
+        lacks=sum(lacking.values()),
+        obstacle=_obstacle(link, host, reachability, [origin for origin, count in lacking.items() if count]),
+    )
+
+
+def _obstacle(link: LinkState, host: MemberCore, reachability: Reachability, origins: list[ProcessId]) -> str:
+    """Return the most likely reason why a reachable peer lacks messages of `origins`, or would lack new ones."""
+    peer = link.peer
+    if host.storage.unwritable:  # nothing leaves or is taken in meanwhile, so every peer would seem to be at fault
+        return f"{host.name} sends it nothing while it waits for {host.storage.unwritable}"
+    if link.connected and reachability.last_heard.has_missed_heartbeats(peer):
+        return "it has stopped answering"
+    if not origins:
+        return ""
+    if peer in host.protocol.parked:
+        return "it is catching up, since it was absent or too slow"
+    if link.connected and link.unacknowledged and host.name in origins:
+        return f"it has not acknowledged {link.resend_bytes:,} bytes: they are under way, or it does not read"
+    return f"it has yet to get or to apply writes of {', '.join(origins[:3])}{' and others' if origins[3:] else ''}"

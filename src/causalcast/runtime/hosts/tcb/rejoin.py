@@ -1,0 +1,181 @@
+"""An evicted member looks for a *donor*, the member whose state it will copy, before it lets go of its own state.
+
+A member with `apply` takes only a donor of its own group that has all its stable messages and reaches a holder of each
+of its topics. An operator can name another donor. If every address answers and none is a member's, the group has lost
+its state. Then the former member with the most messages goes on alone with what it has, and the others join it. No
+empty group is ever founded here.
+
+While some address does not answer, the member waits until an operator tells it to bootstrap. If its `join` list lacks
+its own address, it raises `JoinError` instead.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import logging
+import time
+from typing import TYPE_CHECKING
+
+from msgspec.structs import replace
+
+from causalcast.runtime.hosts.tcb.lost import with_unconfirmed
+from causalcast.runtime.journal.inputs import Revived
+from causalcast.runtime.limits import ASK_AGAIN_S, JOIN_S, REDIAL_FIRST_S
+from causalcast.runtime.links.rpc import PeerAnswer
+from causalcast.runtime.transport.address import Address
+from causalcast.runtime.transport.frames import LinkError
+from causalcast.runtime.transport.identity import member_name
+from causalcast.support.waiting import Backoff
+
+if TYPE_CHECKING:
+    from causalcast.runtime.hosts.tcb.bootstrap import Replies
+    from causalcast.runtime.hosts.tcb.fork_detector import HistoryComparison
+    from causalcast.runtime.hosts.tcb.host import TCBHost
+    from causalcast.runtime.journal.lifecycle import RejoinState
+
+
+class Rejoin:
+    """The search for a donor, by a host that has recovered from the journal of an evicted member."""
+
+    def __init__(self, host: TCBHost) -> None:
+        self.conflict = ""
+        """Why none of the members that answer may be the donor. It is empty if there is no such member."""
+        self._host = host
+        self._mesh = host.mesh
+        self._settings = host.settings
+        self._bootstrap = host.bootstrap
+        self._detector = host.forks
+        self._chosen = ""
+        """The donor that an operator has named during this search."""
+
+    async def choose(self, name: str) -> None:
+        """Take the member `name` as the donor, whatever it lacks. Raises `NotAMemberError`."""
+        self._chosen = (await self._detector.find(name, self._addresses()))[1].identity
+
+    async def prepare(self) -> RejoinState | None:
+        """Search until there is a donor, and return what the next incarnation has to know.
+
+        Returns `None` if this incarnation goes on instead. Raises `JoinError`.
+        """
+        lifecycle = self._host.membership.lifecycle
+        bootstrap = self._bootstrap
+        began = time.monotonic()
+        backoff = Backoff(REDIAL_FIRST_S, ASK_AGAIN_S, jitter=0)
+        before = set[int]()
+        bootstrap.waiting = f"an answer from {', '.join(map(str, self._addresses()))}"
+        while True:
+            await self._host.join_list.look_up()
+            replies = await bootstrap.ask_all(
+                self._addresses(), lifecycle.donor_address and Address(*lifecycle.donor_address)
+            )
+            answers = {address: reply for address, reply in replies.items() if isinstance(reply, PeerAnswer)}
+            members = {address: answer for address, answer in answers.items() if answer.stage == "member"}
+            if lifecycle.forced and time.monotonic() - began < JOIN_S:
+                members = {address: answer for address, answer in members.items() if self._is_chosen(answer)}
+            rejoin_state = await self._take_donor(members)
+            if rejoin_state is not None or self._settings.apply is None:
+                return rejoin_state or self._rejoin_state(None, None)
+            processes = {answer.incarnation for answer in answers.values()}
+            # Two rounds with the same processes prove a moment at which none of them was a member.
+            if bootstrap.forced or (self._is_last(replies) and processes == before):
+                self._host.perform(Revived())
+                self._host.log(logging.WARNING, "no member has the group's state: it goes on with its own, as it was")
+                self.conflict = ""
+                bootstrap.end_wait()
+                return None
+            before = processes if self._is_last(replies) else set()
+            if self.conflict:
+                bootstrap.wait_for(self.conflict)
+            elif not self._is_last(replies):
+                bootstrap.wait_for_group(replies, patient=self._mesh.me.incarnation in processes)
+            await backoff.pause()
+
+    def _contacts(self) -> dict[str, Address]:
+        """Return, by name, the addresses that the other members had."""
+        addresses = {member_name(name): self._mesh.address_of(name) for name in self._host.protocol.present()}
+        return {name: address for name, address in addresses.items() if address is not None}
+
+    def _addresses(self) -> list[Address]:
+        donor = self._host.membership.lifecycle.donor_address
+        return [
+            *dict.fromkeys(
+                (*([Address(*donor)] if donor else ()), *self._host.membership.seeds, *self._contacts().values())
+            )
+        ]
+
+    def _is_chosen(self, answer: PeerAnswer) -> bool:
+        """Return whether an operator has named the member that gave `answer`, in this run or before the eviction."""
+        lifecycle = self._host.membership.lifecycle
+        chosen = self._chosen or (lifecycle.donor if lifecycle.forced else "")
+        return member_name(answer.identity) == member_name(chosen)
+
+    def _is_last(self, replies: Replies) -> bool:
+        """Return whether no process has a better state than this one.
+
+        That is known only if every seed has answered, and every former fellow member at one address or another.
+        """
+        answers = [reply for reply in replies.values() if isinstance(reply, PeerAnswer)]
+        names = {member_name(answer.identity) for answer in answers}
+        unheard = (address for name, address in self._contacts().items() if name not in names)
+        has_heard_fellows = all(isinstance(replies.get(address), PeerAnswer) for address in unheard)
+        if not (has_heard_fellows and self._bootstrap.has_heard_seeds(replies)):
+            return False
+        own_rank = (self._host.membership.state_rank, self._host.name)
+        with_group = [answer for answer in answers if answer.stage != "seeking"]
+        return all(answer.state_rank and (answer.state_rank, answer.identity) <= own_rank for answer in with_group)
+
+    async def _take_donor(self, members: dict[Address, PeerAnswer]) -> RejoinState | None:
+        """Return the rejoin state for the best of `members` that may be the donor. If none may, set `conflict`."""
+        host = self._host
+        settings = self._settings
+
+        def rank(address: Address) -> tuple[bool, bool, bool, int]:
+            answer = members[address]
+            fits = answer.state == settings.takes or settings.send_only
+            return (
+                not fits,
+                not self._is_chosen(answer),
+                answer.identity != host.membership.lifecycle.donor,
+                answer.untaken,
+            )
+
+        conflict = ""
+        for address in sorted(members, key=rank):
+            answer = members[address]
+            is_rival = answer.group_id != self._mesh.me.roster
+            name = member_name(answer.identity)
+            with contextlib.suppress(LinkError):  # the next round asks again
+                comparison = None if is_rival else await self._detector.compare(address, answer)
+                lacks = is_rival or (
+                    comparison is not None and bool(comparison.theirs.lacks or comparison.theirs.undoes)
+                )
+                is_free = settings.apply is None or self._is_chosen(answer)
+                topic = None if lacks or is_free else await host.holding.missing_at(address)
+                if is_free or not (lacks or topic):
+                    return self._rejoin_state(address, comparison, is_rival=is_rival)
+                what = "lacks data that was stable at" if lacks else f"reaches no other holder of {topic!r} than"
+                conflict = (
+                    f"{name} {what} {member_name(host.name)}; resync from {name} to give that "
+                    "data up, or found the group here to go on with it"
+                )
+        if conflict and conflict != self.conflict:
+            host.log(logging.ERROR, conflict)
+        self.conflict = conflict
+        return None
+
+    def _rejoin_state(
+        self, donor: Address | None, comparison: HistoryComparison | None, *, is_rival: bool = False
+    ) -> RejoinState:
+        """Return what the next incarnation needs to join through `donor`, with the list of what is given up."""
+        host = self._host
+        lifecycle = self._host.membership.lifecycle
+        rejoin_state = with_unconfirmed(
+            lifecycle.rejoin_state, host.protocol, host.name, comparison, outdated=lifecycle.outdated or is_rival
+        )
+        given_up = rejoin_state.given_up
+        if is_rival:
+            given_up += host.protocol.given_up(None)
+        elif comparison is not None and comparison.theirs.lacks:
+            given_up += host.protocol.given_up((comparison.other, comparison.theirs))
+        where = donor and (donor.host, donor.port)
+        return replace(rejoin_state, contacts=tuple(self._contacts().values()), donor=where, given_up=given_up)

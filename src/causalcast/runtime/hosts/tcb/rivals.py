@@ -1,0 +1,391 @@
+"""A *rival* is a member of another group of the same name. This module keeps track of rivals, and acts on them.
+
+A second group arises when all members on the `join` list (the *seeds*) restart without journals while other members
+run on. So a group that has no member at any seed keeps calling its seeds. A process that is about to found a group
+first listens for such a call, and joins the caller's group instead. If there are two groups all the same,
+`protocols.giving_way` decides, and the same calls lead the members that give way into the other group.
+
+All that holds only between *related* groups, since a member of another deployment may have been given a seed's old IP
+address. One group must have a member at a seed of the other. Then they are related at once if their lists have an entry
+in common, or if a founder without a list has the name of a former member of the other group. Any others are related
+after the minute of `protocols.deployments`. Only the caller can count that minute, so it vouches for the group at that
+one address, and for the next start of a member that has given way there. Each other process there has its own minute.
+A founder without a list is recognized by its name. But if the group has never had that name, it may take a new one at
+each start, such as a container's host name. Then any next start without a list is vouched for, or it would never join.
+
+If the group at a bus's seed has lost a split brain and not rejoined for `RIVAL_S`, as with NAT, the bus joins it.
+
+Nobody gives way to a group in which its own name is running. That proves two deployments, whatever their lists say.
+
+The fork detector asks the questions, and passes their answers on.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import math
+import time
+from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
+
+from msgspec.structs import replace
+
+from causalcast.protocols.deployments import ListedForeigners, namesake_reason, twin_conflict
+from causalcast.protocols.giving_way import RIVAL_S, Claimant, gives_way
+from causalcast.runtime.journal.inputs import Ousted
+from causalcast.runtime.limits import ASK_S, CALL_BACK_S, DISPUTE_S, SEARCHED_ADDRESSES, SEED_CALL_S, SESSIONS
+from causalcast.runtime.links.rpc import ANSWER, ANY_NAME, AskRival, GroupStanding, start_of
+from causalcast.runtime.transport.frames import LinkError
+from causalcast.runtime.transport.identity import is_replaceable, member_name
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from causalcast.model import ProcessId
+    from causalcast.runtime.hosts.tcb.core import MemberCore
+    from causalcast.runtime.links.rpc import PeerAnswer
+    from causalcast.runtime.transport.address import Address
+
+K = TypeVar("K")
+
+_NOTHING_TO_LOSE: Final = "neither it nor a fellow has a journal or a state"
+_ANOTHER_GROUP: Final = (
+    "{} belongs to another group of the same name, and the two are never merged; give all members the same peers or "
+    "join list, then resync one group from the other, or restart its members without their journals. "
+    "If it is of another deployment, give each deployment its own group name instead"
+)
+_ANOTHER_BUS: Final = (
+    "{} belongs to another group of the same name. If a list leads from one to the other, one of the two will give "
+    "way, unless both have a journal or a state. If it is of another deployment, give each its own group name"
+)
+
+
+class _SeedHolder(NamedTuple):
+    """The rival that has last answered at a seed."""
+
+    group_id: str
+    start: tuple[str, ...]
+    """See `start_of`."""
+
+
+def _claimant(standing: GroupStanding) -> Claimant:
+    return Claimant(standing.heard == 0, not standing.may_give_way, standing.heard, standing.group_id)
+
+
+def _remember(latest: dict[K, float], key: K) -> None:
+    """Enter `key` with the present time, and keep only the last `SEARCHED_ADDRESSES` keys."""
+    latest[key] = time.monotonic()
+    if len(latest) > SEARCHED_ADDRESSES:
+        del latest[next(iter(latest))]
+
+
+class Rivals:
+    """The rivals of one process, and its calls to seeds at which its group has no member. All state here is a cache."""
+
+    def __init__(self, host: MemberCore, *, holds_a_seed: Callable[[], bool], ask_seeds: Callable[[], None]) -> None:
+        """`holds_a_seed` tells whether a member that is heard listens at a seed. `ask_seeds` begins to ask some."""
+        self._host = host
+        self._mesh = host.mesh
+        self._holds_a_seed = holds_a_seed
+        self._ask_seeds = ask_seeds
+        self._join_list = tuple(map(str, host.settings.contacts))
+        self.heard: dict[Address, tuple[ProcessId, float]] = {}
+        """The rivals by address, each with the time at which it was last heard."""
+        self._related_at: dict[Address, float] = {}
+        """The latest addresses at which a member of a related group has answered."""
+        self._callers: dict[Address, float] = {}
+        """The latest members of other groups that have this process for a seed, or that have beaten a fellow."""
+        self._related: dict[str, float] = {}
+        """The ids of the latest groups that are known to be related, each with the time at which it was last heard."""
+        self._at_seeds = ListedForeigners()
+        """The seeds at which a rival answers that is not known to be related."""
+        self._seed_holders: dict[Address, _SeedHolder] = {}
+        """The rivals at the seeds. One that has given way stays here until a member answers at its address."""
+        self._namesake_met_at = -math.inf
+        """When this member has last stayed because a name was running in both groups."""
+        self._awaited_rival = ("", 0.0, 0.0)
+        """The id of the last group that has lost a split brain to this bus, and when it has first and last answered."""
+        self._twin = ""
+        self._twin_met_at = -math.inf
+        """Who has last answered that this member's own name runs in its group too, and when."""
+        self._fellows_told_at = -math.inf
+        """When all members were last told to ask a rival, by this member or by another."""
+        self._calling: asyncio.Task[None] | None = None
+        self._beaten: dict[Address, float] = {}
+        """The seeds at which a rival gives way, and when that was last found. Its next start must be called in time."""
+
+    @property
+    def has_namesake(self) -> bool:
+        """Whether another group has lately answered that it has a running member of this one's name."""
+        return time.monotonic() - self._twin_met_at <= DISPUTE_S
+
+    @property
+    def conflict(self) -> str:
+        """What an operator is told of the rivals; empty if there is none."""
+        if self.has_namesake:
+            return twin_conflict(self._twin, member_name(self._host.name))
+        return self._describe(min(self.heard.values())[0]) if self.heard else ""
+
+    def related_members(self) -> dict[ProcessId, Address]:
+        """Return the addresses of the rivals that are `heard` and known to be in a related group."""
+        return {name: address for address, (name, _) in self.heard.items() if address in self._related_at}
+
+    def _describe(self, rival: ProcessId) -> str:
+        return (_ANOTHER_GROUP if self._host.settings.policy.has_operator else _ANOTHER_BUS).format(rival)
+
+    def standing(self) -> GroupStanding:
+        """Return what this member says of its group. That costs O(members)."""
+        mesh = self._mesh
+        others = self._host.protocol.listened()
+        bus_rank = min((self._host.name, *others)) if self._host.liveness.needs_no_majority else ""
+        if self._is_lone_founder():
+            may_give_way = not self._host.membership.has_stored_writes
+            heard = 0
+        else:
+            # A bus finds the other group again without a list.
+            incarnations = (mesh.me.incarnation, *map(mesh.book.incarnation, others))
+            may_give_way = bool(bus_rank) or all(map(is_replaceable, incarnations))
+            heard = 1 + sum(map(mesh.is_connected, others))
+        return GroupStanding(mesh.me.roster, may_give_way, heard, self._join_list, bus_rank=bus_rank)
+
+    def standing_for(self, seed: Address) -> GroupStanding:
+        """Return what this member says of its group when it calls `seed`, and whom it vouches for there."""
+        standing = self.standing()
+        holder = self._seed_holders.get(seed)
+        if holder is None or holder.group_id not in self._related:
+            return standing
+        is_beaten = time.monotonic() - self._beaten.get(seed, -math.inf) < CALL_BACK_S
+        if not (is_beaten or seed in self.heard):
+            return standing
+        return replace(standing, related=(holder.group_id,), awaited=holder.start if is_beaten else ())
+
+    def _is_lone_founder(self) -> bool:
+        protocol = self._host.protocol
+        return not (protocol.contact or protocol.known or protocol.gone or self._mesh.gone)
+
+    def is_related(self, answer: PeerAnswer) -> bool:
+        """Return whether the member that has given `answer` is known to be in a related group."""
+        if answer.group_id in self._related:
+            return True
+        if not self._join_list:
+            return answer.knows and not self._host.settings.peers and self._is_lone_founder()
+        other = answer.standing
+        if other is None:
+            return False
+        if other.join_list:
+            return not set(self._join_list).isdisjoint(other.join_list)
+        return self._knows_name_of(answer.identity)
+
+    def _knows_name_of(self, identity: ProcessId) -> bool:
+        name = member_name(identity)
+        return any(member_name(each.name) == name for each in self._mesh.book.all())
+
+    # ------------------------------------------------------------------ preventing a second group
+
+    def tick(self) -> None:
+        """Forget the rivals that have fallen silent, and begin to call the seeds if that is due."""
+        now = time.monotonic()
+        if self.heard:
+            self.heard = {where: each for where, each in self.heard.items() if now - each[1] <= DISPUTE_S}
+        if self._is_calling_due() and (self._calling is None or self._calling.done()):
+            self._calling = self._mesh.spawn(self._call_seeds())
+
+    def _must_call(self) -> bool:
+        """Return whether no seed is in the group. Of those that hear each other, the smallest name calls."""
+        host = self._host
+        if not self._join_list or any(name < host.name and link.connected for name, link in self._mesh.links.items()):
+            return False
+        return not self._holds_a_seed()
+
+    def _is_calling_due(self) -> bool:
+        awaits_rival = any(time.monotonic() - found_at < CALL_BACK_S for found_at in self._beaten.values())
+        return self._host.membership.is_member and (awaits_rival or self._must_call())
+
+    async def _call_seeds(self) -> None:
+        while self._is_calling_due():
+            self._ask_seeds()
+            await asyncio.sleep(SEED_CALL_S)
+
+    def called_by(self, address: Address, standing: GroupStanding) -> None:
+        """Remember a member of another group that has this process for a seed."""
+        own_id = self._mesh.me.roster
+        if standing.group_id == own_id:
+            return
+        _remember(self._callers, address)
+        if own_id:
+            is_vouched_for = own_id in standing.related
+        else:
+            own_starts = [start_of(name, self._join_list) for name in (self._host.name, ANY_NAME)]
+            is_vouched_for = standing.awaited in own_starts
+        if is_vouched_for or not set(self._join_list).isdisjoint(standing.join_list):
+            _remember(self._related, standing.group_id)
+
+    def take_callers(self) -> list[Address]:
+        """Return the addresses of the members that have called since the last time."""
+        callers = list(self._callers)
+        self._callers.clear()
+        return callers
+
+    # ------------------------------------------------------------------ ending a second group
+
+    def met(self, name: ProcessId, address: Address | None) -> None:
+        """Remember and report that `name` is a rival."""
+        if not self.heard:
+            self._host.log(
+                logging.WARNING if self._host.liveness.needs_no_majority else logging.ERROR, self._describe(name)
+            )
+        if address is not None:
+            self.heard[address] = name, time.monotonic()
+
+    def none_at(self, address: Address, answer: PeerAnswer) -> None:
+        """Take note that the process which has given `answer` at `address` is no rival."""
+        self.heard.pop(address, None)
+        self._related_at.pop(address, None)
+        if answer.stage == "member":
+            self._beaten.pop(address, None)
+            self._seed_holders.pop(address, None)
+        self._at_seeds.none_at(address)
+
+    def told_of(self, address: Address, group_id: str) -> None:
+        """Take note that a fellow gives way to the rival at `address`, and tells all members so."""
+        self._fellows_told_at = time.monotonic()
+        _remember(self._callers, address)
+        if group_id:
+            _remember(self._related, group_id)
+
+    async def answered(self, address: Address, answer: PeerAnswer, *, is_seed: bool) -> None:
+        """Act on the answer of a rival: give way if the rule says so. `is_seed`: this member's list has `address`."""
+        host = self._host
+        now = time.monotonic()
+        self.met(answer.identity, address)
+        if answer.standing is None or not (is_seed or address in self._callers):
+            return
+        if is_seed:
+            name = answer.identity if self._knows_name_of(answer.identity) else ANY_NAME
+            start = start_of(name, answer.standing.join_list)
+            self._found_at_seed(address, _SeedHolder(answer.group_id, start))
+        has_stayed = self._mesh.foreigners.is_listed(address) and self._at_seeds.found_at(address, "", now)
+        if not (has_stayed or self.is_related(answer)):
+            return
+        _remember(self._related, answer.group_id)
+        _remember(self._related_at, address)
+        self._note_own_name(answer)
+        own = _claimant(self.standing())
+        other = _claimant(answer.standing)
+        if is_seed and gives_way(other, own):
+            _remember(self._beaten, address)
+            if self._has_outstayed(answer, own) and await self.join_loser(address, answer):
+                return
+        # A group with another kind of state would refuse this member, which would then found a group once more.
+        if gives_way(own, other) and (answer.state == host.settings.takes or host.settings.send_only):
+            why = "it has founded a second group" if own.is_lone_founder else _NOTHING_TO_LOSE
+            # As after a `resync`, a lone founder's next start with its journal takes the state of the other group.
+            await self._give_way(address, answer, why, forced=own.is_lone_founder)
+
+    async def join_loser(self, address: Address, answer: PeerAnswer) -> bool:
+        """Rejoin through a seed that has lost a split brain but cannot dial this bus. Return whether that may work."""
+        host = self._host
+        if (
+            may_work := host.membership.is_member
+            and host.liveness.needs_no_majority
+            and answer.state == host.settings.takes
+        ):
+            await self._give_way(address, answer, "that group seems unable to dial this one")
+        return may_work
+
+    def _has_outstayed(self, answer: PeerAnswer, own: Claimant) -> bool:
+        """Note that the rival at a seed is to give way, and return whether this bus has waited `RIVAL_S` for that."""
+        assert answer.standing is not None
+        # A stranger at a seed's address may have no reason to give way, so staying there proves nothing.
+        shares_list = not set(self._join_list).isdisjoint(answer.standing.join_list)
+        is_own_seed = shares_list or (not answer.standing.join_list and self._knows_name_of(answer.identity))
+        if own.must_stay or not (is_own_seed and self._host.liveness.needs_no_majority):
+            return False
+        now = time.monotonic()
+        group_id, since, last = self._awaited_rival
+        if group_id != answer.group_id or now - last > RIVAL_S:
+            since = now
+        self._awaited_rival = answer.group_id, since, now
+        return now - since >= RIVAL_S
+
+    def outnumbers(self, answer: PeerAnswer) -> bool:
+        """Return whether both sides are buses, and this side is larger than that of the member which has answered."""
+        own = self.standing()
+        other = answer.standing
+        return other is not None and bool(own.bus_rank and other.bus_rank) and own.heard > other.heard
+
+    def _found_at_seed(self, seed: Address, holder: _SeedHolder) -> None:
+        """Note who answers at `seed`. A group inherits neither the minute nor the call back of an earlier one."""
+        earlier = self._seed_holders.pop(seed, holder)
+        if earlier.group_id != holder.group_id:
+            self._at_seeds.none_at(seed)
+            self._beaten.pop(seed, None)
+        self._seed_holders[seed] = holder
+        if len(self._seed_holders) > SESSIONS:
+            self._seed_holders.pop(next(iter(self._seed_holders)))
+
+    async def settle(self, address: Address, answer: PeerAnswer) -> bool:
+        """Act on a conflict with another side of this group, and return whether that needs no operator.
+
+        Only a bus gives way here. Each side has evicted the other, and has gone on without it.
+        """
+        own = self.standing()
+        other = answer.standing
+        mine = Claimant(False, not own.bus_rank, own.heard, own.bus_rank)
+        theirs = (
+            Claimant(False, not other.bus_rank, other.heard, other.bus_rank) if other else Claimant(False, True, 1, "")
+        )
+        if gives_way(mine, theirs):
+            await self._give_way(address, answer, "the two have given each other up")
+        return not (mine.must_stay and theirs.must_stay)
+
+    def has_a_name_twice(self, answer: PeerAnswer) -> bool:
+        """Return whether one name runs both here and in the group that has given `answer`, and warn of that.
+
+        Two names can be checked: this member's own, and that of the member that has answered. A name counts as running
+        while it has a connection. So after a restart whose machine had stopped, this holds until the old connection
+        has ended, which a join under that name awaits as well. That costs O(members).
+        """
+        host = self._host
+        mesh = self._mesh
+        name = member_name(answer.identity)
+        holders = (each for each in host.protocol.listened() if member_name(each) == name and mesh.is_connected(each))
+        if answer.namesake is not None:
+            name = member_name(host.name)
+            self._note_own_name(answer)
+        elif all(mesh.book.incarnation(each) == answer.incarnation for each in holders):
+            return False
+        if time.monotonic() - self._namesake_met_at > DISPUTE_S:
+            host.log(logging.WARNING, namesake_reason(answer.identity, name))
+        self._namesake_met_at = time.monotonic()
+        return True
+
+    def _note_own_name(self, answer: PeerAnswer) -> None:
+        if answer.namesake is not None and self._host.membership.is_member:
+            self._twin = answer.identity
+            self._twin_met_at = time.monotonic()
+
+    async def _give_way(self, address: Address, rival: PeerAnswer, why: str, *, forced: bool = False) -> None:
+        """End this member, and have its fellows ask the rival too. Otherwise it might join them again."""
+        host = self._host
+        mesh = self._mesh
+        if self.has_a_name_twice(rival):
+            return
+        if time.monotonic() - self._fellows_told_at > DISPUTE_S:
+            self._fellows_told_at = time.monotonic()
+            request = AskRival(*address, rival.group_id)
+            fellows = (mesh.address_of(name) for name in host.protocol.listened() if mesh.is_connected(name))
+            if told := [self._tell(fellow, request) for fellow in filter(None, fellows)]:
+                await asyncio.gather(*told)
+        if host.membership.is_member:
+            ending = f"it has given way to the group of {rival.identity}, since {why}"
+            if count := host.protocol.delivered(host.name):
+                ending += f"; that group may lack any of its {count:,} messages"
+            host.perform(Ousted(ending, rival.identity, (address.host, address.port), forced))
+
+    async def _tell(self, fellow: Address, request: AskRival) -> None:
+        # A fellow that misses the request finds the rival later, at a seed.
+        with contextlib.suppress(LinkError, TimeoutError):
+            async with asyncio.timeout(ASK_S), self._mesh.rpc(fellow, request) as rpc:
+                await rpc.read(ANSWER)

@@ -1,0 +1,61 @@
+"""This module passes each request of another process to the part that owns its subject."""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+from msgspec.structs import replace
+
+from causalcast.runtime.limits import HANDSHAKE_S
+from causalcast.runtime.links.rpc import REQUEST, Fetch, FetchTopic, OpenCallLine, OpenRelay, Question
+
+if TYPE_CHECKING:
+    from causalcast.runtime.hosts.tcb.admission import Admission
+    from causalcast.runtime.hosts.tcb.calls import CallLines
+    from causalcast.runtime.hosts.tcb.fork_detector import ForkDetector
+    from causalcast.runtime.hosts.tcb.holding import Holding
+    from causalcast.runtime.hosts.tcb.reachability import Reachability
+    from causalcast.runtime.links.rpc import Request, Rpc
+
+
+@dataclass(frozen=True, slots=True)
+class RpcServer:
+    """The parts that answer requests. The server has no state of its own."""
+
+    _admission: Admission
+    _holding: Holding
+    _calls: CallLines
+    _reachability: Reachability
+    _forks: ForkDetector
+
+    async def serve(self, rpc: Rpc) -> None:
+        """Reply to the requests of a caller. Raises `LinkError` and `TimeoutError`.
+
+        Another request may follow a `Question` or a `Fetch`, see `ContactLines`. Otherwise the caller hangs up.
+        """
+        while True:
+            async with asyncio.timeout(HANDSHAKE_S):
+                request = await rpc.read(REQUEST)
+            await self._reply(rpc, request)
+            if not isinstance(request, Question | Fetch):
+                return
+
+    async def _reply(self, rpc: Rpc, request: Request) -> None:
+        if isinstance(request, Question):
+            answer = self._admission.answer(rpc, request)
+            if request.topics and answer.stage == "member":
+                answer = replace(answer, kept=await self._holding.kept_without(rpc.peer, request.topics))
+            await rpc.write(answer)
+        elif isinstance(request, Fetch):
+            await self._admission.stream(rpc, request)
+        elif isinstance(request, FetchTopic):
+            await self._holding.serve(rpc, request.topic)
+        elif isinstance(request, OpenCallLine):
+            await self._calls.serve(rpc, request)
+        elif isinstance(request, OpenRelay):
+            await self._reachability.serve(rpc, request)
+        else:
+            await self._forks.serve(rpc, request)
+        await rpc.until(lambda: not rpc.unacknowledged)
