@@ -82,6 +82,10 @@ class CongestionControl:
         self._looking: asyncio.TimerHandle | None = None
         self._resuming: asyncio.TimerHandle | None = None
 
+    def spend(self, size: int) -> None:
+        """Count the bytes of an own message that is sent during a pause."""
+        self.allowance -= size
+
     def stop(self) -> None:
         """Cancel the timers."""
         for timer in (self._looking, self._resuming):

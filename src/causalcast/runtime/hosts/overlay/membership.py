@@ -61,7 +61,7 @@ class OverlayMembership(Membership):
         self._contact = contact
         self.found_nobody = host.bootstrap.found_nobody
         if contact is not None:
-            host.bootstrap.step = (
+            host.bootstrap.show_step(
                 f"{contact} to let it in" if host.replicated_rows is None else f"the state to come from {contact}"
             )
             sessions.enter_deployment(contact)
@@ -89,13 +89,13 @@ class OverlayMembership(Membership):
             raise error(host.bootstrap.failure(reason))
         if not self.is_member:
             raise ContactLostError(host.bootstrap.failure(f"{contact} went away"))
-        host.bootstrap.step = ""
+        host.bootstrap.show_step("")
         host.detector.start(joined=contact is not None)
 
     async def _fetch_rows(self, contact: ProcessId, rows: ReplicatedRows) -> None:
         """Get the state of `contact`, for as long as some of it comes within `JOIN_S`. Raises `ContactLostError`."""
         host = self._host
-        rows.is_joining = True
+        rows.begin_join()
         host.say((contact,), WantRows(rows.archive.digests()))
         await self._wait_for_contact(lambda: rows.is_fetched)
         if self._contact is None or not rows.is_fetched:
@@ -126,7 +126,7 @@ class OverlayMembership(Membership):
             host.after_input()
 
     def found(self) -> None:
-        self._host.bootstrap.forced = True
+        self._host.bootstrap.force()
 
     @property
     def counted(self) -> Collection[ProcessId]:
@@ -187,7 +187,7 @@ class OverlayMembership(Membership):
         host = self._host
         self.is_member |= host.name in event.joined
         if self.is_member and host.replicated_rows is not None:
-            host.replicated_rows.is_joining = False
+            host.replicated_rows.end_join()
 
     def forget_contact(self, peer: ProcessId) -> None:
         """Note that the session with `peer` has ended, which ends a join through that member."""

@@ -551,6 +551,10 @@ class Bootstrap:
             self._said.append((what, level))
             self._host.log(level, f"waits to join: {what}")
 
+    def show_wait(self, what: str) -> None:
+        """Show in the status that the start waits for `what`, without a line in the log."""
+        self.waiting = what
+
     def end_wait(self) -> None:
         """Show in the status that nothing is waited for any more."""
         self.waiting = ""

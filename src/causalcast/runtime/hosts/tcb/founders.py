@@ -27,6 +27,10 @@ class Founders:
             map(member_name, (*event.joined, *event.left, *event.evicted, *event.silent, *event.back))
         )
 
+    def recount(self, queue: Iterable[Event]) -> None:
+        """Count the events of the whole queue afresh, as is needed after a replay."""
+        self.hidden = sum(map(self.hides, queue))
+
     def queued(self, event: Event) -> None:
         """Count an event that has entered the queue."""
         self.hidden += self.hides(event)

@@ -253,7 +253,7 @@ class TCBHost(DurableHost):
         super().begin()
         self.holding.take_up()
         if self.founders:
-            self.founders.hidden = sum(map(self.founders.hides, self.inbox.queue))
+            self.founders.recount(self.inbox.queue)
         self.reachability.start()
 
     @ends_grant

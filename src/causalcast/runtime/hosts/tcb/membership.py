@@ -125,7 +125,7 @@ class TCBMembership(DurableMembership):
                 host.mesh.link_to(name)
             # Compare histories first, so that the application does not start on a member that must give way at once.
             others = sorted(name for name in host.protocol.present() if name != host.name)
-            host.bootstrap.waiting = f"{', '.join(others)} to compare their histories with its own"
+            host.bootstrap.show_wait(f"{', '.join(others)} to compare their histories with its own")
             with suppress(TimeoutError):
                 async with asyncio.timeout(ASK_S):
                     if searches := host.forks.check_all():

@@ -62,7 +62,7 @@ class Rejoin:
         began = time.monotonic()
         backoff = Backoff(REDIAL_FIRST_S, ASK_AGAIN_S, jitter=0)
         before = set[int]()
-        bootstrap.waiting = f"an answer from {', '.join(map(str, self._addresses()))}"
+        bootstrap.show_wait(f"an answer from {', '.join(map(str, self._addresses()))}")
         while True:
             await self._host.join_list.look_up()
             replies = await bootstrap.ask_all(

@@ -94,7 +94,7 @@ class Reachability:
 
     def inherit_silence(self, silence: Mapping[ProcessId, float]) -> None:
         """Go on counting from the `total_silence` of this joiner's contact."""
-        self._detector.inherited = dict(silence)
+        self._detector.inherit(silence)
 
     def is_reachable(self, name: ProcessId) -> bool:
         """Return whether the messages of `name` come now, by its own link or through a relay."""

@@ -31,7 +31,7 @@ from causalcast.runtime.limits import (
 from causalcast.runtime.transport.identity import is_expected_back, is_stateless, member_name
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Collection
+    from collections.abc import Callable, Collection, Mapping
 
     from causalcast.model import ProcessId
     from causalcast.runtime.hosts.settings import Settings
@@ -78,7 +78,7 @@ class FailureDetector:
         self._settings = host.settings
         self._silence: dict[ProcessId, float] = {}
         """The seconds of silence of every member and joiner, counting only time in which this process was running."""
-        self.inherited: dict[ProcessId, float] = {}
+        self._inherited: dict[ProcessId, float] = {}
         """At a bus: for how long each member had been silent at the contact, until it is heard here.
 
         Without this, a dead member would stay for ever where no process lives as long as the grace period.
@@ -119,8 +119,12 @@ class FailureDetector:
 
     def total_silence(self) -> dict[ProcessId, float]:
         """Return the members that are silent here or were so at the contact, each with the sum of both times."""
-        names = (*self.inherited, *self.silent)
-        return {name: self.inherited.get(name, 0.0) + self._silence.get(name, 0.0) for name in names}
+        names = (*self._inherited, *self.silent)
+        return {name: self._inherited.get(name, 0.0) + self._silence.get(name, 0.0) for name in names}
+
+    def inherit(self, silence: Mapping[ProcessId, float]) -> None:
+        """Continue to count from the `total_silence` of this joiner's contact."""
+        self._inherited = dict(silence)
 
     def _look(self) -> None:
         host = self._host
@@ -217,8 +221,8 @@ class FailureDetector:
             if is_namesake and prevails:
                 host.log(logging.WARNING, f"{name} has the same name: it is evicted")
                 host.perform(Suspected(name))
-        for name in [name for name in self.inherited if name not in present or self._mesh.is_connected(name)]:
-            del self.inherited[name]
+        for name in [name for name in self._inherited if name not in present or self._mesh.is_connected(name)]:
+            del self._inherited[name]
         if self.needs_no_majority and (self.silent or self.unheard):
             self._give_up()
         self._vote()
@@ -232,7 +236,7 @@ class FailureDetector:
         grace_s = self._settings.grace_period
         # Stalled evictions end only if the last dead member is given up before the next one dies.
         absent = [name for name in self.unheard if is_stalled and self._silence.get(name, 0.0) > ABSENT_S]
-        silence = {name: self._silence[name] + self.inherited.get(name, 0.0) for name in {*self.silent, *absent}}
+        silence = {name: self._silence[name] + self._inherited.get(name, 0.0) for name in {*self.silent, *absent}}
         # A member that is back may have heard the others until now. It would take their eviction over, and carry it to
         # a majority that still counts that member.
         waited = {name: min(seconds, self._looked - self._returned_at) for name, seconds in silence.items()}
