@@ -16,6 +16,7 @@ from collections import deque
 from typing import TYPE_CHECKING, ClassVar, Final
 
 from causalcast.model import Delivered, Event, Gap, Stable
+from causalcast.runtime.hosts.fast_path import FastPath
 from causalcast.runtime.hosts.full_queue import FullQueue
 from causalcast.runtime.hosts.topic_filter import TopicFilter
 from causalcast.runtime.limits import QUEUED_BYTES, QUEUED_EVENTS
@@ -43,6 +44,7 @@ class Inbox:
         self._host = host
         self.queue: deque[Event] = deque()
         """The events that the application has not taken."""
+        self.fast_path = FastPath(host.take, host.grants)
         self.rewrites = 0
         """How often events in the queue were replaced by others. Positions from before are then invalid."""
         self.full_queue = FullQueue(self, host.log)
