@@ -72,11 +72,8 @@ nav:
           - Broadcasts: addons/audit/broadcasts.md
           - Mapping your logs: addons/audit/mapping.md
   - Internals:
-      - How it works: internals/index.md
-      - Design: internals/design.md
+      - Architecture: internals/index.md
       - One broadcast through the code: internals/broadcast.md
-      - Links and backpressure: internals/runtime.md
-      - The tcb-dynamic protocol: internals/tcb-dynamic.md
       - What is tested: internals/tested.md
   - Reference:
       - Commands: reference/cli.md

@@ -1,4 +1,4 @@
-"""Copy examples and guides into the pages that show them; `--check` only says whether the copies are current.
+"""Copy examples into the pages that show them; `--check` only says whether the copies are current.
 
 A code block after `<!-- file: PATH -->` holds that file, and after `<!-- file: PATH:NAME,NAME -->` the file's top-level
 definitions of these names. Copies, unlike includes, can be read in the repository too.
@@ -7,19 +7,13 @@ definitions of these names. Copies, unlike includes, can be read in the reposito
 from __future__ import annotations
 
 import ast
-import posixpath
 import re
 import sys
 
 from api_reference import definitions
-from marked import DOCS, keep_current, store
+from marked import DOCS, store
 
 LISTING = re.compile(r"(<!-- file: ([^\s:]+)(?::([\w,]+))? -->\n```\w*\n).*?^```$", re.DOTALL | re.MULTILINE)
-GUIDES = {
-    "internals/tcb-dynamic.md": "src/causalcast/protocols/tcb/README.md",
-}
-"""The pages that show a guide which is kept beside its files, each with the path of that guide."""
-LINKED_PATH = re.compile(r"(?<=\]\()[\w./-]+(?=[)#])")
 
 
 def excerpt(source: str, names: list[str]) -> str:
@@ -42,19 +36,7 @@ def listing(block: re.Match[str]) -> str:
     return f"{opening}{text}```"
 
 
-def guide(file: str, page: str) -> str:
-    """The text of a guide below its title, with its relative links starting from `page`."""
-
-    def from_page(path: re.Match[str]) -> str:
-        target = posixpath.join(posixpath.dirname(file), path[0])
-        return posixpath.relpath(target, posixpath.dirname(f"docs/{page}"))
-
-    _, _, text = (DOCS.parent / file).read_text(encoding="utf-8").partition("\n\n")
-    return LINKED_PATH.sub(from_page, text)
-
-
 if __name__ == "__main__":
     pages = {path: LISTING.sub(listing, path.read_text(encoding="utf-8")) for path in DOCS.rglob("*.md")}
     statuses = [store(path, text, "listings.py") for path, text in pages.items()]
-    statuses += [keep_current(page, file, "listings.py", guide(file, page)) for page, file in GUIDES.items()]
     sys.exit(max(statuses))

@@ -26,7 +26,7 @@ it carries. When a group resolves a split brain by closing, its members shut dow
 shutdown were reported at once, many reports would wait, and their size would multiply with each such delay. By rule 2
 most members have ended before they report anything.
 
-Source: ours; `docs/internals/tcb-dynamic.md` is the specification. Younes 2023 has no evictions, so there nothing
+Source: ours; `protocols/tcb/README.md` is the specification. Younes 2023 has no evictions, so there nothing
 becomes stable once a member has crashed.
 """
 

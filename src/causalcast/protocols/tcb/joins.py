@@ -4,7 +4,7 @@ The contact broadcasts a `JoinDot` and sends the joiner its state as of that dot
 dot sends the joiner a `Welcome` with its own dots outside that state. None of these dots can have been dropped: a dot
 outside the join's past is not stable before the contact has spoken after the join, which delivers the join first.
 
-Source: Younes 2023, section 6.2.2. `docs/internals/tcb-dynamic.md` is the specification.
+Source: Younes 2023, section 6.2.2. `protocols/tcb/README.md` is the specification.
 
 | Printed | Here |
 |---|---|

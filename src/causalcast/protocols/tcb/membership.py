@@ -1,7 +1,7 @@
 """Membership by dots in the graph: leaves and forgettings, and the dispatch to `joins`, `evictions` and the rest.
 
 There is no agreement on views. A join, leave, eviction or forgetting is a *change*: a dot that is delivered in causal
-order and becomes stable like a message. `docs/internals/tcb-dynamic.md` is the specification. What waits here is
+order and becomes stable like a message. `protocols/tcb/README.md` is the specification. What waits here is
 bounded by the links of its senders: requests to join, what arrives before a joiner has the state, and farewells.
 
 Source: Younes 2023, sections 6.1 and 6.2. `ordering` maps the handlers of messages, and `joins` those of a join.

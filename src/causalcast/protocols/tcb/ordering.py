@@ -1,6 +1,6 @@
 """TCB with members that come and go: tagged causal delivery and causal stability over a graph of dots.
 
-Keeps P1 to P8; `docs/internals/tcb-dynamic.md` is the specification. Per message on the wire: one dot and the dots of
+Keeps P1 to P8; `protocols/tcb/README.md` is the specification. Per message on the wire: one dot and the dots of
 its immediate predecessors, its *context*. Per process: a node with the payload for each unstable message, and a vector
 of two counts per member. `ledger` has that state, and defines *column*, *change*, *delivered*, *taken* and *stable*.
 

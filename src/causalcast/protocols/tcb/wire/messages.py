@@ -1,6 +1,6 @@
 """The messages that members of `tcb-dynamic` send each other, and the node that keeps a dot in the graph.
 
-`docs/internals/tcb-dynamic.md` specifies the protocol. Tags and the order of fields are stored in journals and must
+`protocols/tcb/README.md` specifies the protocol. Tags and the order of fields are stored in journals and must
 stay; a new field goes last and has a default.
 """
 

@@ -1,25 +1,25 @@
-"""This package hosts `tcb-dynamic`, whose members come and go.
+"""This package hosts TCB, the stack `tcb-dynamic`, whose members join and leave.
 
-`host` connects the protocol to links, journal and application. Two facts have one owner each: `stage` tells where this
-member stands in its group, and `reachability` tells whether and how a peer can be reached. The other parts are:
+`host` connects the protocol to links, journal and application. Each role builds on further modules:
 
-* `bootstrap` founds or joins a group, over a `contact_line`. `admission` is the contact's side of a join, and
-  `transfer` sends the state.
-* `flow_control` decides whom a sender waits for, and `handover` what a leaver waits for.
-* `ack_waiters` keeps the callers that wait for acknowledgements, and `ack_requests` asks for those.
-  `deferral` lets the others wait for a heartbeat while no member uses stability.
-* `fork_detector` compares histories with other members, and `rivals` deals with another group of the same name.
-* `rejoin` finds an evicted member its donor, and `lost` lists the messages that it gives up.
-* `holding` takes up and drops topics, and `calls` carries requests between two members.
-* `rpc_server` passes each request of another process to the part that owns its subject.
-* `founders` shows a fixed roster to programs that expect one.
-* `snapshots` decides when the journal gets a snapshot, and `recovery` takes a journal up again.
-* `outgoing` gathers the messages of a burst into one frame. It decides nothing that a replay must repeat.
+| Role | Module | Its job |
+|---|---|---|
+| `membership` | `stage` | derives where this member stands in its group |
+| | `bootstrap`, `contact_line` | bootstrap a group, or join one |
+| | `admission`, `transfer` | are the contact's side of a join, and send the state |
+| | `fork_detector`, `rivals` | compare histories, and resolve a split brain |
+| | `rejoin` | finds the member from which an evicted one copies the state |
+| | `founders` | shows a fixed roster to programs that expect one |
+| `liveness` | `reachability` | finds out whether and how a peer can be reached |
+| `flow` | | decides whom a sender waits for |
+| `departure` | `handover`, `lost` | say what a leaver waits for, and list what an eviction has lost |
 
-A part may query the protocol, but changes it only through `TCBHost.perform`, with an input that the journal keeps.
-So a replay needs only `recovery`. No part assigns a field of the host.
+Only TCB has `acknowledgements` with `ack_requests` and `ack_waiters`, `calls`, `multicast` and `holding`. `timers` and
+`deferral` let phantoms wait for a heartbeat. `rpc_server` passes each request of another process to the part that owns
+its subject. `outgoing` gathers a burst into one frame. `snapshots` decides when the journal gets a snapshot, and
+`recovery` resumes a journal.
 
-Most parts see the host as a `core.MemberCore`. The five that begin, end or store an incarnation get the whole host:
-`bootstrap`, `admission`, `rejoin`, `snapshots` and `recovery`. They use up to 18 of its names, so a narrower interface
-would only turn attributes into callbacks.
+A part may query the protocol, but changes it only with an input that the journal keeps, mostly through
+`TCBHost.perform`. Many parts see the host as a `core.MemberCore`. The roles, and the parts that begin, end or store an
+incarnation, get the whole host, because a narrower interface would only turn its attributes into callbacks.
 """

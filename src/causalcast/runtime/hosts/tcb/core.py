@@ -1,4 +1,4 @@
-"""This module declares what every part of the dynamic host may use. A part gets anything else from its constructor."""
+"""This module declares the narrow view of TCB's host. A part with this view gets all else from its constructor."""
 
 from __future__ import annotations
 

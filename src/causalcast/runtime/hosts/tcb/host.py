@@ -1,4 +1,4 @@
-"""`TCBHost` runs `tcb-dynamic`, whose members come and go. Its links begin and end with the members.
+"""`TCBHost` runs TCB, whose members join and leave. Its links begin and end with the members.
 
 It keeps links to the processes that are or may become members, and splits messages that are longer than a frame. Unlike
 its base class it never pauses one link for waiting messages, because their causes may come over any link.

@@ -1,5 +1,12 @@
-"""This package hosts VCube-PS, and the other stacks on a hypercube.
+"""This package hosts VCube-PS, whose names are fixed while the incarnations that hold them come and go.
 
-`cube` and `sparse_mesh` serve all of these stacks. The other modules are for `vcube-ps`, whose names are fixed while
-the incarnations that have them come and go. Begin with `host`.
+| Module | Its job |
+|---|---|
+| `host` | connects the protocol to links, journal and application |
+| `membership`, `liveness`, `flow`, `departure` | the four roles, which extend those of the package `fixed` |
+| `succession`, `answers` | judge hellos and claims to names, and resolve a split brain |
+| `gossip` | spreads which incarnation holds each name |
+| `messages` | the wire messages of the host |
+| `reopening_mesh` | keeps links that outlive the incarnations at their ends |
+| `slow_subscribers`, `stuck_reader` | name the subscriber for which a topic waits, and bound a stuck one's queue |
 """
