@@ -38,12 +38,12 @@ class Inbox:
     """The queue of events of one host, and its bounds."""
 
     folds: ClassVar[bool] = False
-    """Whether this kind of host has `fold` and `unfolded`, see `Idleness`."""
+    """Whether this inbox has `fold` and `unfolded`, see `Idleness`."""
 
     def __init__(self, host: BaseHost) -> None:
         self._host = host
         self.queue: deque[Event] = deque()
-        """The events that the application has not taken."""
+        """The events that the application has not consumed."""
         self.fast_path = FastPath(host.take, host.grants)
         self.rewrites = 0
         """How often events in the queue were replaced by others. Positions from before are then invalid."""
@@ -58,16 +58,16 @@ class Inbox:
         self._waiting = 0
         """How many callers wait for something that only reading brings, see `add_waiting`."""
         self.is_full = False
-        """Whether reading has stopped because the application takes too few events."""
+        """Whether reading has stopped because the application consumes too few events."""
         self._measure_at = 0
         """The bytes read in all at which the queue is next measured. Counting each event would slow every delivery."""
 
     def take_filtered(self) -> Event:
-        """Do what `take` does, for an application that may have unsubscribed from a label."""
+        """Do what `BaseHost.take` does, for an application that may have unsubscribed from a label."""
         return self.topic_filter.passed(self._host.take())
 
     def take_at(self, position: int) -> Event:
-        """Do what `take` does, for the event at `position`. No event of the same topic may be ahead of it."""
+        """Do what `BaseHost.take` does, for the event at `position`, which must be the first of its topic."""
         raise RuntimeError(f"the events of {self._host.stack.name!r} are taken in order")
 
     def fold(self) -> None:

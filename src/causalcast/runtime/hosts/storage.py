@@ -29,7 +29,7 @@ class Storage:
         """With `redeliver`: the events and own messages whose effects the application has not kept yet."""
 
     def hurry(self) -> None:
-        """Let what was sent so far, and is sent in this turn, wait only for the disk. See `Group.hurry`."""
+        """Let what was sent so far, and is sent in this loop iteration, wait only for the disk. See `Group.hurry`."""
         return
 
     @property
@@ -42,7 +42,7 @@ class Storage:
         return self._host.failure is None
 
     def commit_soon(self) -> None:
-        """Have `commit` called in the next turn of the event loop, where takes wait for that."""
+        """Have `commit` called in the next iteration of the event loop, if the journal also stores the state."""
 
     async def secure(self, *, on_disk: bool = False) -> None:
         """Wait until all inputs so far are as safe as the durability says. With `on_disk`, wait for the disk."""
@@ -57,12 +57,12 @@ class Storage:
         raise RuntimeError(f"{self._host.name} has no journal to keep events in")
 
     def store_batch(self, event: Delivered, handed: int) -> bool:
-        """Keep a batch that was taken, until `forget_batch`. Return whether there is a journal for that."""
+        """Keep a batch that was consumed, until `forget_batch`. Return whether there is a journal for that."""
         return False
 
     def forget_batch(self, topic: str) -> None:
-        """Undo `store_batch`, because the application has got the batch's last publication."""
+        """Undo `store_batch`, because the application has got the batch's last message."""
 
     def stored_batches(self) -> list[tuple[Delivered, int]]:
-        """Return the batches that are kept, each with the number of publications that the application has got."""
+        """Return the batches that are kept, each with the number of messages that the application has got."""
         return []

@@ -37,12 +37,13 @@ class Timers:
         self.pending: dict[Timer, asyncio.TimerHandle] = {}
 
     def send_to_self(self, message: WireMessage) -> None:
-        """Have the process receive `message` in a later turn, since it must not be called from within its own call."""
+        """Have the process receive `message` later, since it must not be called from within its own call."""
         host = self._host
         self.sent_to_self.append(message)
         host.loop.call_soon(host.echo)
 
     def start(self, delay_ns: int, timer: Timer) -> None:
+        """Set `timer`, or set it anew. This is `Port.set_timer`."""
         host = self._host
         self.cancel(timer)
         is_request = type(timer) is tuple and timer[0] in _REQUEST_TIMERS
@@ -58,7 +59,7 @@ class Timers:
     ) -> None:
         """Fire a timer that asks for a missing message, once that message cannot be queued on a slow link.
 
-        Only a link with a backlog is amid a frame at every look. `backlogged` has the peers that were so far. A look
+        Only a link with a backlog is amid a frame at every poll. `backlogged` has the peers that were so far. A poll
         may also fall between two frames of a backlog, so one that has lasted must be missed twice in a row.
         """
         host = self._host
@@ -72,11 +73,13 @@ class Timers:
             host.fire(timer)
 
     def cancel(self, timer: Timer) -> None:
+        """Cancel `timer` if it is pending. This is `Port.cancel_timer`."""
         handle = self.pending.pop(timer, None)
         if handle is not None:
             handle.cancel()
 
     def cancel_all(self) -> None:
+        """Cancel all timers and drop the messages to itself, because the process ends."""
         for handle in self.pending.values():
             handle.cancel()
         self.pending.clear()

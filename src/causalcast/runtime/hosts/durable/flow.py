@@ -46,7 +46,7 @@ class DurableFlow(FlowControl):
         return f"own messages to become stable ({self._host.process.unstable} are not)"
 
     def on_no_room(self) -> None:
-        """React to a broadcast that has used the last room. Subclasses may stop waiting for absent members here."""
+        """React to a broadcast that has filled the send window. Subclasses may stop waiting for failed members here."""
 
     def spend(self) -> None:
         """Count a message that was just sent."""

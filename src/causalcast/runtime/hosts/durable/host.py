@@ -81,7 +81,7 @@ class DurableHost(BaseHost):
     """The `Port` of a process, the `MeshHost` of its links, and the owner of its parts.
 
     Frequent inputs have methods of their own, such as `broadcast`, `take` and `received`. All others go through
-    `perform`. `_repeat` must do for each input what its method did. After an input, `_after_input` wakes whoever waits.
+    `perform`. `_repeat` must do for each input what its method did. After an input, `after_input` wakes whoever waits.
     """
 
     __slots__ = ("__dict__", "_take", "decode", "encode", "links")

@@ -50,6 +50,7 @@ class DurableInbox(Inbox):
         host.storage.commit()
 
     def move_ahead(self, position: int) -> None:
+        """Move the event at `position` to the head of the queue."""
         event = self.queue[position]
         del self.queue[position]
         self.queue.appendleft(event)

@@ -36,6 +36,7 @@ class DurableMembership(Membership):
         return has_run and bool(host.links) and host.replay.release < OLDEST_RELEASE
 
     def outdated(self, peer: ProcessId, reason: str) -> None:
+        """End this member, because `peer` knows a state of this process that the process has lost."""
         host = self._host
         if not self.is_evicted:
             self.is_evicted = True

@@ -2,7 +2,7 @@
 
 A peer that is well is heard more often, because an idle link has a heartbeat every `HEARTBEAT_S` and a broken link is
 dialled again at once. The suspicion ends when the peer is heard again. The silence of a peer that was never there
-counts from the start of the detector.
+counts from the start of the detector. `FixedLiveness` owns the detector, and acts on its verdicts.
 """
 
 from __future__ import annotations

@@ -102,6 +102,7 @@ class LoCaMuDeparture(Departure):
 
     @property
     def sent_count(self) -> int:
+        """How many messages this node has sent, in all topics."""
         return sum(cast("LoCaMuProcess", self._host.process).ordering.sent.values())
 
     @property

@@ -59,6 +59,7 @@ class LoCaMuLiveness(DurableLiveness):
             host.say((peer,), Children(()))
 
     def has_reported(self, peer: ProcessId) -> bool:
+        """Return whether `peer` has told which messages it has. Until then its link counts as down."""
         link = self._host.dissemination.log.links.get(peer)
         return link is not None and link.told is not None
 

@@ -29,7 +29,7 @@ class Departure(ABC):
     """The interface of departure, with the rules that most protocols share."""
 
     gives_joiners_its_backlog = True
-    """Whether a member that joins gets the messages that are kept for absent members, and can pass them on."""
+    """Whether a member that joins gets the messages that are kept for unreachable members, and can pass them on."""
 
     def __init__(self, host: BaseHost) -> None:
         self._host = host
@@ -41,12 +41,12 @@ class Departure(ABC):
         """Leave, if closing is for good, and wait until the others have what was sent."""
 
     def last_event(self) -> MembershipChanged | None:
-        """Return the event of this member's own leave for the trace, if the application has not taken it."""
+        """Return the event of this member's own leave for the trace, if the application has not consumed it."""
         return None
 
     @property
     def leave_s(self) -> float:
-        """How long a leave waits to be heard, unless the application says otherwise."""
+        """How long a leave waits for its acknowledgement, unless the application says otherwise."""
         return LINGER_S
 
     async def prepare_leave(self, seconds: float) -> None:
@@ -55,13 +55,13 @@ class Departure(ABC):
             await self.wait_to_be_heard()
 
     async def wait_to_be_heard(self) -> None:
-        """Wait until another member has all that this one has sent, and would hear of a leave. This changes nothing."""
+        """Wait until another member has all that this one has sent, and would learn of a leave. It changes nothing."""
         return
 
     @property
     @abstractmethod
     def has_unacknowledged(self) -> bool:
-        """Whether this member has sent a message that some member is owed, and that none has acknowledged."""
+        """Whether this member has sent a message that some member must get, and that none has acknowledged."""
 
     async def wait_until_acknowledged(self, is_futile: Callable[[], bool]) -> bool:
         """Wait until another member has acknowledged the messages so far, and return true.
@@ -87,7 +87,7 @@ class Departure(ABC):
 
     @property
     def missing(self) -> Collection[ProcessId]:
-        """The members that this one has heard and still counts, and that are out of reach without a goodbye."""
+        """The members that were once reachable and still count, and have disappeared without a graceful shutdown."""
         host = self._host
         absent = set(host.liveness.watched).difference(host.liveness.peers.reachable())
         return [peer for peer in absent if host.liveness.heard_s(peer) is not None and not self.has_said_goodbye(peer)]
@@ -116,7 +116,7 @@ class Departure(ABC):
         return has_finished
 
     def unreachable_for_good(self, *, only_own: bool) -> dict[ProcessId, Address]:
-        """Return the former members that lack a message which this one has sent or taken, and can never get it.
+        """Return the former members that lack a message which this one has sent or consumed, and can never get it.
 
         They were members when the last way to them ended, and may have ended since.
         """

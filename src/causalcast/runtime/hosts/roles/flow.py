@@ -42,5 +42,5 @@ class FlowControl(ABC):
         return "disk" if self._host.storage.unwritable else "other"
 
     def raise_if_stuck(self) -> None:
-        """Raise `NoRoomError` if a broadcast would wait for room that only an operator can make."""
+        """Raise `NoRoomError` if a broadcast would wait for a cause that only an operator can remove."""
         return

@@ -83,7 +83,7 @@ class Liveness(ABC):
         return False
 
     def _raw_link_states(self) -> tuple[LinkState, ...]:
-        """Return what `links` does, without the obstacles that follow from the state of a peer."""
+        """Return what `link_states` does, without the obstacles that follow from the state of a peer."""
         return self._host.mesh.states()
 
     def links_and_peers(

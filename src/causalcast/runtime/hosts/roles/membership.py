@@ -26,9 +26,9 @@ class Membership(ABC):
     def __init__(self, host: BaseHost) -> None:
         self._host = host
         self.found_nobody = False
-        """Whether this member has founded its group because no other address of its list answered."""
+        """Whether this member has bootstrapped its group because no other address of its list answered."""
         self.is_evicted = False
-        """Whether this member was evicted or has given way. No event comes after those in the queue."""
+        """Whether this member was evicted or has lost a split brain. No event comes after those in the queue."""
         self.left = False
         """Whether this member has left its group. No event comes after those in the queue."""
         self.ending = ""
@@ -72,11 +72,11 @@ class Membership(ABC):
         return f"{name!r} is no member; {self._host.name} knows {', '.join(self.members or ())}"
 
     def _remove(self, identity: ProcessId) -> None:
-        """Take another member for crashed, for good. Each host whose stack offers "evict" has its own way."""
+        """Evict another member. The role of each stack that offers "evict" overrides this."""
         raise refusal(self._host.stack, "evict", f"evict({identity!r})")
 
     def found(self) -> None:
-        """Found the group without the addresses that do not answer, see `Group.found`."""
+        """Bootstrap the group without the addresses that do not answer, see `Group.found`."""
         raise RuntimeError(f"{self._host.name} is not waiting for a group: there is nothing to found")
 
     @property
@@ -85,7 +85,7 @@ class Membership(ABC):
         return False
 
     def first_event(self) -> MembershipChanged | None:
-        """Take and return the event of this member's own join, if that is the next event."""
+        """Consume and return the event of this member's own join, if that is the next event."""
         host = self._host
         event = host.inbox.queue[0] if host.inbox.queue else None
         if isinstance(event, MembershipChanged) and self.identity in event.joined:

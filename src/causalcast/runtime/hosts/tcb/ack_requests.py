@@ -1,11 +1,12 @@
 """A member that waits for the acknowledgement of a message asks for it, and so need not wait for the phantoms' timer.
 
-A request is an `ASK_TAKEN` frame that names the message. Its receiver answers as soon as its application has taken that
-message, with a phantom to the asker alone. The timer still sends the usual phantom to all. So a wait costs O(members)
-frames, and a request that is lost or cannot be sent costs only time. Only the answer is an input for the journal.
+A request is an `ASK_TAKEN` frame that names the message. Its receiver answers as soon as its application has consumed
+that message, with a phantom to the asker alone. The timer still sends the usual phantom to all. So a wait costs
+O(members) frames, and a request that is lost or cannot be sent costs only time. Only the answer is an input for the
+journal.
 
-The waiters of one turn of the event loop share one request, for the last of their messages. It leaves in the same write
-as that message. All requests that are due at once share one answer.
+The waiters of one iteration of the event loop share one request, for the last of their messages. It leaves in the same
+write as that message. All requests that are due at once share one answer.
 
 A member whose last phantom still waits here for its causes is not asked, because a newer phantom replaces a waiting
 one. For example, tokyo's messages reach paris 20 ms later than they reach london. If paris asked london every 5 ms,

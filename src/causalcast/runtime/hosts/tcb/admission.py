@@ -1,11 +1,13 @@
 """This module is the contact's side of a join: it answers questions, streams the state to joiners, and admits them.
 
 A joiner copies the state before it is a member, so that no message waits for the copy to become stable. It is admitted
-at a moment when the application has taken all that was delivered. In the same step its copy stops following the
+at a moment when the application has consumed all that was delivered. In the same step its copy stops following the
 changes. That is safe because the copy then has the effects of exactly the messages that the joiner will not be sent. So
-that such a moment comes under load, the links are not read while the application works off its queue.
+that such a moment comes under load, the links are not read while the application drains its queue.
 
 A member without a state has nothing to copy, and admits a joiner at once, however busy its application is.
+
+The RPC server calls this part for each request of a joiner, and the host after each input while a joiner waits.
 """
 
 from __future__ import annotations

@@ -1,8 +1,9 @@
-"""This module makes a process without a usable journal a member of `tcb-dynamic`: it founds a group, or joins one.
+"""This module makes a process without a usable journal a member of TCB: it bootstraps a group, or joins one.
 
-The process asks every address that it was given, again and again. If a member answers, the process joins there.
-Otherwise `peers` are founders together, and of a `join` list `protocols.founding` chooses the founder. The list may be
-one DNS name, see `JoinList`. A member that is not on the list may call meanwhile, see `rivals`.
+The membership role calls `enter` once. The process asks every address that it was given, again and again. If a member
+answers, the process joins there. Otherwise `peers` are founders together, and of a `join` list `protocols.founding`
+chooses the founder. The list may be one DNS name, see `JoinList`. A member that is not on the list may call meanwhile,
+see `rivals`.
 
 A join has these steps, each of which may fail and leave the group as it was:
 

@@ -1,7 +1,7 @@
 """A joiner sends its requests to one address over one connection, for as long as that lasts.
 
 A new connection costs two round trips before its request, and a join has five requests in a row. The other end may
-hang up between two requests: it waits only `HANDSHAKE_S`. So a request that gets no reply on a used connection is
+disconnect between two requests: it waits only `HANDSHAKE_S`. So a request that gets no reply on a used connection is
 repeated on a new one. Questions and fetches may be repeated.
 """
 

@@ -1,6 +1,6 @@
 """While no application in the group uses stability, a member defers its phantom until a heartbeat is due anyway.
 
-A phantom acknowledges what the application has taken. It normally leaves after `phantom_delay_ns`, from all to all,
+A phantom acknowledges what the application has consumed. It normally leaves after `phantom_delay_ns`, from all to all,
 which makes most of the writes under a light load. Each member says in its hello whether it `defers`. A member defers
 only if all its peers have said so, so one that uses stability keeps the timing for all.
 
@@ -13,8 +13,8 @@ Phantoms also free memory, reveal lost messages and complete changes of members.
   then calls `holders` gets a current count, unless it has sent for long without ever asking;
 * for good, once an application calls `holders` or `disks` without `stable=False`. Its member sends `PROMPT`.
 
-`replicated`, `stored` and a sender without room do not wait for a deferred phantom, see `ack_requests`. To the protocol
-and the journal, a deferred phantom is a timer that fires late.
+`replicated`, `stored` and a sender with a full send window do not wait for a deferred phantom, see `ack_requests`. To
+the protocol and the journal, a deferred phantom is a timer that fires late.
 """
 
 from __future__ import annotations

@@ -1,19 +1,19 @@
-"""Flow control decides whom a sender of `tcb-dynamic` waits for: a slow member, but never an absent one.
+"""Flow control decides whom a sender of TCB waits for: a slow member, but never an unreachable one.
 
 `Group` asks it before each send, and the host calls `tick` periodically. It owns the send window, the limit of the
 backlog, and the times at which members were parked.
 
-A member is *behind* when its link is full, or when it has not taken `UNSTABLE_MESSAGES` of this sender's messages. If
-it is still heard, the sender waits. If it is absent, as `LastHeard.is_heard` defines that, it is *parked*: it is sent
-no more broadcasts, what it lacks goes to the backlog, and it fetches that later. So a member whose machine hangs delays
-a sender once, by `ABSENT_S`, and only if the sender is that far ahead by then.
+A member is *behind* when its link is full, or when it has not consumed `UNSTABLE_MESSAGES` of this sender's messages.
+If it is still reachable, the sender waits. If it is unreachable, as `LastHeard.is_heard` defines that, it is *parked*:
+it is sent no more broadcasts, what it lacks goes to the backlog, and it fetches that later. So a member whose machine
+hangs delays a sender once, by `ABSENT_S`, and only if the sender is that far ahead by then.
 
-Once a parked member is heard again, the sender may go `UNSTABLE_MESSAGES` further, plus a share of what that member
-takes. The member's backlog may grow by `RESEND_BYTES`, as much as a link holds. So a member that returns catches up
+Once a parked member is reachable again, the sender may go `UNSTABLE_MESSAGES` further, plus a share of what that member
+consumes. The member's backlog may grow by `RESEND_BYTES`, as much as a link holds. So a member that returns catches up
 under any load, and one whose application is slow or stuck slows the sender again.
 
-Replicated state must stay writable, so a slow member must cost it no more than an absent one. With
-`Settings.replicates_state`, a member that is behind is parked although it is heard, and only the backlog's limit
+Replicated state must stay writable, so a slow member must cost it no more than an unreachable one. With
+`Settings.replicates_state`, a member that is behind is parked although it is reachable, and only the backlog's limit
 holds the sender up. Fetching adds up to a second of delay, so a link first gets `_DRAIN_S` to take a short burst. It
 holds at most twice `RESEND_BYTES` meanwhile.
 """

@@ -1,15 +1,15 @@
 """The fork detector asks other processes what they know, and acts where histories or views of the group differ.
 
 It asks two kinds of addresses. At that of a missing member, the member may have moved. At a seed where no member is
-known, there may be an evicted member or another group (see `rivals`). It compares histories (see `tcb.forks`)
-with whoever answers there. It compares with every member after a start, when the protocol has seen a sign of a fork,
-and when nothing has become stable for a while although nobody is absent or its own join is among the unstable dots.
+known, there may be an evicted member or another group (see `rivals`). It compares histories (see `tcb.forks`) with
+whoever answers there. It compares with every member after a start, when the protocol has seen a sign of a fork, and
+when nothing has become stable for a while although all members are reachable or its own join is among the unstable
+dots.
 
-A comparison has one of four verdicts. If the two agree, their link goes on. A member that has to give way ends as an
-evicted member does. A member that prevails bars the link to the other, which then counts as absent and delays nobody.
-In a conflict both bar the link, until an operator decides, or a bus gives way.
-If the two agree but the other has not heard of this member, as after a deploy during a
-split, this member introduces itself.
+A comparison has one of four verdicts. If the two agree, their link stays. A member that must resynchronize ends as an
+evicted member does. A member that prevails bars the link to the other, which then counts as unreachable and delays
+nobody. In a conflict both bar the link, until an operator decides, or a bus rejoins. If the two agree but the other
+does not know this member, as after a deploy during a partition, this member introduces itself.
 
 A standstill is compared after 3 s, and again at doubling intervals of up to a minute. Except after a start or a
 mismatch, the detector asks six addresses every 3 s, in turn, so that the questions do not keep an overloaded group

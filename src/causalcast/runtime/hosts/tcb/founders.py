@@ -1,4 +1,8 @@
-"""Programs written for 0.1.0 expect `peers` to be the members for good. This module hides their changes from them."""
+"""Programs written for 0.1.0 expect `peers` to be the members for good. This module hides their changes from them.
+
+The host reports each event that it queues, and `Group` asks for each that it hands over. The journal and the trace
+still record the hidden events.
+"""
 
 from __future__ import annotations
 

@@ -4,8 +4,8 @@ For example, tokyo's last message reaches only paris before tokyo dies, and pari
 acknowledges the answer, but london cannot deliver it. It fetches the cause from paris a second or two later. If paris
 had closed by then, both messages would be lost.
 
-A phantom shows only what an application has taken. So the leaver also asks what is delivered, and a slow reader does
-not hold it up. Nothing is asked or waited for while all origins are reachable.
+A phantom shows only what an application has consumed. So the leaver also asks what is delivered, and a slow consumer
+does not hold it up. Nothing is asked or waited for while all origins are reachable. The departure role calls this.
 """
 
 from __future__ import annotations

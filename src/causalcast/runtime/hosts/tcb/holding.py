@@ -1,11 +1,11 @@
-"""This module lets a member of `tcb-dynamic` begin to multicast, and take up and drop topics.
+"""This module lets a member of TCB begin to multicast, and hold and drop topics.
 
-A new holder copies the topic's rows from a *giver* over one RPC, while the giver goes on changing them. For the last
+A new holder copies the topic's rows from a *giver* over one RPC, while the giver keeps changing them. For the last
 round the new holder pauses the topic, and gets the giver's cut with the last changes. The cut says which messages the
 rows contain, so each multicast is either in the rows or applied afterward, and never both.
 
 If anything goes wrong, the new holder ends the pause, deletes what it has, and asks another holder. A call of `hold` or
-`drop` does not outlast its process: the next start takes back what was half done.
+`drop` does not outlast its process: the next start undoes what was half done.
 """
 
 from __future__ import annotations

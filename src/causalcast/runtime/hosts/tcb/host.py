@@ -3,8 +3,8 @@
 It keeps links to the processes that are or may become members, and splits messages that are longer than a frame. Unlike
 its base class it never pauses one link for waiting messages, because their causes may come over any link.
 
-The host itself decides little. Its parts (see the package) decide, and pass each decision to `perform` as an input.
-`_act` carries out each such input, both when the input happens and when a journal is replayed.
+The host itself decides little. Its parts, which the package lists, decide, and pass each decision to `perform` as an
+input. `_act` carries out each such input, both when the input happens and when a journal is replayed.
 """
 
 from __future__ import annotations
@@ -91,7 +91,7 @@ class TCBHost(DurableHost):
 
     A host serves one incarnation, see `membership`. Invariants:
 
-    * `protocol`, `_process`, `_take` and `_gauges` belong to one process. `_adopt` renews them together.
+    * `protocol`, `process`, `_take` and `_gauges` belong to one process. `_adopt` renews them together.
     * A joiner is let in by an `Admitted` input, so that a replay admits it at the same point.
     * Once the member has ended, no frame reaches its process. Unless it has failed, it still acknowledges frames.
     * Flow control counts a link as full only if broadcasts are sent to it. So an absent member stops no sender.
@@ -121,7 +121,6 @@ class TCBHost(DurableHost):
     acknowledgements: TCBAcknowledgements
     multicast: TCBMulticast
     holding: Holding
-
     table: StateTable
 
     def __init__(

@@ -1,16 +1,16 @@
-"""This module lists the messages that an evicted member gives up, and later decides which of them are lost.
+"""This module lists the messages that an evicted member discards, and later decides which of them are lost.
 
 The list has every unstable message that the group may lack, of any origin. It passes to the next incarnation in the
-`RejoinState`. That incarnation strikes off what it finds in its own history, twice: at once, while it still knows most
+`RejoinState`. That incarnation removes what it finds in its own history, twice: at once, while it still knows most
 digests, and again when the old identity's eviction is decided, since nothing more can arrive then.
 
 A remaining message is *lost* if the group has fewer messages of its origin, or another digest or run under its dot.
 Otherwise it is *unproven* if the histories had forked, and kept if they had not.
 
 An own multicast whose header is kept may still be void. A next incarnation that holds its topic knows which. For any
-other the multicast is unproven, unless recipients were known to have taken it.
+other the multicast is unproven, unless recipients were known to have consumed it.
 
-A verdict holds only for the history against which it was found. If the member gives way again before the list is
+A verdict holds only for the history against which it was found. If the member resynchronizes again before the list is
 decided, the next history may well have a message that the last one has refuted. So the list is then judged anew.
 
 A member that must resynchronize stops at once, so that its list cannot grow while it copies the state.

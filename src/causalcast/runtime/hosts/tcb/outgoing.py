@@ -1,4 +1,8 @@
-"""This module gathers the messages of a burst into span frames, and reads such frames."""
+"""This module gathers the messages of a burst into span frames, and reads such frames.
+
+The host adds each message that it sends, and pushes the open span before it writes or takes a snapshot. A span uses
+one frame number for each message, so a replay, which makes no spans, reaches the same numbers.
+"""
 
 from __future__ import annotations
 

@@ -1,7 +1,8 @@
-"""This module takes up the journal of a member of `tcb-dynamic`, and hands a spent incarnation on to the next.
+"""This module resumes the journal of a TCB member, and passes on what an ended incarnation leaves to the next.
 
-`DurableHost` restores the process and repeats the inputs. Here is what members that come and go add to that: their
-lifecycle, links and rows, and the rules by which earlier releases wrote their inputs.
+`DurableHost` restores the process and repeats the inputs. This module adds the lifecycle, the links and the rows, and
+the rules by which earlier releases wrote their inputs. The host calls it during a replay, and the launcher before and
+after.
 """
 
 from __future__ import annotations

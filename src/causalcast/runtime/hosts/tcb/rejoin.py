@@ -1,9 +1,9 @@
-"""An evicted member looks for a *donor*, the member whose state it will copy, before it lets go of its own state.
+"""An evicted member looks for a *donor*, the member whose state it will copy, before it discards its own state.
 
 A member with `apply` takes only a donor of its own group that has all its stable messages and reaches a holder of each
 of its topics. An operator can name another donor. If every address answers and none is a member's, the group has lost
-its state. Then the former member with the most messages goes on alone with what it has, and the others join it. No
-empty group is ever founded here.
+its state. Then the former member with the most messages continues alone with what it has, and the others join it. No
+empty group is ever bootstrapped here.
 
 While some address does not answer, the member waits until an operator tells it to bootstrap. If its `join` list lacks
 its own address, it raises `JoinError` instead.

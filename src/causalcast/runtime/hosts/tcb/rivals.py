@@ -1,21 +1,23 @@
 """A *rival* is a member of another group of the same name. This module keeps track of rivals, and acts on them.
 
 A second group arises when all members on the `join` list (the *seeds*) restart without journals while other members
-run on. So a group that has no member at any seed keeps calling its seeds. A process that is about to found a group
-first listens for such a call, and joins the caller's group instead. If there are two groups all the same,
-`protocols.giving_way` decides, and the same calls lead the members that give way into the other group.
+keep running. So a group that has no member at any seed keeps calling its seeds. A process that is about to bootstrap a
+group first listens for such a call, and joins the caller's group instead. If there are two groups nevertheless, which
+is a split brain, `protocols.giving_way` decides, and the same calls lead the members of the losing group into the other
+group.
 
 All that holds only between *related* groups, since a member of another deployment may have been given a seed's old IP
 address. One group must have a member at a seed of the other. Then they are related at once if their lists have an entry
 in common, or if a founder without a list has the name of a former member of the other group. Any others are related
-after the minute of `protocols.deployments`. Only the caller can count that minute, so it vouches for the group at that
-one address, and for the next start of a member that has given way there. Each other process there has its own minute.
-A founder without a list is recognized by its name. But if the group has never had that name, it may take a new one at
-each start, such as a container's host name. Then any next start without a list is vouched for, or it would never join.
+after the 60-second delay of `protocols.deployments`. Only the caller can measure that delay, so it vouches for the
+group at that one address, and for the next start of a member that has lost a split brain there. Each other process
+there has its own delay. A founder without a list is recognized by its name. But if the group has never had that name,
+it may take a new one at each start, such as a container's host name. Then any next start without a list is vouched for,
+or it would never join.
 
 If the group at a bus's seed has lost a split brain and not rejoined for `RIVAL_S`, as with NAT, the bus joins it.
 
-Nobody gives way to a group in which its own name is running. That proves two deployments, whatever their lists say.
+No member moves to a group in which its own name is running. That proves two deployments, whatever their lists say.
 
 The fork detector asks the questions, and passes their answers on.
 """

@@ -1,4 +1,7 @@
-"""This module passes each request of another process to the part that owns its subject."""
+"""This module passes each request of another process to the part that owns its subject.
+
+The host calls it once for each incoming RPC. It keeps no state between them.
+"""
 
 from __future__ import annotations
 

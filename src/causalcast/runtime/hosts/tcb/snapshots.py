@@ -1,4 +1,7 @@
-"""This module decides when a member of `tcb-dynamic` writes a snapshot, and what that has beyond the process."""
+"""This module decides when a member of TCB writes a snapshot, and what that has beyond the process.
+
+The host calls it periodically, and whenever the recorder wants to replace the journal's inputs.
+"""
 
 from __future__ import annotations
 

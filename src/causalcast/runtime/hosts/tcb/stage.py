@@ -2,7 +2,7 @@
 
 The protocol knows what the group has agreed, and the journal's `Lifecycle` knows what the application was told. They
 can differ for a moment. A joiner is a member for the protocol once a majority has welcomed it. Its stage stays
-`JOINING` until its application has taken the event of that join, so it admits nobody and gives no state before.
+`JOINING` until its application has consumed the event of that join, so it admits nobody and gives no state before.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """A state transfer sends a copy of the contact's state to one joiner, and outlasts the connections that carry it.
 
 The joiner numbers its fetches, and says how many chunks of the present one it has. The contact keeps the chunks that
-are not acknowledged, which `STATE_WINDOW_BYTES` bounds, and goes on behind the joiner's last one.
+are not acknowledged, which `STATE_WINDOW_BYTES` bounds, and resumes after the joiner's last one.
 The module has no input or output.
 """
 

@@ -3,7 +3,7 @@
 `Reachability` owns the parts that find this out, and the rest of the host asks only it:
 
 * `last_heard` has the times at which each peer was heard, and their thresholds.
-* `failure_detector` looks at those periodically, reports silent members, and votes.
+* `failure_detector` polls those periodically, reports silent members, and votes.
 * `relay` gets around a bad link, and `collector` is the relay by which the idle links of a large group rest.
 * `repair_pacing` keeps the protocol from fetching what one of these ways still brings.
 * `link_report` tells an operator what a peer lacks, and why.

@@ -1,13 +1,14 @@
-"""The failure detector of `tcb-dynamic` notices silent members, and decides whom this member wants evicted.
+"""The failure detector of TCB notices silent members, and decides whom this member wants evicted.
 
 Silence alone evicts nobody unless `evict_after` is set. Otherwise this member only votes, and the protocol evicts a
-member once a majority has voted against it. So the smaller side of a partition cannot evict the larger one. A member
+member once a majority has voted against it. So a minority partition cannot evict the majority. A member
 that a relay or the collector hears is not silent. A bus also evicts without a majority, see `protocols.unattended`.
 
-Only the time in which this member hears a majority counts against a silent one, and the count begins anew whenever the
-majority is lost. For example, a is cut off for 55 s, and b's line fails just before a returns. By then a has not heard
-b for 55 s, but that says nothing about b. So a gives b a whole grace period from its own return on. Likewise, when a
-partition heals, the first members that meet do not evict those whose links come up a second later.
+Only the time in which this member is connected to a majority counts against a silent one, and the count begins anew
+whenever the majority is lost. For example, a is partitioned off for 55 s, and b's network link fails just before a
+returns. By then a has not heard b for 55 s, but that says nothing about b. So a gives b a whole grace period from its
+own return on. Likewise, when a partition heals, the first members that meet do not evict those whose links come up a
+second later.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """While the link from a member is down or far behind, a third member relays its messages, phantoms and liveness.
 
 The member that lacks them asks: it opens an RPC to the nearest other member, the *supplier*, which then sends what it
-delivers of that *origin* as soon as it has it. So one bad link delays nobody else, stability goes on, and nobody votes
+delivers of that *origin* as soon as it has it. So one bad link delays nobody else, stability advances, and nobody votes
 against a member that others hear. The supplier keeps nothing but the connection, see `RelayCursor`.
 
 A relay beside a slow link carries the same messages twice. That helps only if the two ways do not share their
