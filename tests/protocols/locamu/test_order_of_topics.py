@@ -5,15 +5,15 @@ from dataclasses import replace
 import pytest
 
 from causalcast.protocols import stack
-from causalcast.protocols.locamu.routing import RoutedLoCaMu
+from causalcast.protocols.earlier.locamu import EarlierRouting
 from causalcast.trace import JsonLinesWriter, TraceEvent
 from tests.cli.command import run as run_command
 from tests.effort import examples
 from tests.protocols.locamu.routed_runs import ROUTED, Run, faults_of
 
 
-class AlwaysFenced(RoutedLoCaMu):
-    rules = (0, 5, 0)
+class AlwaysFenced(EarlierRouting):
+    """Routing by the rules of 0.5.0."""
 
 
 def faults(entry, f, seed):

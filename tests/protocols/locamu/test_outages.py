@@ -6,8 +6,8 @@ from dataclasses import fields, replace
 
 import pytest
 
+from causalcast.protocols.earlier.locamu import EarlierRouting
 from causalcast.protocols.locamu.process import RoutedProcess, TreeStack
-from causalcast.protocols.locamu.routing import RoutedLoCaMu
 from causalcast.simulation.explorer import Case, explore
 from causalcast.simulation.explorer.local import Promptness
 from causalcast.simulation.world.steps import Trust
@@ -25,10 +25,8 @@ ENDS = ("evicted", "leaves", "closes", "with its branch", "behind a new parent",
 """The ways in which the identity of a node ends."""
 
 
-class AsReleased(RoutedLoCaMu):
+class AsReleased(EarlierRouting):
     """The rules of release 0.5.0."""
-
-    rules = (0, 5, 0)
 
 
 class Outage(Run):
