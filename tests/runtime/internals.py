@@ -112,6 +112,11 @@ def topics_of(group):
     return host_of(group).process.dissemination.table.topics
 
 
+def trees_of(group):
+    """Return, by topic, what a member of a stack with one tree for each topic keeps."""
+    return host_of(group).process.dissemination._topics
+
+
 def decoder_of(host):
     return host.decode
 

@@ -17,7 +17,7 @@ from harness.ports import free_ports
 from tests.audit.local import judge
 from tests.cli.command import Node
 from tests.runtime.cluster import applications, members, proxies, run
-from tests.runtime.internals import topics_of
+from tests.runtime.internals import topics_of, trees_of
 from tests.runtime.suspicions import around
 from tests.waiting import wait_until
 
@@ -170,7 +170,7 @@ def test_a_subscriber_of_a_single_tree_that_is_gone_stops_nobody_and_its_root_is
             topic = b.group.topic("t")
             for app in (a, b, c, d):
                 await app.group.topic("t").subscribe()
-                trees = topics_of(app.group)
+                trees = trees_of(app.group)
                 while not trees["t"].own:
                     await asyncio.sleep(0.01)
             await topic.publish(b"first")
