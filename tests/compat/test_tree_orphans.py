@@ -7,7 +7,7 @@ import subprocess
 import pytest
 
 from harness.node import COMMAND
-from tests.compat.test_five_systems import Deployment
+from tests.compat.deployment import Deployment
 from tests.waiting import PATIENCE_S
 
 
