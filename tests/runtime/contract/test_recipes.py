@@ -24,7 +24,7 @@ from tests.runtime.contract.scene import SYSTEMS, promise, systems_with, until, 
 
 RECIPES = re.findall(r"(?s)```python\n(.*?)```", (ROOT / "docs/guide/groups.md").read_text(encoding="utf-8"))
 # A new block on the page fails here, until it has a name and a test.
-HELLO, CACHE, CONSUMER, PUBLISHER, TOPIC_READER, THREADS, SERVICE = RECIPES  # `tests/examples` runs the last
+HELLO, CACHE, CONSUMER, TRANSFER, PUBLISHER, TOPIC_READER, THREADS, SERVICE = RECIPES  # `tests/examples` runs the last
 
 
 def topics_of(stack):
@@ -123,6 +123,25 @@ async def test_the_site_stores_its_own_and_others_messages_once_over_crashes_and
         sender = await start(scene, "r.a", send_only=True)
         sent += await publish(scene, sender.broadcast, "replaced")
         assert sorted(payload for (payload,) in db.execute("select body from comments")) == sorted(sent)
+
+
+@promise("state")
+async def test_a_joining_consumer_copies_the_earlier_rows(scene):
+    rows = [("r:1", b"text"), ("r:2", b"\xff\x00")]
+    with contextlib.ExitStack() as exits:
+        for name, stored in (("r", rows), ("r.a", []), ("r.b", rows[:1])):
+            db = exits.enter_context(contextlib.closing(sqlite3.connect(":memory:")))
+            db.execute("create table comments (id text primary key, body)")
+            db.executemany("insert into comments values (?, ?)", stored)
+            names = await run(TRANSFER, db=db, options={"journal": True, "redeliver": True, "echo": True})
+            group = await scene.start(name, **names["options"])
+            scene.spawn(acknowledge_all(group))
+            assert sorted(db.execute("select * from comments")) == rows
+
+
+async def acknowledge_all(group):
+    async for _ in group:
+        group.done()
 
 
 @promise("state")
