@@ -18,7 +18,7 @@ from causalcast.runtime.limits import MISSED_S
 from causalcast.runtime.transport.identity import member_name
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Collection, Iterator
 
     from causalcast.model import ProcessId
 
@@ -39,6 +39,8 @@ class MissingReport(WireMessage, frozen=True, array_like=True, gc=False, tag=210
 class _Disappearance(NamedTuple):
     since: float
     has_failed: bool
+    has_answered: bool = False
+    """Whether the member has said hello since it was last missed."""
 
 
 class MissingMembers:
@@ -69,6 +71,8 @@ class MissingMembers:
         entries = self._entries
         if name not in entries or (has_failed and not entries[name].has_failed):
             entries[name] = _Disappearance(time.monotonic() - age_s, has_failed)
+        else:
+            entries[name] = entries[name]._replace(has_answered=False)
         if len(entries) > MISSING_NAMES:
             del entries[min(entries, key=entries.__getitem__)]
 
@@ -86,7 +90,12 @@ class MissingMembers:
         entry = self._entries.get(identity)
         self.heard_from(identity)
         if is_alone and entry is not None:
-            self._entries[identity] = entry
+            self._entries[identity] = entry._replace(has_answered=True)
+
+    def linked(self, neighbours: Collection[ProcessId]) -> None:
+        """Stop missing the `neighbours` that have `answered`. A session with any other may be dead without a reset."""
+        for name in [name for name, entry in self._entries.items() if entry.has_answered and name in neighbours]:
+            self.heard_from(name)
 
     def left(self, identity: ProcessId) -> None:
         """Note the goodbye of `identity`, which outweighs the reports of other members for `MISSED_S`."""
