@@ -15,7 +15,7 @@ import pytest
 from harness.ports import HOST, free_ports
 from harness.processes import SyncChild
 from tests.effort import SEED
-from tests.runtime.contract.test_recipes import CONSUMER
+from tests.runtime.contract.recipes import CONSUMER
 from tests.waiting import wait_until
 
 NAMES = ("london", "paris", "tokyo")

@@ -9,7 +9,6 @@ import contextlib
 import inspect
 import itertools
 import json
-import re
 import sqlite3
 import time
 from types import SimpleNamespace
@@ -19,12 +18,16 @@ import pytest
 import causalcast
 from causalcast import Delivered, Message
 from harness.ports import free_address
-from harness.processes import ROOT
+from tests.runtime.contract.recipes import (
+    CACHE,
+    CONSUMER,
+    HELLO,
+    PUBLISHER,
+    THREADS,
+    TOPIC_READER,
+    TRANSFER,
+)
 from tests.runtime.contract.scene import SYSTEMS, promise, systems_with, until, way_in
-
-RECIPES = re.findall(r"(?s)```python\n(.*?)```", (ROOT / "docs/guide/groups.md").read_text(encoding="utf-8"))
-# A new block on the page fails here, until it has a name and a test.
-HELLO, CACHE, CONSUMER, TRANSFER, PUBLISHER, TOPIC_READER, THREADS, SERVICE = RECIPES  # `tests/examples` runs the last
 
 
 def topics_of(stack):
