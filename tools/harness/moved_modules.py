@@ -1,4 +1,4 @@
-"""Today's simulators and test programs also run on the last release, in which some private modules had other paths."""
+"""Today's simulators and test programs also run on earlier releases, in which some private modules had other paths."""
 
 from __future__ import annotations
 
@@ -16,11 +16,12 @@ FORMER_PATHS: Final = {
     "runtime.hosts.locamu.flow": "runtime.hosts.locamu.host",
     "support.waiting": "waiting",
 }
-"""The modules that such programs import, each with its path up to 0.10.0. Empty this when a later one is the last."""
+"""The modules that such programs import, each with its path up to 0.10.0."""
 
 
-def alias_moved_modules() -> None:
-    """If `causalcast` is an earlier release, make its modules importable by today's paths."""
+def alias_moved_modules(package: str = "") -> None:
+    """If `causalcast` is an earlier release, make its modules importable by today's paths: all, or a `package`'s."""
     if importlib.util.find_spec("causalcast.support") is None:
         for today, former in FORMER_PATHS.items():
-            sys.modules[f"causalcast.{today}"] = importlib.import_module(f"causalcast.{former}")
+            if today.startswith(package):
+                sys.modules[f"causalcast.{today}"] = importlib.import_module(f"causalcast.{former}")
