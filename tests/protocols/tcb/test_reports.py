@@ -47,7 +47,7 @@ def test_the_report_on_a_second_goodbye_waits_except_in_the_replay_of_0_9_0(rule
     bob.follow_rules_of(rules)
     for name in ("dan", "eve"):
         crash_having_told(run, name, {})
-        bob.said_goodbye(name)
+        bob.note_shutdown(name)
     assert [each.member for each in reports(run, "bob", "cat")] == at_once
     judged(run)
     assert [evicted_at(run, name) for name in ("ann", "bob", "cat")] == [["dan", "eve"]] * 3

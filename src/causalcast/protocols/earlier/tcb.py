@@ -35,7 +35,7 @@ class EarlierMembership(DotMembership, Earlier):
     __slots__ = ()
     before = (0, 10)
 
-    def said_goodbye(self, peer: ProcessId) -> None:
+    def note_shutdown(self, peer: ProcessId) -> None:
         self.suspect(peer)
 
     def _receive_of_member(self, sender: ProcessId, message: WireMessage) -> None:

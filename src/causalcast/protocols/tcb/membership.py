@@ -214,7 +214,7 @@ class DotMembership(Membership):
         self.joins.pass_on()
         self.ordering.finish_step()
 
-    def said_goodbye(self, peer: ProcessId) -> None:
+    def note_shutdown(self, peer: ProcessId) -> None:
         """Begin to evict `peer`, which has closed for good without leaving, and has told that to all its links."""
         self.suspect(peer, may_wait=True)
 

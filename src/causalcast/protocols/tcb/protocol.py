@@ -112,9 +112,9 @@ class TCBProtocol:
         """Leave, with a last vote against the `absent`. Raises `NotAMemberError`."""
         self._membership.leave(absent)
 
-    def said_goodbye(self, peer: ProcessId) -> None:
+    def note_shutdown(self, peer: ProcessId) -> None:
         """Evict `peer`, which has closed for good without leaving, and has told that to all its links."""
-        self._membership.said_goodbye(peer)
+        self._membership.note_shutdown(peer)
 
     def expelled(self, by: ProcessId) -> None:
         """Handle the notice of the link to `by` that this process is evicted."""

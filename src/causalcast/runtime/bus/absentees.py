@@ -130,7 +130,7 @@ class Absentees:
         missed = {*missing, *self._given_up, *host.membership.split_off, *seeds}
 
         def missed_by_last() -> set[ProcessId]:
-            staying = [peer for peer in heard if not host.departure.has_said_goodbye(peer)]
+            staying = [peer for peer in heard if not host.departure.is_known_to_leave(peer)]
             silent = [
                 peer for peer in staying if waits and host.departure.has_ignored_close(peer, time.monotonic() - began)
             ]

@@ -146,7 +146,7 @@ class Rumours:
         """Take note that the link to a peer has ended for good."""
         self.end_calm()
         self._mesh.need(link.peer)
-        # One that was silent is given up, which is for each member to decide.
+        # Each member decides by itself whether to evict one that was unreachable.
         if link.peer not in self._detector.silent:
             self._gone(link.peer)
 

@@ -132,7 +132,7 @@ class LoCaMuDeparture(Departure):
             await host.until(lambda: not host.membership.is_member or is_acknowledged(), SLOW_POLL_S)
         return host.membership.is_member
 
-    def has_said_goodbye(self, peer: ProcessId) -> bool:
+    def is_known_to_leave(self, peer: ProcessId) -> bool:
         host = self._host
         return peer in host.tree.fellow_leavers or peer not in host.tree.view.near
 
@@ -177,7 +177,7 @@ class LoCaMuDeparture(Departure):
         host = self._host
         reported = [peer for peer in host.links if host.liveness.has_reported(peer)]
         self._confirmers.update(peer for peer in reported if not host.links[peer].unacknowledged)
-        # Two leavers that are cut off together must not confirm each other. The smaller name needs a third node.
+        # Two leavers in one partition must not confirm each other. The smaller name needs a third node.
         # That is the ancestor, if one is.
         dependants = {peer for peer in host.tree.fellow_leavers if member_name(peer) > member_name(host.name)}
         return bool(self._confirmers - dependants) or dependants.issuperset(reported)

@@ -124,7 +124,7 @@ class LoCaMuMembership(DurableMembership):
         await self._wait_until_in()
         self._first_near = frozenset(host.tree.view.near)
         host.unattended.start()
-        # They give way within `SEARCH_S`. A founder that ended before that would leave them without its messages.
+        # They rejoin within `SEARCH_S`. A founder that ended before that would leave them without its messages.
         if awaited := host.bootstrap.rootless if joins and not parent(host.tree.view.path) else ():
             await host.until(lambda: set(map(member_name, host.tree.view.near)).issuperset(awaited), JOIN_S)
 

@@ -72,7 +72,7 @@ class OverlayDeparture(Departure):
     def missing(self) -> Collection[ProcessId]:
         return [*self._host.mesh.missing]
 
-    def has_said_goodbye(self, peer: ProcessId) -> bool:
+    def is_known_to_leave(self, peer: ProcessId) -> bool:
         return self._host.mesh.missing.is_going(peer)
 
     def has_ignored_close(self, peer: ProcessId, waited_s: float) -> bool:

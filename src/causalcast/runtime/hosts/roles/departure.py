@@ -90,9 +90,9 @@ class Departure(ABC):
         """The members that were once reachable and still count, and have disappeared without a graceful shutdown."""
         host = self._host
         absent = set(host.liveness.watched).difference(host.liveness.peers.reachable())
-        return [peer for peer in absent if host.liveness.heard_s(peer) is not None and not self.has_said_goodbye(peer)]
+        return [peer for peer in absent if host.liveness.heard_s(peer) is not None and not self.is_known_to_leave(peer)]
 
-    def has_said_goodbye(self, peer: ProcessId) -> bool:
+    def is_known_to_leave(self, peer: ProcessId) -> bool:
         """Return whether a member that was watched a moment ago is known to leave."""
         return False
 

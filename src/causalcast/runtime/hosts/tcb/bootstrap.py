@@ -170,9 +170,7 @@ class Bootstrap:
                         found_nobody=has_missed_some and seekers <= {self._mesh.me.incarnation}
                     )
                     if host.membership.found_nobody:
-                        self._mesh.unreached_seeds = {
-                            each: False for each in host.membership.seeds if each not in answers
-                        }
+                        self._mesh.note_unreached(host.membership.seeds, answers)
                     self._found()
                     break
                 self.wait_for(f"no group yet: {founding.founder or self._name} is to found it")

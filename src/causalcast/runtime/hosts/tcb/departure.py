@@ -101,7 +101,7 @@ class TCBDeparture(Departure):
     def serves_latecomer(self, *, was_running: bool) -> bool:
         return bool(self._host.settings.peers)  # the first holder of a name among the `peers` has no floor
 
-    def has_said_goodbye(self, peer: ProcessId) -> bool:
+    def is_known_to_leave(self, peer: ProcessId) -> bool:
         host = self._host
         return host.protocol.has_left(peer) or peer not in host.protocol.known
 

@@ -123,7 +123,7 @@ class TCBMembership(DurableMembership):
             for name in host.protocol.present():
                 # This member dials, because it may have a new address at which the others would not find it.
                 host.mesh.link_to(name)
-            # Compare histories first, so that the application does not start on a member that must give way at once.
+            # Compare histories first, so that the application does not start on a member that must rejoin at once.
             others = sorted(name for name in host.protocol.present() if name != host.name)
             host.bootstrap.show_wait(f"{', '.join(others)} to compare their histories with its own")
             with suppress(TimeoutError):
@@ -236,11 +236,11 @@ class TCBMembership(DurableMembership):
         """Tell the process that `peer` has closed for good, and so will send nothing more."""
         host = self._host
         host.grants.end()
-        # A copy of an evicted member would take `LEAVING` for this member's own goodbye, and evict it.
+        # A copy of an evicted member would take `LEAVING` for this member's graceful shutdown, and evict it.
         if peer in self.ending_links:
             host.mesh.gone[peer] = self.ending_links[peer][0]
         if not self.has_ended:
-            host.protocol.said_goodbye(peer)
+            host.protocol.note_shutdown(peer)
 
     def expelled(self, link: MemberLink) -> None:
         """React to a peer that says that this member is evicted. A member first compares histories with that peer."""

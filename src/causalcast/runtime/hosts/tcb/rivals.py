@@ -297,9 +297,9 @@ class Rivals:
         return may_work
 
     def _has_outstayed(self, answer: PeerAnswer, own: Claimant) -> bool:
-        """Note that the rival at a seed is to give way, and return whether this bus has waited `RIVAL_S` for that."""
+        """Note that the other group at a seed has to rejoin this one, and return whether `RIVAL_S` has passed."""
         assert answer.standing is not None
-        # A stranger at a seed's address may have no reason to give way, so staying there proves nothing.
+        # Another deployment at a seed's address has no reason to rejoin, so its staying there proves nothing.
         shares_list = not set(self._join_list).isdisjoint(answer.standing.join_list)
         is_own_seed = shares_list or (not answer.standing.join_list and self._knows_name_of(answer.identity))
         if own.must_stay or not (is_own_seed and self._host.liveness.needs_no_majority):

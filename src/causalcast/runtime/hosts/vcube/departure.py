@@ -145,7 +145,7 @@ class VCubeDeparture(FixedDeparture):
             if peer in subscribers or not host.liveness.is_connected(peer)
         }
 
-    def has_said_goodbye(self, peer: ProcessId) -> bool:
+    def is_known_to_leave(self, peer: ProcessId) -> bool:
         host = self._host
         name = host.membership.name_of(peer)
         return bool(host.links[name].fate) or name in self._fellow_closers
@@ -158,7 +158,7 @@ class VCubeDeparture(FixedDeparture):
 
         def is_known() -> bool:
             has_stayer = not all(each.is_closing for each in receipts)
-            return has_stayer or all(map(self.has_said_goodbye, host.liveness.listeners))
+            return has_stayer or all(map(self.is_known_to_leave, host.liveness.listeners))
 
         try:
             host.say(host.liveness.listeners, AskReceipt(nonce, {}))
@@ -218,7 +218,7 @@ class VCubeDeparture(FixedDeparture):
         """Keep the answer to an open question."""
         if receipt.is_closing and self._is_closing:
             self._fellow_closers.add(sender)
-        # Two leavers that are cut off together must not confirm each other. A whole group that leaves has no backlog.
+        # Two leavers in one partition must not confirm each other. A whole group that leaves has no backlog.
         if receipt.has_left and (receipt.has_backlog or self._has_backlog()):
             return
         if receipt.nonce in self._receipts:
