@@ -54,7 +54,7 @@ def foreign_reason(one: ProcessId, other: ProcessId) -> str:
 def namesake_reason(other: ProcessId, name: str) -> str:
     """Return what a member logs if `name` is running both in its own group and in that of `other`."""
     return (
-        f"does not give way to the group of {other} while each of the two has its own {name}. If that is another "
+        f"does not rejoin the group of {other} while each of the two groups has its own {name}. If that is another "
         "deployment, correct the address that leads there, and give each deployment its own group name"
     )
 

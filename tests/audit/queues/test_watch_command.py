@@ -124,7 +124,7 @@ def test_it_serves_its_figures_to_prometheus(command, monkeypatch: pytest.Monkey
         ("kafka://127.0.0.1:1/logs", ["--state", "unused", "--findings-topic", "logs"], "logs is audited"),
         (None, ["--findings-topic", "alerts"], "is a directory"),
         (None, ["--kafka-option", "secret"], "neither KEY=VALUE nor a file"),
-        (None, ["--metrics", "nine"], "is no address"),
+        (None, ["--metrics", "nine"], "is not an address"),
         (None, ["--silence", "-1"], "silence is -1"),
         (None, ["--crashed", "a"], "does not apply to a queue"),
     ],

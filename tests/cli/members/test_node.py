@@ -163,11 +163,11 @@ def test_with_a_journal_the_lines_that_a_slow_reader_has_not_got_come_after_the_
     [
         ([], ["Missing argument 'NAME'", "causalcast node --help"]),
         (["a"], ["Missing option '--listen'"]),
-        (["a", "--listen", "localhost"], ["'localhost' is no address", "host:port"]),
+        (["a", "--listen", "localhost"], ["'localhost' is not an address", "host:port"]),
         (["a", "--listen", ":0", "--peers", "b"], ["--peers: 'b' is not NAME=HOST:PORT"]),
         (["a", "--listen", ":0", "--peers", "b=x:1,b=y:1"], ["'b' is given twice"]),
         (["a", "--listen", ":0", "--peers", "a=x:1,a=y:1"], ["'a' is given twice"]),
-        (["a", "--listen", "two..dots:1"], ["'two..dots:1' is no address"]),
+        (["a", "--listen", "two..dots:1"], ["'two..dots:1' is not an address"]),
         (["\udcff", "--listen", ":0"], ["cannot name a process"]),
         (["a b", "--listen", ":0"], ["'a b' cannot name a process"]),
         (["a", "--listen", ":0", "--stack", "tbc"], ["no stack is called 'tbc'", "Did you mean 'tcb'?", "tcb-dynamic"]),

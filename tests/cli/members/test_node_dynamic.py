@@ -252,7 +252,7 @@ def test_what_cannot_be(tmp_path: Path) -> None:
         nodes.nodes["a"].say(b"x")
         nodes.nodes["a"].wait_for(lambda events: len(events) > 1)
         control = nodes.control("a")
-        assert_one_line(run("evict", "x", "--control", control), 2, "'x' is no member; a knows a")
+        assert_one_line(run("evict", "x", "--control", control), 2, "'x' is not a member; a knows a")
         assert_one_line(run("leave", "--control", str(tmp_path / "none")), 2, "no node answers")
         used = run("node", "a", "--listen", "127.0.0.1:0", "--stack", "tcb-dynamic", "--join", f":{nodes.ports['a']}")
         assert_one_line(used, 2, "the name 'a' is another member's, which is running")

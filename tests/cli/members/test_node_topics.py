@@ -159,7 +159,7 @@ def test_a_node_that_waits_for_its_contact_can_be_ended() -> None:
     ("options", "words"),
     [
         (("--join", "127.0.0.1:1", "--stack", "tcb"), ["list the members in `peers`"]),
-        (("--join", "nowhere", "--stack", "pc"), ["'nowhere' is no address"]),
+        (("--join", "nowhere", "--stack", "pc"), ["'nowhere' is not an address"]),
     ],
 )
 def test_joining_where_it_cannot_be_is_one_line(options: tuple[str, ...], words: list[str]) -> None:

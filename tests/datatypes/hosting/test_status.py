@@ -22,7 +22,7 @@ def test_a_keeper_counts_the_writes_of_others_that_an_absent_member_lacks(cluste
     assert (row(keeper, "absent").lacks, row(keeper, "writer").lacks) == (500, 0)
     assert keeper.status().heard_s["absent"] > 39
     assert keeper.status().heard_s["writer"] < 3
-    assert ("out of reach" in row(keeper, "absent").obstacle, row(keeper, "writer").obstacle) == (True, "")
+    assert ("unreachable" in row(keeper, "absent").obstacle, row(keeper, "writer").obstacle) == (True, "")
     cluster.restart("absent")
     cluster.advance(5)
     assert (row(keeper, "absent").lacks, row(keeper, "absent").obstacle) == (0, "")

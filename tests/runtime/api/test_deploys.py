@@ -86,7 +86,7 @@ def test_after_a_cut_that_lost_messages_the_minority_is_told_that_it_is_out(apar
             await told(apps["b"], "silent", apart)
             await until(lambda: [len(group.status().silent) for group in groups] == [1 + (n == apart) for n in "abc"])
             talker = apps[apart if minority_talks else "b"].group
-            while not any("given up" in (link.reason or "") for link in talker.links()):
+            while not any("evicted" in (link.reason or "") for link in talker.links()):
                 await talker.broadcast(b"x")
                 await asyncio.sleep(0)
             for proxy in around(made, apart):

@@ -79,5 +79,5 @@ def test_a_full_disk_ends_the_rows_and_not_the_group(tmp_path, monkeypatch):
 
 
 def test_the_folder_of_the_trace_is_refused(tmp_path):
-    with pytest.raises(ValueError, match="another folder"):
+    with pytest.raises(ValueError, match="a different directory"):
         causalcast.open("a", listen=":0", trace=tmp_path, link_trace=f"{tmp_path}/.")

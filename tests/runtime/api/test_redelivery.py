@@ -120,7 +120,7 @@ def test_an_application_that_takes_nothing_is_named_in_its_log_and_to_joiners(
                 await a.broadcast(b"x")
             await until(lambda: "b: its queue has been full" in caplog.text and "with 4 events, mostly" in caplog.text)
             assert "(group orders)" in caplog.text
-            with pytest.raises(JoinError, match="the application of b has taken none of its 4 events"):
+            with pytest.raises(JoinError, match="the application of b has consumed none of its 4 events"):
                 await causalcast.open("c", listen="127.0.0.1:0", join=b.address, group="orders", **state).__aenter__()
             await a.close(0)  # b reads no more, and so acknowledges nothing
 

@@ -277,7 +277,7 @@ def test_a_slot_whose_lock_belongs_to_another_user_is_skipped(tmp_path, monkeypa
 
 def test_an_unusable_folder_is_named(tmp_path):
     async def story(machines):
-        with pytest.raises(OSError, match=re.escape(f"cannot use the folder {tmp_path / 'one'} ")):
+        with pytest.raises(OSError, match=re.escape(f"cannot use the directory {tmp_path / 'one'} ")):
             await machines.start()
 
     (tmp_path / "one").touch()
@@ -319,7 +319,7 @@ def test_a_local_worker_restarts_into_the_group_of_a_member_that_its_folder_does
             if has_slot:
                 shutil.rmtree(tmp_path / "bus")
             async with worker:
-                assert worker.status().peers, "it has founded a second group"
+                assert worker.status().peers, "it has bootstrapped a second group"
                 await assert_all_hear_each_other([worker, other])
 
     asyncio.run(main())

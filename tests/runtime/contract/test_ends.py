@@ -23,7 +23,7 @@ async def test_a_group_is_used_between_entering_and_closing_and_only_once(scene)
     *_, group = await scene.start_all()
     with pytest.raises(RuntimeError, match="entered once"):
         await group.__aenter__()
-    with pytest.raises(RuntimeError, match="nothing to found"):
+    with pytest.raises(RuntimeError, match="nothing to bootstrap"):
         group.found()
     scene.read(group)
     await asyncio.gather(group.close(), group.close(), *scene.tasks)

@@ -34,7 +34,7 @@ async def test_closing_all_buses_is_quiet_and_quick(scene):
                 for bus in buses:
                     await end(bus)
             assert now() - began < 3
-            assert not [each for each in warnings(scene) if "publications" in each]
+            assert not [each for each in warnings(scene) if "last messages" in each]
             await end_all(scene)
 
 

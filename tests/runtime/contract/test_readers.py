@@ -23,7 +23,7 @@ async def test_a_second_reader_is_reported_once_and_shares_the_messages(scene):
         await asyncio.sleep(1)
     assert sorted(got(first + second)) == list(range(5))
     (line,) = warnings(scene)
-    assert line.startswith("r.a: has several readers of its events")
+    assert line.startswith("r.a: has several consumers of its events")
 
 
 @promise()
@@ -58,7 +58,7 @@ async def test_a_topic_with_two_readers_or_without_a_subscription_is_reported_on
         with contextlib.suppress(TimeoutError):
             await asyncio.wait_for(collect(member.topic("forgotten")), 0.3)
     shared, forgotten = warnings(scene)
-    assert "several readers of the topic 't'" in shared
+    assert "several consumers of the topic 't'" in shared
     assert "'forgotten' without a subscription" in forgotten
 
 

@@ -76,7 +76,7 @@ async def test_a_member_that_came_by_join_is_given_up_after_the_grace_period_wit
     await publish(a, [2])
     await a.close()
     (warning,) = warnings(scene)
-    assert "no other member has confirmed the last publications of a" in warning
+    assert "no other member has acknowledged the last messages of a" in warning
 
 
 @promise("join")
@@ -258,7 +258,7 @@ async def test_publications_that_have_reached_nobody_make_flush_and_close_raise(
             scene.network.divide({"c": 1})
             await c.flush(0.1)
             await publish(c, [1])
-            with pytest.raises(LastHolderError, match="last publications of c"):
+            with pytest.raises(LastHolderError, match="last messages of c"):
                 await c.flush(2)
             scene.network.divide({})
             await c.flush(30)
@@ -278,7 +278,7 @@ async def test_a_bus_that_has_never_reached_anybody_on_its_list_raises_only_if_i
     for way in ways_in(scene):
         async with bus_of(scene, "a", "ab", way):
             pass
-        with pytest.raises(LastHolderError, match="never reached anybody"):
+        with pytest.raises(LastHolderError, match="never reached a member"):
             async with bus_of(scene, "a", "ab", way) as bus:
                 await publish(bus, [1])
         async with bus_of(scene, "a", "a", way) as alone:
@@ -294,7 +294,7 @@ async def test_a_close_hides_no_exception_and_logs_the_loss_instead(scene):
 
     with pytest.raises(KeyError):
         await fail()
-    assert "last publications of a" in scene.log.text
+    assert "last messages of a" in scene.log.text
 
 
 @promise()

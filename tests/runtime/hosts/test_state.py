@@ -323,7 +323,7 @@ def test_send_says_that_there_is_no_room_and_who_would_make_it(limits) -> None:
             a = await members.open("a", b)
             while a.has_room:
                 a.send(b"x")
-            with pytest.raises(NoRoomError, match="b must take them"):
+            with pytest.raises(NoRoomError, match="b must consume them"):
                 a.send(b"x")
             await a.wait_for_room()
             assert a.send(b"x").counter == int(a.state["x"]) == 4
@@ -368,7 +368,7 @@ def test_a_full_disk_leaves_no_room_and_loses_nothing(tmp_path: Path, monkeypatc
             with pytest.raises(JournalError):
                 await b.replicated(b.send(b"x"), 1)
             await until(lambda: not b.has_room)
-            assert "room on the disk" in b.status().obstacle
+            assert "free space on the disk" in b.status().obstacle
             assert not a.state
             monkeypatch.undo()
             await b.replicated(await b.broadcast(b"x"), 2)

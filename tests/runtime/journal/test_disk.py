@@ -326,7 +326,7 @@ def test_a_sync_on_the_loop_that_proves_nothing_lets_nothing_leave(tmp_path, mon
             assert ends == [fault == "failed sync"]
 
     run(main())
-    assert ("written anew" in caplog.text) == (fault == "failed sync")
+    assert ("written again" in caplog.text) == (fault == "failed sync")
 
 
 @pytest.mark.parametrize("end_of_pause", ["its time", "hurry", "replicated", "close"])

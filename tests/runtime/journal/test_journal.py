@@ -93,7 +93,7 @@ def test_foreign_files_are_refused_and_left_as_they_are(tmp_path: Path) -> None:
     connection.close()
     for path in (text, empty, other):
         before = path.read_bytes()
-        with pytest.raises(JournalError, match="is no journal of causalcast"):
+        with pytest.raises(JournalError, match="is not a causalcast journal"):
             Journal(path, OWNER, "interval")
         assert path.read_bytes() == before
     with pytest.raises(JournalError, match="cannot be opened"):
@@ -121,7 +121,7 @@ def test_the_rest_of_a_lost_journal_is_refused(tmp_path: Path) -> None:
 def test_what_is_open_is_refused(tmp_path: Path) -> None:
     path = tmp_path / "j"
     journal = Journal(path, OWNER, "interval")
-    with pytest.raises(JournalError, match="a process that runs has it open"):
+    with pytest.raises(JournalError, match="a running process has it open"):
         Journal(path, OWNER, "interval")
     code = (
         "import sys; from pathlib import Path; from causalcast.runtime.journal.journal import *\n"
@@ -130,7 +130,7 @@ def test_what_is_open_is_refused(tmp_path: Path) -> None:
         "except JournalError as error: print(error)"
     )
     done = subprocess.run([sys.executable, "-c", code, str(path)], capture_output=True, text=True, check=True)
-    assert "a process that runs has it open" in done.stdout
+    assert "a running process has it open" in done.stdout
     journal.close()
     Journal(path, OWNER, "interval").close()
 

@@ -35,7 +35,7 @@ for path in map(Path, sys.argv[1:]):
         try:
             use()
         except JournalError as error:
-            print("a process that runs" in str(error))
+            print("a running process" in str(error))
 """
 
 pytestmark = pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
@@ -47,7 +47,7 @@ def test_reading_the_files_of_a_journal_lets_no_second_process_in(tmp_path) -> N
     link.symlink_to(path)
     with closing(Journal(path, OWNER, "every-message")):
         shutil.copytree(path.parent, tmp_path / "archive")
-        with pytest.raises(JournalError, match="a process that runs"):
+        with pytest.raises(JournalError, match="a running process"):
             list(read_rows(path))
         before = {each.name: each.stat().st_ino for each in path.parent.iterdir()}
         second = subprocess.run([sys.executable, "-c", SECOND_START, path, link], capture_output=True, check=True)
@@ -121,7 +121,7 @@ def test_a_forked_child_keeps_no_lock_slot_or_socket_of_a_member_and_all_else(tm
                 if (child := os.fork()) == 0:
                     os._exit(bool(open_files() & of_members) + 2 * (not kept <= open_files()))
                 assert os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) == 0
-                with pytest.raises(JournalError, match="a process that runs"):
+                with pytest.raises(JournalError, match="a running process"):
                     await causalcast.open("a", listen=f"{HOST}:0", journal=tmp_path / "0" / "journal").__aenter__()
                 first["n"] = 2
                 await asyncio.wait_for(first.replicated(2), 30)

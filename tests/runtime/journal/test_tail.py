@@ -456,8 +456,8 @@ def test_what_is_no_tail_of_this_journal_is_refused(tmp_path: Path) -> None:
     without = {name: data for name, data in mine.items() if name != "j-tail"}
     cases = {
         "belongs to another journal": mine | {"j-tail": other["j-tail"]},
-        "is no tail of a journal": mine | {"j-tail": b"something else"},
-        "is no tail of a journal$": mine | {"j-tail": b""},
+        "is not the tail file of a journal": mine | {"j-tail": b"something else"},
+        "is not the tail file of a journal$": mine | {"j-tail": b""},
         "is damaged: its end is missing": mine | {"j-tail": mine["j-tail"][:56]},
         "is missing, and with it the end": without,
         "is damaged: 1 is missing": begun | {"j-tail": mine["j-tail"]},
@@ -551,7 +551,7 @@ def test_a_full_disk_is_noticed_when_the_tail_is_full(tmp_path: Path) -> None:
             sleep(0.001)
         except JournalError as refused:
             error = refused
-    assert "make room on its disk" in str(error)
+    assert "free some space on its disk" in str(error)
     taken = [journal.take(time_ns) for time_ns in range(1, 100)]
     assert not taken[-1]
     assert all(one >= other for one, other in pairwise(taken))

@@ -147,7 +147,7 @@ def test_a_replay_that_cannot_be_right_is_refused_and_the_advice_works(members, 
     members.live(b"1", b"2", kill=True)
     with monkeypatch.context() as patch:
         alter(patch)
-        with pytest.raises(JournalError, match=f"{words}.*which wrote it, close the group in order"):
+        with pytest.raises(JournalError, match=f"{words}.*which wrote it, shut the member down gracefully"):
             members.live()
     members.live()
     alter(monkeypatch)

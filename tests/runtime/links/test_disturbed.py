@@ -199,10 +199,10 @@ def test_who_does_not_belong_is_told_why_and_the_group_goes_on(
 @pytest.mark.parametrize(
     ("data", "reason"),
     [
-        pytest.param(data_frame(1, b"\xc1"), "sent what no correct member sends", id="not a message"),
-        pytest.param(data_frame(1, b"\x93\x01\xa1a"), "sent what no correct member sends", id="a truncated message"),
-        pytest.param(data_frame(1, b"\x92\x01\xa1\x80"), "sent what no correct member sends", id="not UTF-8"),
-        pytest.param(data_frame(1, b"\x91" * 100_000), "sent what no correct member sends", id="nesting without end"),
+        pytest.param(data_frame(1, b"\xc1"), "violated the protocol", id="not a message"),
+        pytest.param(data_frame(1, b"\x93\x01\xa1a"), "violated the protocol", id="a truncated message"),
+        pytest.param(data_frame(1, b"\x92\x01\xa1\x80"), "violated the protocol", id="not UTF-8"),
+        pytest.param(data_frame(1, b"\x91" * 100_000), "violated the protocol", id="nesting without end"),
         pytest.param(data_frame(1, b"\x95\x01\xa1z\x01\x90\xc4\x00"), "in the name of 'z'", id="a false origin"),
         pytest.param(data_frame(1, b"\x95\x01\xa1a\x00\x90\xc4\x00"), "is no dot", id="an impossible dot"),
         pytest.param(HEADER.pack(FRAME_LIMIT + 1, DATA, 1), "exceeds the limit", id="an oversize header"),
@@ -298,7 +298,7 @@ def test_a_silent_connection_is_closed_and_dialled_again(limits) -> None:
             made["a", "b"].open.clear()
             await groups[0].broadcast(b"x")
             await until(lambda: not connected(groups[0]))
-            assert groups[0].links()[0].reason == "nothing was heard for 0.4 s"
+            assert groups[0].links()[0].reason == "nothing was received for 0.4 s"
             made["a", "b"].cut()
             made["a", "b"].open.set()
             await b.until_delivered(1)

@@ -183,8 +183,8 @@ def test_a_name_is_one_life_and_what_makes_no_sense_is_not_believed(caplog: pyte
             assert a.mesh.where("b") == b.mesh.where("b") or a.mesh.where("b").startswith("62@")
 
     run(main())
-    assert "a: nobody has told where d is" in caplog.text
-    assert "a: cannot use what was told of b: the name 'b' is or was another member's" in caplog.text
+    assert "a: no member has reported the address of d" in caplog.text
+    assert "a: cannot use the address that was reported for b: the name 'b' is or was another member's" in caplog.text
 
 
 def test_a_write_to_a_transport_that_a_reset_has_closed_raises_nothing_and_is_repeated() -> None:

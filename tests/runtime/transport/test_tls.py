@@ -124,8 +124,8 @@ def test_only_the_newest_tls_is_spoken(tmp_path: Path) -> None:
     [
         (lambda tls: Tls(tls.certificate, tls.key, "/nowhere/ca.pem"), "/nowhere/ca.pem cannot be read"),
         (lambda tls: Tls(tls.certificate, "/tmp", tls.authority), "/tmp cannot be read"),
-        (lambda tls: Tls(tls.key, tls.key, tls.authority), "no certificate and its key"),
-        (lambda tls: Tls(tls.certificate, tls.certificate, tls.authority), "no certificate and its key"),
+        (lambda tls: Tls(tls.key, tls.key, tls.authority), "not a certificate and its key"),
+        (lambda tls: Tls(tls.certificate, tls.certificate, tls.authority), "not a certificate and its key"),
         (lambda tls: Tls(tls.certificate, tls.key, tls.key), "no certificate of an authority"),
     ],
 )

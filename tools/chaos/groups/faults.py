@@ -418,7 +418,7 @@ def _asked_contact(member: Member) -> str:
     run = member.run
     if run is None or run.group is None:
         return ""
-    contact, is_asked, _ = run.process.call(run.group.status).waiting.partition(" to let it in")
+    contact, is_asked, _ = run.process.call(run.group.status).waiting.partition(" to admit it")
     return contact if is_asked else ""
 
 

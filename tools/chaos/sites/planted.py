@@ -127,8 +127,8 @@ PLANTED: Final = (
     Planted(
         "journal-failed-sync-counts",
         "runtime/journal/writer.py",
-        'its inputs are written anew: %s", self._tail.path, error)\n            raise',
-        'its inputs are written anew: %s", self._tail.path, error)',
+        'its inputs are written again: %s", self._tail.path, error)\n            raise',
+        'its inputs are written again: %s", self._tail.path, error)',
         faults=("failed sync",),
     ),
     Planted(

@@ -139,7 +139,7 @@ def conclude_queue(watched: WatchedQueue, engine: EngineName, *, json: bool) -> 
 def _address(text: str) -> tuple[str, int]:
     found = re.fullmatch(r"(?:\[?(.*?)\]?:)?(\d{1,5})", text, re.ASCII)
     if found is None or int(found[2]) > 65535:
-        raise CommandError(f"--metrics: {text!r} is no address; write PORT or HOST:PORT", 2)
+        raise CommandError(f"--metrics: {text!r} is not an address; write PORT or HOST:PORT", 2)
     return "127.0.0.1" if found[1] is None else found[1], int(found[2])
 
 

@@ -65,7 +65,9 @@ class AddressPin:
             return
         change = f"the journal {journal.path} was last used at {last.address}, not at {self._here.address}"
         if not (last.pinned or self._here.pinned):
-            advice = "if this is a copy, it takes the member's place; --pin-address (pin_address=True) prevents that"
+            advice = (
+                "if this is a copy, it replaces the original member; --pin-address (pin_address=True) prevents that"
+            )
             host.log(logging.WARNING, f"{change}; {advice}")
             return
         # To confirm such a move would pin an address at which no other machine finds the member.
@@ -73,12 +75,12 @@ class AddressPin:
         if isinstance(host, TCBHost) and host.recovery.is_spent:
             command = f"run `causalcast moved --journal {journal.path}`"
             advice = _RESTORE_THE_NAME if has_lost_its_name else f"{_IF_MOVED}, {command}"
-            raise JournalError(f"{change}, and has to join its group anew; {advice}; it is left as it is")
+            raise JournalError(f"{change}, and must join its group again; {advice}; it is left as it is")
         isolation = f"{host.name} is isolated: its address was {last.address}, and is {self._here.address}"
         host.mesh.isolation = f"{isolation}; {_RESTORE_THE_NAME}" if has_lost_its_name else isolation
         command = "confirm that with `causalcast moved`, CAUSAL MOVED or Group.confirm_move"
         advice = _RESTORE_THE_NAME if has_lost_its_name else f"{_IF_MOVED}, {command}"
-        host.log(logging.WARNING, f"{change}, so it dials nobody and takes no member's call; {advice}")
+        host.log(logging.WARNING, f"{change}, so it neither opens nor accepts connections to members; {advice}")
 
     async def record(self, host: BaseHost) -> None:
         """`host` has started: its address is now that of its journal, unless it is isolated. Raises `JournalError`."""

@@ -65,8 +65,8 @@ class LastMessages:
             return None
         return LastHolderError(
             f"{host.name} has closed, and no other member has acknowledged its last messages, so "
-            f"{', '.join(running):.200} may lack them; see to the network, or give it a journal, which keeps them "
-            "until its next start"
+            f"{', '.join(running):.200} may lack them; check the network, or give this member a journal, which keeps "
+            "the messages until its next start"
         )
 
     def stop(self) -> None:

@@ -39,7 +39,7 @@ class Readers:
         if other is not None and not other.cancelling():
             what = "its events" if topic is None else f"the topic {topic!r}"
             advice = "iterate in one task and pass the messages on, or use causalcast.Bus"
-            self._warn(host, f"has several readers of {what}, and each message goes to only one of them: {advice}")
+            self._warn(host, f"has several consumers of {what}, and each message goes to only one of them: {advice}")
         task = asyncio.current_task()
         self._waiting[arrived] = task
         arrived.clear()

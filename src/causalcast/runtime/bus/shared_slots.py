@@ -46,8 +46,8 @@ class SharedSlots(Slots):
         except OSError as error:
             raise OSError(
                 error.errno,
-                f"the bus cannot use the folder {self.folder.parent} ({error}); make it a folder in which all users of "
-                "the bus may write, or name another",
+                f"the bus cannot use the directory {self.folder.parent} ({error}); make it a directory in which all "
+                "users of the bus may write, or name another",
             ) from error
 
     def try_turn(self) -> int | None:

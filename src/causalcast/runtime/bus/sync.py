@@ -157,7 +157,7 @@ class SyncBus:
         except (TimeoutError, NoRoomError) as error:
             obstacle = self._bus.status().obstacle or "its return to the group"
             raise LastHolderError(
-                f"{self._bus.name} has not sent its last {len(outbox):,} publications, since they wait for {obstacle}"
+                f"{self._bus.name} has not sent its last {len(outbox):,} messages, since they wait for {obstacle}"
             ) from error
         # A timeout of 0 would mean that errors are only logged.
         return timeout and max(timeout - (time.monotonic() - began), COALESCE_S)

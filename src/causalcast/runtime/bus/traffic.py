@@ -141,7 +141,7 @@ class Traffic:
         elif type(event) is MembershipChanged:
             if event.missed:
                 # The gaps of one event are all in one topic.
-                reason = "this member was away, and nobody has kept its messages"
+                reason = "this member was disconnected, and no other member has kept the messages for it"
                 self._table.announce_gap(event.missed[0].topic, reason, event.missed)
             return event
         return None
@@ -165,7 +165,7 @@ class Traffic:
             if topic is not None and (found := publications(message, topic.name)):
                 self._table.hand_out(topic, found)
             else:
-                reason = f"{tag.origin} was out of the group, and has had publications that are lost"
+                reason = f"{tag.origin} was out of the group, and some of its messages are lost"
                 self._table.announce_gap(key, reason)
 
     def _receive_mixed(self, batch: Message) -> None:

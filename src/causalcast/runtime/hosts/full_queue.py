@@ -78,8 +78,9 @@ class FullQueue:
         if is_news:
             self._log(
                 logging.WARNING,
-                f"its queue has been full for {STALL_WARNING_S:g} s, with {self.report}, which holds up all that it "
-                "receives; take these events in a task of their own, unsubscribe, or open it with send_only=True",
+                f"its queue has been full for {STALL_WARNING_S:g} s, with {self.report}, which blocks everything that "
+                "the member receives; consume these events in a task of their own, unsubscribe, or open it with "
+                "send_only=True",
             )
 
 

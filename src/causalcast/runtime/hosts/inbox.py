@@ -68,7 +68,7 @@ class Inbox:
 
     def take_at(self, position: int) -> Event:
         """Do what `BaseHost.take` does, for the event at `position`, which must be the first of its topic."""
-        raise RuntimeError(f"the events of {self._host.stack.name!r} are taken in order")
+        raise RuntimeError(f"the events of {self._host.stack.name!r} are consumed in order")
 
     def fold(self) -> None:
         """Take the `Stable` events of own messages off the queue: the caller keeps them."""

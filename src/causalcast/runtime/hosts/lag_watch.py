@@ -136,9 +136,9 @@ class LagWatch:
             self._warned |= dict.fromkeys(names, now)
             self._log(
                 logging.WARNING,
-                f"a message has waited {max(map(ages.__getitem__, names)):,.0f} s for {', '.join(names[:3])}"
-                f"{' and others' if names[3:] else ''} to acknowledge it, although no link is known to be down; "
-                "send less, or look at the bandwidth, the disk and the application there",
+                f"a message has waited {max(map(ages.__getitem__, names)):,.0f} s for "
+                f"{', '.join(names[:3])}{' and others' if names[3:] else ''} to acknowledge it, although no link is "
+                "known to be down; send less, or check the bandwidth, the disk and the application there",
             )
 
     def _slow_peers(self, ages: Mapping[ProcessId, float]) -> set[ProcessId]:

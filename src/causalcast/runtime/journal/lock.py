@@ -15,7 +15,7 @@ from typing import Final, NamedTuple
 
 from causalcast.runtime.descriptors import close_lock, try_lock
 
-IN_USE: Final = "a process that runs has it open"
+IN_USE: Final = "a running process has it open"
 
 
 class Name(NamedTuple):

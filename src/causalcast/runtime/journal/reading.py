@@ -33,7 +33,7 @@ def read_rows(path: Path, on_identity: Callable[[str], object] = str) -> Iterato
         _copy(path, copy)
         try:
             if (owner := owner_of(copy)) is None:
-                raise JournalError(f"{path} is no journal of causalcast, or is damaged")
+                raise JournalError(f"{path} is not a causalcast journal, or is damaged")
             with contextlib.closing(Journal(copy, owner, "interval")) as journal:
                 moving = decode_state(journal.state).moving if journal.state else None
                 entered_before = moving is not None and moving.lifecycle.entered
@@ -81,4 +81,4 @@ def _unless_in_use(path: Path) -> Iterator[None]:
 
 
 def _in_use(path: Path) -> JournalError:
-    return JournalError(f"a process that runs has the journal {path} open; stop it first")
+    return JournalError(f"a running process has the journal {path} open; stop it first")

@@ -50,8 +50,8 @@ class Replacement:
         for suffix in ("-tail", "-wal"):
             if Path(f"{self._path}{suffix}").exists():
                 raise JournalError(
-                    f"the journal {self._path} cannot be written, so it cannot make way for another; it is left as it "
-                    "is: check its disk, and start again"
+                    f"the journal {self._path} cannot be written, so it cannot be replaced by a new one; it is left "
+                    "as it is: check its disk, and start again"
                 )
 
     def _move(self, *moves: tuple[Path, Path | None]) -> None:

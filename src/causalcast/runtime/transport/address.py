@@ -31,7 +31,9 @@ class Address(NamedTuple):
             colon = ""
         is_port = port.isascii() and port.isdigit() and int(port) <= 65535
         if not (colon and is_port and _is_host(host)):
-            raise InvalidAddressError(f"{text!r} is no address; write host:port, such as localhost:7400 or [::1]:7400")
+            raise InvalidAddressError(
+                f"{text!r} is not an address; write host:port, such as localhost:7400 or [::1]:7400"
+            )
         return cls(host, int(port))
 
 

@@ -184,7 +184,7 @@ class Channel:
 
     def _check_listener(self, kind: int, frame: bytes) -> bytes:
         if not self._check(b"hears", _body(PROOF, kind, frame)):
-            raise LinkError(f"who listens there does not know the secret: {_SAME}", REFUSED)
+            raise LinkError(f"the process that listens there does not know the secret: {_SAME}", REFUSED)
         self._step = lambda _, frame: self._open(frame)
         return b""
 
@@ -208,7 +208,7 @@ class Channel:
             self.check_version(hello)
         if self.directory and hello.directory not in (b"", self.directory):
             advice = "give each application its own ports, with listen="
-            raise LinkError(f"{hello.sender!r} and its peer are workers of different folders: {advice}", REFUSED)
+            raise LinkError(f"{hello.sender!r} and its peer are workers of different directories: {advice}", REFUSED)
         if self.bus_clocks is not None and not hello.client:
             self.bus_clocks.learn(hello.bus_clocks)
         self.peer_keep_alive_s = hello.keep_alive

@@ -86,7 +86,7 @@ class EntryRules:
         if user is None and dials:  # the listener has not accepted the connection yet
             user = owner_of_socket(there)
         if user is None:
-            return LinkError("the peer has closed the connection, or is no process of this machine", EARLY)
+            return LinkError("the peer has closed the connection, or is not a process of this machine", EARLY)
         if is_trusted(user, self.directory and self.directory.path):
             return None
         advice = "run both processes as one user, or give both the same secret"

@@ -28,8 +28,8 @@ _BEFORE_OLDEST: Final = (
     "release"
 )
 _BEFORE_ENVELOPES: Final = (
-    "0.10.0, which cannot read the messages of a later bus: upgrade all members that are no buses, and then stop all "
-    "buses before you start any with a later release"
+    "0.10.0, which cannot read the messages of a later bus: upgrade all members that are not buses, and then stop "
+    "all buses before you start any with a later release"
 )
 
 

@@ -148,7 +148,7 @@ def test_a_silent_member_for_which_too_much_waits_is_given_up(limits) -> None:
             await b.until_delivered(301)
             link = next(link for link in a.group.links() if link.peer == "c")
             assert link.unacknowledged == 0
-            assert (link.reason or "").startswith("it is given up: it was silent, and ")
+            assert (link.reason or "").startswith("it is evicted: it was silent, and ")
 
     run(main())
 
@@ -191,4 +191,4 @@ def test_a_subscriber_of_a_single_tree_that_is_gone_stops_nobody_and_its_root_is
     with caplog.at_level("WARNING", "causalcast"):
         run(main())
     for name in "bc":
-        assert any(record.getMessage().startswith(f"{name}: nothing was heard of a") for record in caplog.records)
+        assert any(record.getMessage().startswith(f"{name}: nothing was received from a") for record in caplog.records)

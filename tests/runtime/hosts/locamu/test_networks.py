@@ -203,7 +203,7 @@ def test_a_lone_root_that_is_called_late_stops_and_joins_at_its_next_start(tmp_p
         await plant.lose("r")
         await plant.start("r", "r.a")
         await asyncio.sleep(5)
-        assert plant.errors.pop("r").endswith("r.a of the older one calls; start it again")
+        assert plant.errors.pop("r").endswith("r.a of the older tree has connected to it; start it again")
         await plant.kill("r")
         await plant.start("r")
         await plant.assert_whole()
@@ -334,8 +334,8 @@ def test_a_new_root_says_whether_it_waits_for_a_call_or_for_the_child_that_has_c
             await asyncio.sleep(0.02)
             waits.append(root.status().waiting)
         plant.nodes["r"] = await entering
-        assert "a call from a child" in waits[0]
-        assert any("r.h to let it into the older tree" in each for each in waits)
+        assert "a connection from a child" in waits[0]
+        assert any("r.h to admit it to the older tree" in each for each in waits)
 
     play(scene, "locamu", tmp_path)
 
@@ -449,7 +449,7 @@ def test_a_new_root_whose_contact_loses_its_disk_before_the_welcome_begins_anew(
         await plant.lose("r.a")
         child = asyncio.create_task(plant.start("r.a"))
         errors = await asyncio.gather(root, child, return_exceptions=True)
-        assert "was not let in" in str(errors[0])
+        assert "was not admitted" in str(errors[0])
         await plant.start("r", "r.a")
         await plant.assert_whole()
 

@@ -230,7 +230,7 @@ def test_a_publisher_that_is_cut_off_keeps_a_bounded_amount_and_says_what_it_aba
         await top.close()
         for _ in range(3):
             leaf.send(bytes(1000))
-        with pytest.raises(causalcast.NoRoomError, match="waits for r to take"):
+        with pytest.raises(causalcast.NoRoomError, match="waits for r to acknowledge"):
             leaf.send(b"")
         [top] = await tree.start("r")
         await leaf.broadcast(b"room")
@@ -239,7 +239,7 @@ def test_a_publisher_that_is_cut_off_keeps_a_bounded_amount_and_says_what_it_aba
         await until(lambda: leaf.status().silent)
         leaf.send(b"unheard")
         await leaf.close(timeout=0.1)
-        assert "no near node has confirmed" in caplog.text
+        assert "no near node has acknowledged" in caplog.text
 
     play(scene)
 

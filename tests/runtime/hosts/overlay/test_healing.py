@@ -128,8 +128,8 @@ def test_unconfirmed_messages_take_room_and_a_broadcast_waits_only_so_long(stack
         fleet.apart("laptop")
         for _ in range(10):
             laptop.send(bytes(100))
-        assert "to confirm its last 10 messages" in laptop.group.status().obstacle
-        with pytest.raises(NoRoomError, match="to confirm"):
+        assert "to acknowledge its last 10 messages" in laptop.group.status().obstacle
+        with pytest.raises(NoRoomError, match="to acknowledge"):
             await laptop.do(laptop.group.broadcast(b"one too many"))
         fleet.apart()
         await sleep(5)

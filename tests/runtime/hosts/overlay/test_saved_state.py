@@ -141,7 +141,7 @@ def test_a_merge_that_raises_during_the_join_leaves_the_journal_as_it_was(disks)
     [
         (lambda data: data[: len(data) // 2], {}, "malformed|damaged"),
         (lambda data: data.replace(b"precious", b"previous"), {}, "checksum"),
-        (lambda data: b"some notes\n" * 100, {}, "no journal"),
+        (lambda data: b"some notes\n" * 100, {}, "not a causalcast journal"),
         (lambda data: data[:63] + b"\x63" + data[64:], {}, "version 99"),
         (bytes, {"group": "other"}, "another member"),
     ],

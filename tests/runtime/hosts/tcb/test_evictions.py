@@ -114,7 +114,7 @@ def test_what_cannot_be_evicted() -> None:
     async def main() -> None:
         async with crowd("ab") as members:
             group = members.apps["a"].group
-            with pytest.raises(NotAMemberError, match="'x' is no member; a knows a, b"):
+            with pytest.raises(NotAMemberError, match="'x' is not a member; a knows a, b"):
                 group.evict("x")
             with pytest.raises(NotAMemberError, match="a cannot evict itself"):
                 group.evict("a")

@@ -307,7 +307,7 @@ def test_halves_that_evicted_each_other_serve_and_say_so_until_one_command_settl
             await evict_each_other(fleet, one, other)
             await fleet.start(*fleet.all)
             await until(lambda: all("resync" in each.group.status().conflict for each in fleet.all), 10)
-            assert any(each.levelname == "ERROR" and "separate ways" in each.message for each in caplog.records)
+            assert any(each.levelname == "ERROR" and "split brain" in each.message for each in caplog.records)
             one[0].write("meanwhile")
             with pytest.raises(NotAMemberError, match="'nobody'"):
                 await other[0].group.resync("nobody")

@@ -46,7 +46,7 @@ def test_a_founder_with_peers_does_not_wait_for_the_dial_of_a_silent_one(caplog)
 
     caplog.set_level(logging.INFO, "causalcast")
     play(story)
-    assert "founds the group with b" in caplog.text
+    assert "bootstraps the group with b" in caplog.text
 
 
 def test_a_founder_without_peers_names_none_in_its_log(caplog):
@@ -56,15 +56,17 @@ def test_a_founder_without_peers_names_none_in_its_log(caplog):
 
     caplog.set_level(logging.INFO, "causalcast")
     play(story)
-    assert "founds the group" in caplog.text
-    assert "founds the group with" not in caplog.text
+    assert "bootstraps the group" in caplog.text
+    assert "bootstraps the group with" not in caplog.text
 
 
 def test_a_process_that_is_told_to_found_does_so_unless_a_member_answers():
     async def story(_):
         async with member("a", join=BOTH, founding=True) as a:
             assert a.status().members == ("a",)
-            with pytest.raises(causalcast.JoinError, match="b is to found a new group, but one runs at a"):
+            with pytest.raises(
+                causalcast.JoinError, match="b was told to bootstrap a new group, but a group runs at a"
+            ):
                 await member("b", join=BOTH, founding=True).__aenter__()
 
     play(story)

@@ -335,7 +335,7 @@ def test_an_evicted_sender_is_told_whom_a_lost_multicast_was_for(cluster, sites)
     cluster.advance(2)
     assert paris.told(Lost) == [Lost(tag.dot, b"lost", "eu", to="holders")]
     assert paris.group.held == set()
-    with pytest.raises(NotAMemberError, match=r"'paris' is no member; london knows london, paris\+"):
+    with pytest.raises(NotAMemberError, match=r"'paris' is not a member; london knows london, paris\+"):
         london.multicast(b"x", "", to=["paris"])
 
 

@@ -215,7 +215,7 @@ def test_who_cannot_give_or_take_a_state_is_said_so_and_the_group_goes_on(caplog
 
     async def main() -> None:
         async with crowd("ab", give_state=lambda: b"x", take_state=lambda _: None) as members:
-            with pytest.raises(JoinError, match="it cannot take the state that it was given: no such thing"):
+            with pytest.raises(JoinError, match="it cannot load the state that it was given: no such thing"):
                 await members.join("c", take_state=fails)
             await members.apps["a"].until_evicted("c")
             await members.join("d", give_state=fails)
@@ -262,7 +262,7 @@ def test_a_joiner_says_at_once_what_is_wrong_with_the_state_that_it_is_given(mon
         async with causalcast.open("ann", listen="127.0.0.1:0", stack="tcb-dynamic") as ann:
             monkeypatch.setattr(Joins, "transfer", wrong)
             member = causalcast.open("bob", listen="127.0.0.1:0", stack="tcb-dynamic", join=ann.address)
-            with pytest.raises(JoinError, match="ann sent what no correct member sends: counts cannot be"):
+            with pytest.raises(JoinError, match="ann violated the protocol: counts cannot be"):
                 async with member:
                     pass
             monkeypatch.undo()

@@ -382,7 +382,7 @@ def test_a_join_that_failed_has_used_up_its_identity_unless_nobody_was_asked(tmp
             with pytest.raises(JoinError, match="Connection refused"):
                 await members.join("c", join=free_address())
             await members.join("c")
-            with pytest.raises(JoinError, match="it cannot take the state that it was given"):
+            with pytest.raises(JoinError, match="it cannot load the state that it was given"):
                 await members.join("d", take_state=fails)
             await members.apps["a"].until_evicted("d")
             assert members.apps["c"].group.identity == "c"

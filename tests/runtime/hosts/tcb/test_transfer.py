@@ -81,7 +81,7 @@ def test_a_copy_under_load_gets_through_connections_that_each_carry_a_part_of_it
         await proxy.stop()
 
     run(main())
-    assert caplog.text.count("will go on with its join") >= 2
+    assert caplog.text.count("will resume its join") >= 2
     assert "tries again" not in caplog.text
 
 

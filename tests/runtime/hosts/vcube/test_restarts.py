@@ -182,7 +182,7 @@ def test_after_a_long_cut_the_minority_is_out_although_it_had_missed_only_its_ne
         await asyncio.sleep(3)
         cut = [frozenset(("a", peer)) for peer in "bcdefgh"]
         cube.network.cut(cut)
-        while not any("given up" in (link.reason or "") for link in cube.apps[talker].group.links()):
+        while not any("evicted" in (link.reason or "") for link in cube.apps[talker].group.links()):
             await cube.say(talker)
         await cube.stop(talker)
         await cube.start(talker)

@@ -72,7 +72,7 @@ def test_a_process_at_the_address_of_a_killed_one_waits_for_no_silence(play, nam
 @SIZES
 def test_a_stray_process_never_evicts_the_healthy_holder_of_its_name(play, names):
     async def scene(cube):
-        with pytest.raises(JoinError, match="still hears another b"):
+        with pytest.raises(JoinError, match="is still connected to another b"):
             await cube.open("b", "stray").__aenter__()
         cube.network.divide({"stray": 1})
         async with cube.open("b", "stray") as stray:
@@ -107,7 +107,7 @@ def test_a_replacement_that_has_reached_nobody_gets_its_publications_back(play, 
         await cube.start("b")
         await cube.publish("b", range(3))
         cube.network.divide({})
-        assert "any of its 3 publications" in str(await cube.readers["b"])
+        assert "any of its 3 messages" in str(await cube.readers["b"])
         assert lost(cube.events["b"]) == [0, 1, 2]
         await cube["b"].close()
         await cube.start("b")
@@ -169,7 +169,7 @@ def test_an_old_journal_gives_way_to_a_redeployed_group(play, names, replaced, s
             await cube.start(name)
         await cube.start(old)
         await cube.publish(old, [6])
-        assert "founded twice" in str(await cube.readers[old])
+        assert "bootstrapped twice" in str(await cube.readers[old])
         assert lost(cube.events[old]) == [6]
         assert set(got(cube.events[old])) <= {0, 1}
         await cube.pop(old).close()
@@ -314,7 +314,7 @@ def test_a_stray_process_that_reaches_no_neighbour_of_the_holder_is_refused(play
         assert "a" not in cube["h"].connected()
         for name in "abcdefg":
             cube.network.cut("stray", name)
-        with pytest.raises(JoinError, match="h still hears another a"):
+        with pytest.raises(JoinError, match="h is still connected to another a"):
             await cube.open("a", "stray").__aenter__()
 
     play(scene, "abcdefgh")

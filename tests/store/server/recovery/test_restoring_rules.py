@@ -128,7 +128,7 @@ def test_a_restore_founds_its_store_beside_a_list_of_sites_unless_one_of_them_ha
         starting = asyncio.create_task(sites.start("tokyo", restore_of("tokyo", STORED, partial=True)))
         await clock.until(lambda: "tokyo" in sites.tasks and sites.tasks["tokyo"].done())
         starting.cancel()
-        with pytest.raises(JoinError, match="one runs at paris"):
+        with pytest.raises(JoinError, match="a group runs at paris"):
             await sites.stop("tokyo")
 
     run(tmp_path, scenario, ("lima",))

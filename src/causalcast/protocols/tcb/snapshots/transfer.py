@@ -114,7 +114,7 @@ def check_transfer(state: Transfer, contact: ProcessId, joiner: ProcessId) -> No
     vectors = (member.heard for member in state.members if member.heard)
     floors = {} if state.history is None else state.history.floors
     if strangers := floors.keys() - set(columns):
-        raise ProtocolViolationError(f"{min(strangers)!r} is no column")
+        raise ProtocolViolationError(f"{min(strangers)!r} is not a column")
     pasts = chain((node.counts for node in state.nodes), (counts for _, counts in floors.values()))
     for counts in chain((state.taken, state.stable, _word_of(state)), vectors, pasts):
         if not _within(counts, state.taken):
@@ -147,7 +147,7 @@ def _check_names(state: Transfer, contact: ProcessId, joiner: ProcessId) -> None
     evicted = {each.member for each in state.evictions}
     impossible = {name for name in evicted if name in (contact, joiner) or not is_process_name(name)}
     if strangers := impossible | {phantom.origin for phantom in state.phantoms} - others:
-        raise ProtocolViolationError(f"{min(strangers)!r} is no other member")
+        raise ProtocolViolationError(f"{min(strangers)!r} is not another member")
 
 
 def _check_nodes(state: Transfer, taken: Mapping[str, int]) -> None:

@@ -106,7 +106,7 @@ class Founders:
         for marked_slot, fingerprint in news:
             mark, slot = divmod(marked_slot, _MARK)
             if slot >= len(fingerprints) or fingerprint >> 8 * _width(names):
-                raise ValueError(f"{fingerprint} at slot {slot} is no founder among {names} names")
+                raise ValueError(f"{fingerprint} at slot {slot} is not an initial member among {names} names")
             fingerprints[slot] = fingerprint
             marks |= mark << slot
         return cls(tuple(fingerprints), marks)

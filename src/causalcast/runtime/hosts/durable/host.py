@@ -154,7 +154,7 @@ class DurableHost(BaseHost):
             AssertionError,
         ) as error:
             raise JournalError(
-                f"the journal {journal.path} cannot be taken up: {error}; it is left as it is: {self.replay.advice}"
+                f"the journal {journal.path} cannot be recovered: {error}; it is left as it is: {self.replay.advice}"
             ) from error
         self.is_replaying = False
         journal.log.clear()
@@ -184,7 +184,7 @@ class DurableHost(BaseHost):
 
     def hang_up(self, reason: str) -> None:
         """Drop the connections to all members. The links keep their frames, and dial again."""
-        self.mesh.hang_up(LinkError(f"{self.name} has hung up, since {reason}"))
+        self.mesh.hang_up(LinkError(f"{self.name} has disconnected, since {reason}"))
 
     def may_write(self) -> bool:
         return super().may_write() and (self.storage.recorder is None or self.storage.recorder.may_write())
@@ -414,7 +414,7 @@ class DurableHost(BaseHost):
                 receive(peer, decode(body))
                 done += 1
         except (*UNDECODABLE, ProtocolViolationError) as error:
-            raise LinkError(f"{peer} sent what no correct member sends: {error}") from None
+            raise LinkError(f"{peer} violated the protocol: {error}") from None
         finally:
             if done and self.storage.recorder is not None:
                 self.storage.recorder.append(Received(peer, bodies[:done]))

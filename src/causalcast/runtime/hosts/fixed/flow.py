@@ -32,7 +32,7 @@ class FixedFlow(DurableFlow):
     def relieve(self) -> None:
         while self.full and (link := self._full_link_of_suspect()) and self._liveness.knows_who_is_there():
             self.full.discard(link)
-            self._host.log(logging.WARNING, f"gives up {link.peer}, which is silent: too much waits for it")
+            self._host.log(logging.WARNING, f"evicts {link.peer}, which is silent: too much data is queued for it")
             self._give_up(link.peer)
 
     def _full_link_of_suspect(self) -> DurableLink | None:

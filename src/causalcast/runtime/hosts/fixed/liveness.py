@@ -115,9 +115,11 @@ class FixedLiveness(DurableLiveness):
             self._unstarted.discard(peer)
         elif not host.links[peer].incarnation:
             self._unstarted.add(peer)
-            host.log(logging.WARNING, f"nothing was heard of {peer} for {seconds:.1f} s: it seems not to have started")
+            host.log(
+                logging.WARNING, f"nothing was received from {peer} for {seconds:.1f} s: it seems not to have started"
+            )
         else:
-            host.log(logging.WARNING, f"nothing was heard of {peer} for {seconds:.1f} s: it seems to have crashed")
+            host.log(logging.WARNING, f"nothing was received from {peer} for {seconds:.1f} s: it seems to have crashed")
         # Only where the group goes on without it: programs for the other stacks expect no such event.
         if stack.suspects:
             self.announce_suspicions()

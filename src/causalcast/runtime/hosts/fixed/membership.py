@@ -32,17 +32,17 @@ class FixedMembership(DurableMembership):
         stack = self._host.stack
         if isinstance(stack, CubeStack):
             advice = (
-                f"a group of {stack.name!r} takes a member back only with its latest journal, and before it is given "
-                "up: start all members afresh, or take 'tcb-dynamic' or 'pc', which need neither"
+                f"a group of {stack.name!r} readmits a member only with its latest journal, and only before it is "
+                "evicted: start all members afresh, or use 'tcb-dynamic' or 'pc', which need neither"
             )
         elif stack.recovers:
             advice = (
-                "a static group cannot take it back: start it with its latest journal, or restart all members without "
-                "journals, on the default stack if members are to come back by themselves"
+                "a static group cannot readmit the member: start it with its latest journal, or restart all members "
+                "without journals, on the default stack if members are to come back by themselves"
             )
         else:
             advice = (
-                f"a group of {stack.name!r} cannot take a member back: stop all members, then start them again, or "
-                "take 'tcb-dynamic' or 'pc', whose members can be restarted one by one"
+                f"a group of {stack.name!r} cannot readmit a member: stop all members, then start them again, or use "
+                "'tcb-dynamic' or 'pc', whose members can be restarted one by one"
             )
         return EvictedError(f"{self.ending}; {advice}")

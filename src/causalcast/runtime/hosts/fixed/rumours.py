@@ -159,7 +159,7 @@ class Rumours:
 
     def _hear(self, sender: ProcessId, rumour: Rumour) -> None:
         if strangers := {*rumour.incarnations, *rumour.silent, *rumour.left} - self._host.roster.slots.keys():
-            raise ProtocolViolationError(f"{sender!r} speaks of {min(strangers)!r}, which is no member")
+            raise ProtocolViolationError(f"{sender!r} refers to {min(strangers)!r}, which is not a member")
         self.end_calm()
         for peer in rumour.incarnations.keys() - {self._host.name}:
             self._learn_incarnation(peer, rumour.incarnations[peer])

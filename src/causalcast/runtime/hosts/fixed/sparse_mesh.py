@@ -125,7 +125,7 @@ class SparseMesh(Mesh):
         if not link.connected and not link.departed:
             if (connection := self._connections.get(link)) is not None:
                 connection.drop(LinkError(f"{peer} has left"))
-            self._depart(link, "another member says so")
+            self._depart(link, "another member has reported it")
 
     def introduced(self, connection: Connection[FixedLink], hello: Hello) -> FixedLink:
         try:

@@ -212,7 +212,7 @@ class LoCaMuDeparture(Departure):
         return not any(map(host.mesh.is_connected, near)) and 0 < len(host.dissemination.laggards()) == len(near)
 
     def unfinished(self, links: Sequence[LinkState]) -> str:
-        return "no near node has confirmed its last messages" if self._is_cut_off() else super().unfinished(links)
+        return "no near node has acknowledged its last messages" if self._is_cut_off() else super().unfinished(links)
 
     def keep_receipts(self, peer: ProcessId) -> None:
         """Remember what `peer` has acknowledged, before the protocol forgets that node."""

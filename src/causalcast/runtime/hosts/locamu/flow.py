@@ -51,7 +51,7 @@ class LoCaMuFlow(DurableFlow):
             return super().obstacle
         names = ", ".join(host.dissemination.laggards()) or "the near nodes"
         advice = "; evict a node that will not come back" if host.settings.policy.has_operator else ""
-        return f"{names} to take the {OWN_BYTES:,} bytes that are kept{advice}"
+        return f"{names} to acknowledge the {OWN_BYTES:,} bytes that are buffered{advice}"
 
     def has_room_for(self, size: int) -> bool:
         """Return whether there would still be room after `size` more bytes."""

@@ -102,7 +102,7 @@ class LoCaMuMembership(DurableMembership):
                 f"{host.name} of {host.storage.recorder.journal.path} is out of its tree; {self._way_back}"
             )
         if joins and parent(host.name) and not self._contacts:
-            raise JoinError(f"{host.name} is no root: give the address of its parent {parent(host.name)} to join")
+            raise JoinError(f"{host.name} is not a root: give the address of its parent {parent(host.name)} to join")
         if joins and host.name != member_name(host.name) and not self.lifecycle.identity:
             host.perform(inputs.Assumed(host.name, "", [], {}, applies=False))
         if joins:
@@ -140,10 +140,10 @@ class LoCaMuMembership(DurableMembership):
                 who = contact or "its parent"
                 if host.older.replaced([host.tree.view.contact]):
                     # The contact's successor needs this root first, so the next start must not wait for the contact.
-                    host.perform(inputs.Stranded(f"{who} has not let it in"))
+                    host.perform(inputs.Stranded(f"{who} has not admitted it"))
                 # A bus has no operator who could try again.
                 error = ContactLostError if host.settings.policy.retries_join else JoinError
-                raise error(f"{host.name} was not let in within {JOIN_S:g} s: look after {who}, and try again")
+                raise error(f"{host.name} was not admitted within {JOIN_S:g} s: check {who}, and try again")
         if not self._is_in():
             raise self.eviction()
 
@@ -186,7 +186,7 @@ class LoCaMuMembership(DurableMembership):
         unheard = host.tree.unheard_behind(path)
         advice = ", or evict it" if host.settings.policy.has_operator else ""
         if expected := self._still_expected(unheard, path):
-            raise LinkError(f"{host.name} has not heard of {expected[0]} yet: start that node{advice}", EARLY)
+            raise LinkError(f"{host.name} has had no contact with {expected[0]} yet: start that node{advice}", EARLY)
         absent = host.liveness.not_answering(
             [peer for peer in host.dissemination.needed_for(path) if peer not in unheard]
         )
@@ -293,12 +293,12 @@ class LoCaMuMembership(DurableMembership):
         if view.phase != "joining":
             return ""
         if view.contact:
-            return f"{view.contact} to let it in"
+            return f"{view.contact} to admit it"
         awaited = sorted(each for each in view.near if not host.liveness.has_reported(each))
         return f"a first report from {', '.join(awaited)}"
 
     def _no_such_member(self, name: ProcessId) -> str:
-        return f"{name!r} is no near node of {self._host.name!r}: evict it at its parent"
+        return f"{name!r} is not a near node of {self._host.name!r}: evict it at its parent"
 
     def _remove(self, identity: ProcessId) -> None:
         host = self._host

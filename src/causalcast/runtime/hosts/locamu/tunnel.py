@@ -85,7 +85,7 @@ class TunnelConnection(Connection[MemberLink]):
     def require_name(self, peer: ProcessId) -> None:
         """Raises `LinkError` unless the tunnel was opened for `peer`. The node next to it has seen its certificate."""
         if peer != self.peer:
-            raise LinkError(f"{peer!r} speaks in a tunnel that was opened for {self.peer!r}", REFUSED)
+            raise LinkError(f"{peer!r} sends through a tunnel that was opened for {self.peer!r}", REFUSED)
 
 
 class Tunnel(asyncio.Transport):

@@ -51,8 +51,8 @@ class BottleneckReport:
         if pauses.seconds >= NAMED_AFTER_S and not was_named:
             self._log(
                 logging.WARNING,
-                f"its link to {peer} carries {pauses.rate:,} bytes a second, and paces the group's bulk senders; "
-                "send less, or see to the line and the load of the member that all such warnings name",
+                f"its link to {peer} carries {pauses.rate:,} bytes a second, and paces the group's bulk senders; send "
+                "less, or check the network link and the load of the member that all such warnings name",
             )
 
     def rates(self) -> dict[ProcessId, int]:

@@ -90,7 +90,7 @@ class OverlayDeparture(Departure):
     def unfinished(self, links: Sequence[LinkState]) -> str:
         host = self._host
         if host.own_messages:
-            return f"no other member has confirmed its last {len(host.own_messages):,} messages"
+            return f"no other member has acknowledged its last {len(host.own_messages):,} messages"
         return super().unfinished(links)
 
     async def finish(self) -> None:

@@ -57,7 +57,8 @@ class OverlayFlow(FlowControl):
             return "a congested link of the group to carry what was sent; the member at that link shows it as pacing"
         if not host.mesh.watch.full:
             return (
-                f"another member to confirm its last {len(host.own_messages):,} messages; see to its network and seeds"
+                f"another member to acknowledge its last {len(host.own_messages):,} messages; check its network and "
+                "seeds"
             )
         return f"{', '.join(sorted(session.peer for session in host.mesh.watch.full))} to read"
 

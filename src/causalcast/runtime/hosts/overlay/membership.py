@@ -62,7 +62,7 @@ class OverlayMembership(Membership):
         self.found_nobody = host.bootstrap.found_nobody
         if contact is not None:
             host.bootstrap.show_step(
-                f"{contact} to let it in" if host.replicated_rows is None else f"the state to come from {contact}"
+                f"{contact} to admit it" if host.replicated_rows is None else f"the state to come from {contact}"
             )
             sessions.enter_deployment(contact)
             sessions.connect(contact)
@@ -83,12 +83,12 @@ class OverlayMembership(Membership):
             host.process.join(contact)
         host.after_input()
         if not await self._wait_for_contact(lambda: self.is_member):
-            reason = f"it was not let in within {JOIN_S:g} s; is the contact a member itself?"
+            reason = f"it was not admitted within {JOIN_S:g} s; is the contact a member itself?"
             # A bus has no operator who could try again.
             error = ContactLostError if host.settings.policy.retries_join else JoinError
             raise error(host.bootstrap.failure(reason))
         if not self.is_member:
-            raise ContactLostError(host.bootstrap.failure(f"{contact} went away"))
+            raise ContactLostError(host.bootstrap.failure(f"{contact} disconnected"))
         host.bootstrap.show_step("")
         host.detector.start(joined=contact is not None)
 
@@ -99,7 +99,9 @@ class OverlayMembership(Membership):
         host.say((contact,), WantRows(rows.archive.digests()))
         await self._wait_for_contact(lambda: rows.is_fetched)
         if self._contact is None or not rows.is_fetched:
-            reason = f"{contact} went away" if self._contact is None else f"{contact} has sent nothing for {JOIN_S:g} s"
+            reason = (
+                f"{contact} disconnected" if self._contact is None else f"{contact} has sent nothing for {JOIN_S:g} s"
+            )
             raise ContactLostError(host.bootstrap.failure(f"{reason} while its state was coming"))
 
     async def _wait_for_contact(self, is_done: Callable[[], bool]) -> bool:
@@ -195,4 +197,4 @@ class OverlayMembership(Membership):
             self._contact = None
 
     def eviction(self) -> EvictedError:
-        raise AssertionError("an overlay evicts nobody")
+        raise AssertionError("an overlay does not evict members")

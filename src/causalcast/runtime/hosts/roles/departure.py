@@ -138,5 +138,5 @@ class Departure(ABC):
         """Return, for the log, what is left undone when the time to close is up."""
         behind = [f"{link.peer} ({link.unacknowledged} frames)" for link in links if link.unacknowledged]
         if not behind:
-            return "not every member has confirmed its end"
+            return "not every member has acknowledged its shutdown"
         return f"not everything is acknowledged: {', '.join(behind)}"

@@ -93,9 +93,7 @@ class Liveness(ABC):
         links = self._raw_link_states()
         names = {*members, *(link.peer for link in links), *filter(self.is_between_links, ages)}
         peers = self.peers.records(names - {self._host.membership.identity}, links, ages)
-        out_of_reach = {
-            name: f"it is out of reach: {each.reason}" for name, each in peers.items() if each.state in DOWN
-        }
+        out_of_reach = {name: f"it is unreachable: {each.reason}" for name, each in peers.items() if each.state in DOWN}
         return tuple(replace(link, obstacle=out_of_reach.get(link.peer, link.obstacle)) for link in links), peers
 
     def link_health(self, peer: ProcessId) -> LinkHealth:

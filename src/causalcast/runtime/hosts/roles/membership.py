@@ -69,7 +69,7 @@ class Membership(ABC):
 
     def _no_such_member(self, name: ProcessId) -> str:
         """Return the error's text for a `name` that this member cannot evict."""
-        return f"{name!r} is no member; {self._host.name} knows {', '.join(self.members or ())}"
+        return f"{name!r} is not a member; {self._host.name} knows {', '.join(self.members or ())}"
 
     def _remove(self, identity: ProcessId) -> None:
         """Evict another member. The role of each stack that offers "evict" overrides this."""
@@ -77,7 +77,7 @@ class Membership(ABC):
 
     def found(self) -> None:
         """Bootstrap the group without the addresses that do not answer, see `Group.found`."""
-        raise RuntimeError(f"{self._host.name} is not waiting for a group: there is nothing to found")
+        raise RuntimeError(f"{self._host.name} is not waiting for a group: there is nothing to bootstrap")
 
     @property
     def has_namesake(self) -> bool:

@@ -145,7 +145,10 @@ class Bootstrap:
                 raise self._error(f"the member at {donor} has gone", ContactLostError)
             if members and self._settings.store.founding:
                 names = ", ".join(sorted(answer.identity for answer in members.values()))
-                raise JoinError(f"{self._name} is to found a new group, but one runs at {names}: stop that one first")
+                raise JoinError(
+                    f"{self._name} was told to bootstrap a new group, but a group runs at {names}: stop that group "
+                    "first"
+                )
             if replies and not donor and winner not in members and self._is_founder(list(answers.values())):
                 self._found()
                 break
@@ -154,7 +157,7 @@ class Bootstrap:
                 is_restarted_founder = self._fixed_roster and host.departure.leaves
                 if is_restarted_founder and time.monotonic() - self._began < RESTART_S:
                     # By joining a group that is about to end, it would miss the first messages of the next group.
-                    self.wait_for("the other founders may be restarting too")
+                    self.wait_for("the other initial members may be restarting too")
                 elif self._is_name_free(members):
                     preferred = donor or winner
                     await self._join({preferred: members[preferred]} if preferred in members else members)
@@ -173,7 +176,7 @@ class Bootstrap:
                         self._mesh.note_unreached(host.membership.seeds, answers)
                     self._found()
                     break
-                self.wait_for(f"no group yet: {founding.founder or self._name} is to found it")
+                self.wait_for(f"no group yet: {founding.founder or self._name} will bootstrap it")
                 if seekers != before or not has_listened:
                     backoff.reset()
             else:
@@ -285,7 +288,7 @@ class Bootstrap:
         group_id = roster_digest(Roster((self._name, *self._mesh.listed))) if founders else secrets.token_hex(16)
         self._assume(self._name, group_id, founders, {})
         host.perform(Founded())
-        host.log(logging.INFO, "founds the group" + (f" with {', '.join(self._mesh.listed)}" if founders else ""))
+        host.log(logging.INFO, "bootstraps the group" + (f" with {', '.join(self._mesh.listed)}" if founders else ""))
 
     def _assume(self, identity: str, group_id: str, founders: list[BookEntry], gone: dict[str, int]) -> None:
         """Take an identity in a group. A plain name gets a suffix for its ids, since another group may have had it."""
@@ -337,7 +340,7 @@ class Bootstrap:
         """Join through one of `members`. Raises `JoinError`: `ContactLostError` if another attempt may work."""
         host = self._host
         address = self._choose(members)
-        self.waiting = f"{members[address].identity} to let it in"
+        self.waiting = f"{members[address].identity} to admit it"
         has_predecessor = host.membership.lifecycle.rejoin_state != RejoinState() or self._asked_before
         is_name_used = has_predecessor or any(answer.knows for answer in members.values())
         # Dots are numbered by identity, so one that may have sent anything must never be used again.
@@ -401,7 +404,7 @@ class Bootstrap:
                     received = self._received
                     backoff.reset()
                     limit = now + min(max(now - self._copy_began, ASK_S), RESUME_S)
-                    self._host.log(logging.WARNING, f"will go on with its join where it broke: {error.reason}")
+                    self._host.log(logging.WARNING, f"will resume its join where it was interrupted: {error.reason}")
             await backoff.pause()
 
     def _choose(self, members: dict[Address, PeerAnswer]) -> Address:
@@ -448,14 +451,14 @@ class Bootstrap:
             pause = min(max(ASK_AGAIN_S, time.monotonic() - asked_at), ASK_S)
             if answer.incarnation != self._mesh.book.incarnation(contact):
                 raise LinkError(f"{contact} was started again without its state")
-            self.wait_for(f"the application of {answer.identity} has to take its events first")
+            self.wait_for(f"the application of {answer.identity} has to consume its events first")
             now = (answer.progress, sum(link.progress + link.partial_bytes for link in self._mesh.links.values()))
             if progress != now:
                 progress = now
                 moved = time.monotonic()
             elif time.monotonic() - moved > JOIN_S:
                 raise self._error(
-                    f"the application of {answer.identity} has taken none of its {answer.untaken:,} events for "
+                    f"the application of {answer.identity} has consumed none of its {answer.untaken:,} events for "
                     f"{JOIN_S:g} s; join through another member"
                 )
         self._raise_if_failed()
@@ -481,7 +484,7 @@ class Bootstrap:
         if host.membership.violation:
             raise self._error(host.membership.violation)
         if host.membership.is_evicted:
-            raise LinkError(host.protocol.refusal or "the group does not let it in: its contact has left or failed")
+            raise LinkError(host.protocol.refusal or "the group does not admit it: its contact has left or failed")
 
     async def _copy(self, address: Address) -> None:
         """Fetch the rows, and then their changes for as long as those become much fewer."""
@@ -540,7 +543,7 @@ class Bootstrap:
             try:
                 self._settings.take_state(rows[0][1] or b"")
             except Exception as error:
-                raise self._error(f"it cannot take the state that it was given: {error}") from error
+                raise self._error(f"it cannot load the state that it was given: {error}") from error
 
     def wait_for(self, what: str) -> None:
         """Show `what` in the status, and log it unless it was logged lately. After `JOIN_S` it is a warning."""

@@ -92,7 +92,7 @@ class _Opening:
     def __init__(self) -> None:
         self.over = asyncio.Event()
         """Set once the lane has a line, or the attempt has failed."""
-        self.reason = "the line was closed"
+        self.reason = "the connection was closed"
         self.is_outdated = False
         """Whether the link has come up anew since the attempt began, so that its failure says nothing about now."""
 
@@ -145,7 +145,7 @@ class CallLines:
                 raise
             return kept
         if part.body is None:
-            why = "has failed to reply; see its log" if part.failed else "takes no calls now"
+            why = "has failed to reply; see its log" if part.failed else "accepts no calls now"
             raise CallError(f"{member} {why}", delivered=part.failed)
         return part.body
 
@@ -257,7 +257,7 @@ class CallLines:
             async with mesh.rpc(address, OpenCallLine(bulk=bulk, both_ways=True)) as rpc:
                 await rpc.read(_PART)
                 if rpc.peer != member or not self._mesh.is_linked(rpc):
-                    raise LinkError(f"{rpc.peer} listens in its place")
+                    raise LinkError(f"{rpc.peer} listens at its address")
                 await self._use(_CallLine(rpc, dialled=True), lane)
         except LinkError as error:
             opening.reason = error.reason
@@ -350,7 +350,7 @@ class CallLines:
         """End the calls in both directions of a line that has ended."""
         for task in line.handlers.values():
             task.cancel()
-        reason = "the line was closed" if line.rpc.error is None else line.rpc.error.reason
+        reason = "the connection was closed" if line.rpc.error is None else line.rpc.error.reason
         while line.replies:
             if not (reply := line.replies.popitem()[1]).done():
                 reply.set_exception(CallError(f"{line.rpc.peer} has not replied: {reason}", delivered=True))

@@ -181,7 +181,7 @@ class TCBFlow(DurableFlow):
         if self._reachability.needs_no_majority:
             return limit
         if not self._host.settings.policy.has_operator:
-            return f"{limit}; {remedy}, since a bus beside a journal or a state gives nobody up"
+            return f"{limit}; {remedy}, since a bus does not evict members in a group that has a journal or a state"
         return f"{limit}; {remedy}, evict it, or raise backlog_limit"
 
     def describe(self, names: Iterable[ProcessId]) -> str:
@@ -195,7 +195,7 @@ class TCBFlow(DurableFlow):
 
     def _absence(self, name: ProcessId) -> str:
         if not self._last_heard.was_ever_heard(name):
-            return " (not heard since this member started)"
+            return " (nothing received since this member started)"
         if self._is_present(name):
             return ""
         seconds = self._last_heard.quiet_s(name)
@@ -270,7 +270,7 @@ class TCBFlow(DurableFlow):
         if host.storage.unwritable:
             return host.storage.unwritable
         if host.pages.trouble:
-            return f"room on the disk: {host.pages.trouble}"
+            return f"free space on the disk: {host.pages.trouble}"
         if self.is_out_of_room:
             return self.full_backlog()
         if self.full and not self.passes_over(self.full):
@@ -278,7 +278,7 @@ class TCBFlow(DurableFlow):
         if outrun := self.outrun():
             return f"{self.describe(outrun)} to catch up"
         if slow := [name for name, allowed in self.allowances().items() if allowed <= 0]:
-            return f"{super().obstacle}: {self.describe(slow)} must take them"
+            return f"{super().obstacle}: {self.describe(slow)} must consume them"
         return "a joiner to be given the state"
 
     @property

@@ -548,7 +548,7 @@ class ForkDetector:
             return self._outdated.get(name, "")
         if mine.behind or mine.lacks:
             return f"the journal of {host.name} is older than what {name} knows of it"
-        return f"{host.name} holds other messages than {name} under the same numbers, since a journal went back in time"
+        return f"{host.name} holds other messages than {name} under the same numbers, since a journal was rolled back"
 
     def _discarded_join(self, answer: PeerAnswer) -> tuple[ProcessId, ProcessId] | None:
         """Return contact and joiner of a join that is delivered here, and never will be at the other member.
@@ -576,7 +576,9 @@ class ForkDetector:
             self._mesh.bar(name, f"{host.name} and {name} have different histories")
             if before is None and not is_conflict:
                 host.log(
-                    logging.WARNING, f"{name} has another history, since a journal went back in time: it gives way"
+                    logging.WARNING,
+                    f"{name} has another history, since a journal was rolled back: that member must discard its "
+                    "history and rejoin",
                 )
         if since is None:
             self._alarmed.discard(name)
@@ -600,10 +602,13 @@ class ForkDetector:
         me = member_name(self._host.name)
         other = member_name(name)
         if not self._host.settings.policy.has_operator:
-            return f"{me} and {other} have gone separate ways beside journals or states; start this bus again"
+            return (
+                f"{me} and {other} have diverged (split brain) in a group that has journals or states; start this bus "
+                "again"
+            )
         return (
-            f"{me} and {other} have gone separate ways, and each would lose data by giving way; both go on apart "
-            f"until you resync {me} from {other}, or {other} from {me}"
+            f"{me} and {other} have diverged (split brain), and each would lose data by discarding its history; both "
+            f"continue separately until you resync {me} from {other}, or {other} from {me}"
         )
 
     async def resync(self, name: str) -> None:
@@ -668,7 +673,7 @@ class ForkDetector:
         host = self._host
         mesh = self._mesh
         if not host.membership.is_member or rpc.hello.roster != mesh.me.roster:
-            raise LinkError(f"{host.name} is no member of the group of {rpc.peer}")
+            raise LinkError(f"{host.name} is not a member of the group of {rpc.peer}")
         if isinstance(request, AskRival):
             self.rivals.told_of(address := Address(request.host, request.port), request.group_id)
             self._ask_soon(address)
@@ -684,7 +689,7 @@ class ForkDetector:
         try:
             other = _SUMMARY.decode(request.summary)
         except UNDECODABLE as error:
-            raise LinkError(f"{rpc.peer} sent what no correct member sends: {error}") from None
+            raise LinkError(f"{rpc.peer} violated the protocol: {error}") from None
         findings = self._examine(other)
         may_differ = request.disputed or findings.is_forked or findings.lacks
         if may_differ and rpc.peer not in self._disputes:

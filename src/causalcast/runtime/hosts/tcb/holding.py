@@ -240,7 +240,9 @@ class Holding:
         def is_told() -> bool:
             return (topic in self.multicast.held) == (self.multicast.holders.role(topic) >= HOLDING)
 
-        await self._until(is_told, check, f"the application has to take its events, for {topic!r} to change hands")
+        await self._until(
+            is_told, check, f"the application has to consume its events, for {topic!r} to move to another holder"
+        )
 
     async def _fetch(
         self, topic: str, check: Callable[[], None], undialled: dict[ProcessId, float], *, anew: bool
@@ -274,7 +276,7 @@ class Holding:
                     "carries a copy; open that port, or let a member that all can dial be the first holder"
                 )
 
-        what = f"a holder of {topic!r} must answer, or all members that it has none"
+        what = f"a holder of {topic!r} must answer, or all members must confirm that the topic has no holder"
         await self._until(lambda: bool(givers()) or holders.is_orphaned(topic), check_holders, what)
         if not givers():
             if holders.is_orphaned(topic) and not anew:
@@ -303,7 +305,7 @@ class Holding:
             on_answer()
             size = await self._load(rpc, topic, check)
             if rpc.peer != giver or not self._mesh.is_linked(rpc):
-                raise LinkError(f"{rpc.peer} listens in its place")
+                raise LinkError(f"{rpc.peer} listens at its address")
             while size > STATE_CHUNK_BYTES:
                 await rpc.write(Round())
                 before = size
@@ -380,7 +382,7 @@ class Holding:
             return topic in multicast.held and multicast.holders.role(topic, rpc.peer) == COMING
 
         if not await self._until_stalled(may_give) or not self._mesh.is_linked(rpc):
-            raise LinkError(f"{host.name} does not hold {topic!r}, or has not heard that {rpc.peer} does")
+            raise LinkError(f"{host.name} does not hold {topic!r}, or has not learned that {rpc.peer} does")
         rpc.keep_open()
         part = self._table.part(topic)
         with contextlib.closing(TableCopy(part)) as copy:
@@ -470,13 +472,13 @@ class Holding:
                 for topic in topics:
                     await turns.enter_async_context(self._turns[topic])
                 topics = [topic for topic in topics if multicast.holders.role(topic) >= HOLDING]
-                await self._until(lambda: not multicast.unshared(), check, "recipients must take its multicasts")
+                await self._until(lambda: not multicast.unshared(), check, "recipients must consume its multicasts")
                 await self._hand_over(topics, check)
         except TimeoutError:
             names = multicast.unshared() or sorted({name for each in topics for name in multicast.holders.heirs(each)})
             raise LastHolderError(
-                f"{self._host.name} has data that {', '.join(names) or 'no other member'} has not taken within "
-                f"{seconds:g} s: leave again when it is back, or with force=True to give that data up"
+                f"{self._host.name} has data that {', '.join(names) or 'no other member'} has not received within "
+                f"{seconds:g} s: leave again when that member is back, or with force=True to discard the data"
             ) from None
 
     async def _hand_over(self, topics: Collection[str], check: Callable[[], None]) -> None:
@@ -486,8 +488,8 @@ class Holding:
         def is_done() -> bool:
             if alone := [topic for topic in topics if not holders.heirs(topic) + holders.heirs(topic, COMING)]:
                 raise LastHolderError(
-                    f"{self._host.name} is the last holder of {alone[0]!r}: have another member hold it first, "
-                    "or pass force=True to give its data up"
+                    f"{self._host.name} is the last holder of {alone[0]!r}: have another member hold it first, or "
+                    "pass force=True to discard its data"
                 )
             return all(map(holders.is_handed_over, topics))
 

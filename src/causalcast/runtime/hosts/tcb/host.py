@@ -377,7 +377,7 @@ class TCBHost(DurableHost):
         try:
             self.protocol.take_relayed(supplier, _RELAYED.decode(batch))
         except (*UNDECODABLE, ProtocolViolationError) as error:
-            self.log(logging.ERROR, f"{supplier} relayed what no correct member sends: {error}")
+            self.log(logging.ERROR, f"{supplier} relayed a message that violates the protocol: {error}")
 
     @ends_grant
     def next_relayed(self, cursor: RelayCursor) -> bytes:
@@ -626,7 +626,7 @@ class TCBHost(DurableHost):
                         receive(peer, message)
                 done = len(bodies) - length_hint(rest)
         except (*UNDECODABLE, ProtocolViolationError) as error:
-            why = f"{peer} sent what no correct member sends: {error}"
+            why = f"{peer} violated the protocol: {error}"
             self.membership.note_violation(peer, why)
             raise LinkError(why) from None
         finally:

@@ -79,7 +79,10 @@ class Rejoin:
             # Two rounds with the same processes prove a moment at which none of them was a member.
             if bootstrap.forced or (self._is_last(replies) and processes == before):
                 self._host.perform(Revived())
-                self._host.log(logging.WARNING, "no member has the group's state: it goes on with its own, as it was")
+                self._host.log(
+                    logging.WARNING,
+                    "no member has the group's state: this member continues with its own state, unchanged",
+                )
                 self.conflict = ""
                 bootstrap.end_wait()
                 return None
@@ -155,8 +158,8 @@ class Rejoin:
                     return self._rejoin_state(address, comparison, is_rival=is_rival)
                 what = "lacks data that was stable at" if lacks else f"reaches no other holder of {topic!r} than"
                 conflict = (
-                    f"{name} {what} {member_name(host.name)}; resync from {name} to give that "
-                    "data up, or found the group here to go on with it"
+                    f"{name} {what} {member_name(host.name)}; resync from {name} to discard that data, or bootstrap "
+                    "the group here to keep it"
                 )
         if conflict and conflict != self.conflict:
             host.log(logging.ERROR, conflict)

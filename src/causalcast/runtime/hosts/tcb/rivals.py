@@ -51,15 +51,16 @@ if TYPE_CHECKING:
 
 K = TypeVar("K")
 
-_NOTHING_TO_LOSE: Final = "neither it nor a fellow has a journal or a state"
+_NOTHING_TO_LOSE: Final = "no member of its group has a journal or a state"
 _ANOTHER_GROUP: Final = (
     "{} belongs to another group of the same name, and the two are never merged; give all members the same peers or "
     "join list, then resync one group from the other, or restart its members without their journals. "
     "If it is of another deployment, give each deployment its own group name instead"
 )
 _ANOTHER_BUS: Final = (
-    "{} belongs to another group of the same name. If a list leads from one to the other, one of the two will give "
-    "way, unless both have a journal or a state. If it is of another deployment, give each its own group name"
+    "{} belongs to another group of the same name. If a list leads from one to the other, the members of one group "
+    "will rejoin the other, unless both groups have a journal or a state. If it is of another deployment, give each "
+    "its own group name"
 )
 
 
@@ -281,7 +282,7 @@ class Rivals:
                 return
         # A group with another kind of state would refuse this member, which would then found a group once more.
         if gives_way(own, other) and (answer.state == host.settings.takes or host.settings.send_only):
-            why = "it has founded a second group" if own.is_lone_founder else _NOTHING_TO_LOSE
+            why = "it has bootstrapped a second group" if own.is_lone_founder else _NOTHING_TO_LOSE
             # As after a `resync`, a lone founder's next start with its journal takes the state of the other group.
             await self._give_way(address, answer, why, forced=own.is_lone_founder)
 
@@ -293,7 +294,7 @@ class Rivals:
             and host.liveness.needs_no_majority
             and answer.state == host.settings.takes
         ):
-            await self._give_way(address, answer, "that group seems unable to dial this one")
+            await self._give_way(address, answer, "that group seems unable to connect to this one")
         return may_work
 
     def _has_outstayed(self, answer: PeerAnswer, own: Claimant) -> bool:
@@ -339,7 +340,7 @@ class Rivals:
             Claimant(False, not other.bus_rank, other.heard, other.bus_rank) if other else Claimant(False, True, 1, "")
         )
         if gives_way(mine, theirs):
-            await self._give_way(address, answer, "the two have given each other up")
+            await self._give_way(address, answer, "the two groups have evicted each other")
         return not (mine.must_stay and theirs.must_stay)
 
     def has_a_name_twice(self, answer: PeerAnswer) -> bool:
@@ -381,7 +382,7 @@ class Rivals:
             if told := [self._tell(fellow, request) for fellow in filter(None, fellows)]:
                 await asyncio.gather(*told)
         if host.membership.is_member:
-            ending = f"it has given way to the group of {rival.identity}, since {why}"
+            ending = f"it has left its group to join the group of {rival.identity}, since {why}"
             if count := host.protocol.delivered(host.name):
                 ending += f"; that group may lack any of its {count:,} messages"
             host.perform(Ousted(ending, rival.identity, (address.host, address.port), forced))

@@ -101,7 +101,7 @@ class HostSnapshots:
             await recorder.durable()
             if host.table.unsaved:
                 raise JournalError(
-                    f"the journal {recorder.journal.path} cannot take the group's state; make room on its disk"
+                    f"the journal {recorder.journal.path} cannot store the group's state; free some space on its disk"
                 )
 
     def load_rows(self, rows: Sequence[tuple[str, bytes | None]]) -> None:

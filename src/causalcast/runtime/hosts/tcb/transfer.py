@@ -47,7 +47,7 @@ class StateTransfer:
         if fetch.number <= self._number:
             arrived = fetch.received - self._acknowledged
             if fetch.number < self._number or not 0 <= arrived <= len(self._sent) + len(self._again):
-                raise LinkError(f"the copy cannot go on at chunk {fetch.received} of fetch {fetch.number}")
+                raise LinkError(f"the copy cannot resume at chunk {fetch.received} of fetch {fetch.number}")
             self._again = deque([*self._sent, *self._again][arrived:])
         elif fetch.received or self.copy.closed != (fetch.part == "rest"):
             raise LinkError(f"the {fetch.part} of the state cannot be fetched now")

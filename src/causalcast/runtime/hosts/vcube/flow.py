@@ -39,7 +39,7 @@ class VCubeFlow(FixedFlow):
         if self.full:
             return super().obstacle
         names = ", ".join(sorted({name for awaited in self._host.pubsub.awaited().values() for name in awaited}))
-        return f"{names}, or subscribers behind them, to acknowledge earlier publications"
+        return f"{names}, or subscribers behind them, to acknowledge earlier messages"
 
     def _full_link_of_suspect(self) -> DurableLink | None:
         # A peer that has just come back is still suspected until the detector's next look.
@@ -49,4 +49,4 @@ class VCubeFlow(FixedFlow):
     def _give_up(self, peer: ProcessId) -> None:
         host = self._host
         host.perform(Lapsed(peer))
-        host.mesh.disconnect(peer, LinkError("it is given up until it returns", CROSSED))
+        host.mesh.disconnect(peer, LinkError("it is evicted until it reconnects", CROSSED))

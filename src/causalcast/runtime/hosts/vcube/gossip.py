@@ -41,7 +41,7 @@ class Gossip:
         """Note the gossip of `sender`. Raises `ProtocolViolationError` if it names no member."""
         host = self._host
         if strangers := message.by_name.keys() - host.roster.slots.keys():
-            raise ProtocolViolationError(f"{sender!r} speaks of {min(strangers)!r}, which is no member")
+            raise ProtocolViolationError(f"{sender!r} refers to {min(strangers)!r}, which is not a member")
         self._heard |= dict.fromkeys(each for each in message.by_name.items() if each[0] != host.name)
         self.review_soon()
 

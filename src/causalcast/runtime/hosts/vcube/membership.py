@@ -143,9 +143,7 @@ class VCubeMembership(FixedMembership):
         if self.claim is None:
             losses = host.departure.unconfirmed(peer)
             if count := host.pubsub.inventory.publication_count(self.identity):
-                reason += (
-                    f"; the group may lack any of its {count:,} publications, and Lost events have {len(losses):,}"
-                )
+                reason += f"; the group may lack any of its {count:,} messages, and Lost events have {len(losses):,}"
             host.perform(EpochEnded())
             host.perform(Noticed(None, tuple(losses)))
             host.perform(Noticed(MembershipChanged(evicted=(self.identity,))))

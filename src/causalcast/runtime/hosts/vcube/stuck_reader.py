@@ -63,7 +63,7 @@ class StuckReader:
             topic = _sizes(host.inbox.queue).most_common(1)[0][0]
             host.log(
                 logging.WARNING,
-                f"its application has taken no message of {topic!r} for {STUCK_S:g} s; the group waits for it no "
+                f"its application has consumed no message of {topic!r} for {STUCK_S:g} s; the group waits for it no "
                 "longer, and it will miss messages if it stays stuck",
             )
 

@@ -238,7 +238,7 @@ class Subscription:
             while True:
                 part = await rpc.read(RELAY_PART)
                 if rpc.peer != collector or not self._mesh.is_linked(rpc):
-                    raise LinkError(f"{rpc.peer} listens in the place of {collector}")
+                    raise LinkError(f"{rpc.peer} listens at the address of {collector}")
                 rpc.acknowledges_late = True
                 limit.reschedule(self._loop.time() + ABSENT_S)
                 self._take(collector, part)

@@ -185,7 +185,8 @@ class FailureDetector:
         if (news := host.liveness.announce_suspicions(unstarted)) is not None:
             for name in news.silent:
                 host.log_news(
-                    f"{name} is silent: nothing was heard for {self.silent[name]:.0f} s; what it lacks is kept"
+                    f"{name} is silent: nothing was received for {self.silent[name]:.0f} s; the messages that it "
+                    "lacks are kept"
                 )
             for name in news.back:
                 self._returned_at = self._looked
@@ -211,7 +212,9 @@ class FailureDetector:
         patience = self._settings.evict_after
         for name in present:
             if patience is not None and self._silence[name] > patience and host.protocol.accepts(name):
-                host.log(logging.WARNING, f"nothing was heard of {name} for {self._silence[name]:.1f} s: it is evicted")
+                host.log(
+                    logging.WARNING, f"nothing was received from {name} for {self._silence[name]:.1f} s: it is evicted"
+                )
                 host.perform(Suspected(name))
         own_name = member_name(host.name)
         for name in [name for name in present if own_name in name]:
@@ -244,7 +247,7 @@ class FailureDetector:
         expected = {name for name in silence if is_expected_back(self._mesh.book.incarnation(name))}
         for name in given_up_together(waited, expected, is_full=is_full, grace_s=grace_s):
             if protocol.listens_to(name):
-                host.log_news(f"gives up {name}, of which nothing was heard for {silence[name]:.0f} s")
+                host.log_news(f"evicts {name}, from which nothing was received for {silence[name]:.0f} s")
                 host.perform(Suspected(name))
         self._absence = {name: seconds for name, seconds in self._absence.items() if protocol.listens_to(name)}
 

@@ -37,7 +37,7 @@ def _obstacle(link: LinkState, host: MemberCore, reachability: Reachability, ori
     if not origins:
         return ""
     if peer in host.protocol.parked:
-        return "it is catching up, since it was absent or too slow"
+        return "it is catching up, since it was unreachable or too slow"
     if link.connected and link.unacknowledged and host.name in origins:
-        return f"it has not acknowledged {link.resend_bytes:,} bytes: they are under way, or it does not read"
+        return f"it has not acknowledged {link.resend_bytes:,} bytes: they are in flight, or it does not read"
     return f"it has yet to get or to apply writes of {', '.join(origins[:3])}{' and others' if origins[3:] else ''}"

@@ -344,7 +344,7 @@ class Relays:
                 while True:
                     part = await rpc.read(RELAY_PART)
                     if rpc.peer != supplier or not mesh.is_linked(rpc):
-                        raise LinkError(f"{rpc.peer} listens in the place of {supplier}")
+                        raise LinkError(f"{rpc.peer} listens at the address of {supplier}")
                     now = self._loop.time()
                     least_offset = min(least_offset, now - part.clock)
                     route.made_at = part.clock + least_offset
@@ -362,7 +362,7 @@ class Relays:
         hears_origin = route.origin in part.quiet_s
         if hears_origin:
             if not self._last_heard.was_relayed(route.origin):
-                host.log(logging.INFO, f"hears {route.origin} through {supplier}")
+                host.log(logging.INFO, f"receives the messages of {route.origin} through {supplier}")
             self._last_heard.note_relayed(route.origin, part.quiet_s[route.origin])
         route.supplier = supplier if hears_origin else ""
         route.received += len(part.batch)
