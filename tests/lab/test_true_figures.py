@@ -177,6 +177,54 @@ def test_a_fault_after_the_last_message_is_allowed_in_a_run_that_is_told_to_go_o
     assert len(runs_of(tmp_path, PLAIN.replace("MORE", partition([["asia"]], 30) + f"\nuntil_ns = {40 * S}"))) == 3
 
 
+CRASH = f'{{ fault = "crash", process = "@0", at_ns = {8 * S} }}'
+ISOLATED = f'{{ fault = "partition", groups = [["@1"]], at_ns = 0, for_ns = {10 * S} }}'
+BURST = """
+repetitions = 1
+[run]
+stack = "STACK"
+nodes = 4
+workload = { workload = "broadcasts", messages = 5, payload_bytes = 10000, interval = "constant:1" }
+MORE
+[probes]
+latency = {}
+"""
+
+
+@pytest.mark.parametrize("stack", ["tcb-dynamic", "vcube-ps", "locamu"])
+@pytest.mark.parametrize(
+    "more",
+    [
+        f"faults = [{CRASH}]\nnetwork = {{ bits_per_second = 100_000 }}",
+        f"faults = [{CRASH}]\nnetwork = {{ transmission_ns = {S} }}",
+        f'faults = [{CRASH}]\nnetwork = {{ delay = "constant:9000" }}',
+        f"faults = [{ISOLATED}, {CRASH}]",
+    ],
+    ids=["bandwidth", "transmission", "delay", "partition"],
+)
+def test_a_fault_is_allowed_while_messages_are_under_way(tmp_path, stack, more):
+    (run,) = runs_of(tmp_path, BURST.replace("STACK", stack).replace("MORE", more))
+    assert max(row.time_ns for row in measured(run)[1].of("deliver")) > 8 * S
+
+
+def test_a_fault_is_allowed_before_a_probe_takes_its_sample(tmp_path):
+    text = BURST.replace("STACK", "pc").replace("MORE", f"faults = [{CRASH}]") + "links = { at_ms = [9000] }"
+    assert measured(*runs_of(tmp_path, text))[0]["members"] == 3
+
+
+@pytest.mark.parametrize(
+    "more",
+    [
+        f"faults = [{ISOLATED}, {CRASH.replace(str(8 * S), str(60 * S))}]",
+        f"faults = [{CRASH.replace(str(8 * S), str(1767225600 * S))}]\nnetwork = {{ bits_per_second = 100_000 }}",
+    ],
+    ids=["after a partition", "at a Unix time"],
+)
+def test_a_fault_after_the_last_delivery_is_refused(tmp_path, more):
+    with pytest.raises(ExperimentInvalidError, match="the fault 'crash' begins at"):
+        runs_of(tmp_path, BURST.replace("STACK", "tcb-dynamic").replace("MORE", more))
+
+
 def test_a_region_that_one_seed_leaves_empty_is_refused(tmp_path):
     text = PLAIN.replace("MORE", partition([["asia"]])).replace("nodes = 6", "nodes = 2")
     with pytest.raises(ExperimentInvalidError, match="'asia', where this run has no process"):

@@ -278,7 +278,7 @@ def _resolve(
         else:
             layout = spec.layout(seeds[0])
             spec.network.check(layout.roster, spec.simulated_stack().wire_types, layout.places)
-        for mistake in itertools.chain(lint.of_faults(spec, seeds), lint.of_times(spec, seeds)):
+        for mistake in itertools.chain(lint.of_faults(spec, seeds), lint.of_times(spec, seeds, options)):
             raise ExperimentInvalidError(file, mistake)
     except ExperimentInvalidError:
         raise

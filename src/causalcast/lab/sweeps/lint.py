@@ -4,12 +4,18 @@ from __future__ import annotations
 
 import math
 import re
+import warnings
+from itertools import permutations
 from typing import TYPE_CHECKING, Any, Final
 
 from causalcast.lab.metrics import arguments, metrics_of, probe_class
+from causalcast.lab.sweeps.observe import PERIOD_NS
 from causalcast.lab.sweeps.rehearsal import last_broadcast_ns
 from causalcast.simulation import NS_PER_MS, ChurnTrace, Crash, Partition, process_names
 from causalcast.simulation.model.faults import beginning_of
+from causalcast.simulation.model.layout import spans_of
+from causalcast.simulation.simulator.links import SimulatedLinks
+from causalcast.simulation.simulator.queue import TimeQueue
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence
@@ -19,7 +25,12 @@ if TYPE_CHECKING:
 
 PARAMETER: Final = re.compile(r"\$(\w+)")
 SETTLING_NS: Final = 1_000_000_000
-"""A run without `until_ns` is taken to end so long after its last broadcast."""
+SETTLING_HOPS: Final = 20
+"""A run without `until_ns` is taken to end `SETTLING_NS` and so many of its longest delays after its last broadcast."""
+QUEUED_NS: Final = 86_400 * 10**9
+"""The same where messages wait in queues or are retransmitted, so that only the run itself can tell its end."""
+SAMPLED_MEMBERS: Final = 64
+"""The longest delay is looked for among so many members."""
 
 
 def of_experiment(experiment: Experiment) -> Iterator[str]:
@@ -111,12 +122,11 @@ def of_run(spec: RunSpec, probes: Mapping[str, Mapping[str, Any]]) -> Iterator[s
                 yield f"probes.{name}.at: there is no process {number} among {spec.nodes}"
 
 
-def of_times(spec: RunSpec, seeds: Sequence[int]) -> Iterator[str]:
+def of_times(spec: RunSpec, seeds: Sequence[int], probes: Mapping[str, Mapping[str, Any]]) -> Iterator[str]:
     """A sentence if the workload is over before the warm-up ends, or before a fault of a run without an end begins."""
-    faults = sorted(spec.faults, key=beginning_of)
     # Joiners may send too, so with them only the first fault can be judged.
-    fault = faults[0 if spec.has_joins else -1] if faults and spec.until_ns is None else None
-    needed_ns = max(spec.warmup_ns, beginning_of(fault) - SETTLING_NS if fault else 0)
+    faults = sorted(spec.faults, key=beginning_of)[: 1 if spec.has_joins else None] if spec.until_ns is None else []
+    needed_ns = max(spec.warmup_ns, beginning_of(faults[-1]) - SETTLING_NS if faults else 0)
     if needed_ns <= 0 or (last_ns := last_broadcast_ns(spec, seeds, needed_ns)) is None:
         return
     over = f"the workload sends its last message by {last_ns / 1e9:g} s"
@@ -125,11 +135,33 @@ def of_times(spec: RunSpec, seeds: Sequence[int]) -> Iterator[str]:
             f"run.warmup_ns: {over}, and the warm-up lasts until {spec.warmup_ns / 1e9:g} s, so no message would be "
             "measured: shorten the warm-up, or begin later"
         )
-    if fault and last_ns < beginning_of(fault) - SETTLING_NS:
-        yield (
-            f"run.faults: the fault {fault.__struct_config__.tag!r} begins at {beginning_of(fault) / 1e9:g} s, but "
-            f"{over}. Times count from the start of the run: move the fault, or set until_ns if the run is to go on"
-        )
+    if not faults or last_ns >= needed_ns:
+        return
+    sampled_ns = max(probes.get("links", {}).get("at_ms", ()), default=0) * NS_PER_MS
+    settling_ns = _settling_ns(spec, seeds[0])
+    end_ns = max(last_ns + settling_ns, sampled_ns)
+    for fault in faults:
+        if beginning_of(fault) > end_ns:
+            yield (
+                f"run.faults: the fault {fault.__struct_config__.tag!r} begins at {beginning_of(fault) / 1e9:g} s, but "
+                f"{over}. Times count from the start of the run: move the fault, or set until_ns if the run is to go on"
+            )
+        # A fault holds messages back until it is over, or until the others have detected it.
+        detected_ns = beginning_of(fault) + (spec.network.detection_ns or PERIOD_NS)
+        end_ns = max(end_ns, *(max(until_ns or 0, detected_ns) + settling_ns for _, until_ns in spans_of(fault)))
+
+
+def _settling_ns(spec: RunSpec, seed: int) -> int:
+    """Return a generous estimate of the time for which a message is under way in a run without faults."""
+    network = spec.network
+    has_queues = network.has_bandwidth or network.processing_ns or network.transmission_ns or spec.thinking
+    if has_queues or network.lossy or network.rise or network.conditions:
+        return QUEUED_NS
+    layout = spec.layout(seed)
+    with warnings.catch_warnings(action="ignore"):  # the run gives the same warnings
+        links = SimulatedLinks(network, layout.roster, TimeQueue(), seed, places=layout.places)
+    pairs = [*permutations(layout.members.names[:SAMPLED_MEMBERS], 2), *((x.sender, x.receiver) for x in network.links)]
+    return SETTLING_NS + SETTLING_HOPS * max((links.propagation_ns(*pair) for pair in pairs), default=0)
 
 
 def of_faults(spec: RunSpec, seeds: Sequence[int]) -> Iterator[str]:
