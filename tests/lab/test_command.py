@@ -111,3 +111,10 @@ def test_a_broken_summary_is_one_line(tmp_path: Path) -> None:
     (tmp_path / "tcb-formulas.json").write_text('{"experiment": 5}')
     done = invoke("lab", "compare", "tcb-formulas", "--results", str(tmp_path))
     assert_one_line(done, 2, "tcb-formulas.json", "experiment")
+
+
+@pytest.mark.parametrize(("name", "stack"), [("benchmark-v1", "stack tcb-dynamic "), ("overlay-churn", "stack ")])
+def test_show_names_the_stack_and_shortens_no_cell(name, stack):
+    shown = invoke("lab", "show", name).stdout
+    assert stack in shown.lower().replace(":", "")
+    assert not re.search(r"\S…", shown)

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Annotated, Any, Final, NamedTuple
 
 import msgspec
 import typer
-from rich.table import Table
+from rich.table import Column, Table
 from rich.text import Text
 
 from causalcast.cli.common.console import forget_stdout, stderr_console, stdout_console
@@ -639,24 +639,30 @@ def _show_figures(experiment: Experiment, found: Summary) -> None:
     for cell in found.cells:
         for name, value in cell.parameters.items():
             values.setdefault(name, set()).add(value)
-    telling = [name for name, different in values.items() if len(different) > 1]
+    telling = [name for name, different in values.items() if len(different) > 1 or name == "stack"]
     metrics = metrics_of(experiment.probes, experiment.calculate)
-    table = Table(*telling, "metric", "of", "unit", "mean", "95 % interval", title=Text(experiment.title))
+    # The parameters share one column, since a column for each would leave no room for names and figures.
+    heads = *["parameters"] * bool(telling), "metric", "of", "unit", "mean", "95 % interval"
+    table = Table(*(Column(head, overflow="fold") for head in heads), title=Text(experiment.title))
     for cell in found.cells:
         rows = [(metric, each) for metric, kept in cell.measured.items() for each in sorted(kept, key=reading_order)]
-        for index, (metric, statistic) in enumerate(row for row in rows if not is_of_timeline(row[0])):
+        figures = []
+        for metric, statistic in (row for row in rows if not is_of_timeline(row[0])):
             measured = cell.measured[metric][statistic]
             numbers = [float(value) for value in measured if isinstance(value, int | float)]
             texts = sorted({value for value in measured if isinstance(value, str)})
             mean: float | str | None = fmean(numbers) if numbers else " or ".join(texts) or None
-            told = [str(cell.parameters[name]) if not index else "" for name in telling]
             known = metrics.find(metric)
             around = span(interval_of(metric, statistic, numbers))
-            row = (*told, metric, statistic, known.unit if known else "", number(mean), around)
-            table.add_row(*map(Text, row))
+            figures.append((metric, statistic, known.unit if known else "", number(mean), around))
+        told = [f"{name} {cell.parameters[name]}" for name in telling]
+        for parameter, figure in itertools.zip_longest(told, figures):
+            table.add_row(*map(Text, (*[parameter or ""] * bool(telling), *(figure or ()))))
         table.add_section()
     stdout_console().print(table)
     line = functools.partial(stdout_console().print, markup=False, highlight=False, soft_wrap=True)
+    if isinstance(stack := experiment.run.get("stack"), str) and "$" not in stack:
+        line(f"Stack: {stack}")
     for sentence in delivery.of_sweep(found.cells, found.names):
         line(sentence)
     seeds = ", ".join(map(str, found.seeds))
