@@ -16,7 +16,8 @@ _ESCAPES: Final = str.maketrans({"%": "%25", ":": "%3A", "\0": "%00"})
 class Dot(NamedTuple):
     """`(origin, counter)`: counters start at 1 and have no gaps per origin.
 
-    Except on `tcb-dynamic`, each topic is counted separately. So use `Message.id` as a key, and not the dot.
+    Except on `tcb-dynamic` and the overlays, each topic is counted separately. So use `Message.id` as a key, and not
+    the dot.
     """
 
     origin: ProcessId

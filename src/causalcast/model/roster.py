@@ -58,7 +58,7 @@ class Roster:
             raise InvalidNameError(f"each process needs a name of its own, but {', '.join(twice)} is given twice")
 
     def slot(self, name: ProcessId) -> int:
-        """The index of `name`; raises `NotAMemberError` for a stranger."""
+        """The index of `name`; raises `NotAMemberError` for a non-member."""
         try:
             return self._slots[name]
         except KeyError:

@@ -27,7 +27,7 @@ class Tag(msgspec.Struct, frozen=True, gc=False, eq=False):
 
     `a < b`: a happens before b. `a > b`: after. `a.concurrent_with(b)`: neither, and not the same message.
     The order is partial, so `not a < b` does not mean `a >= b`. Equality and hash go by group and dot.
-    Except on `tcb-dynamic`, each topic is counted separately, so compare tags only within one topic.
+    Except on `tcb-dynamic` and the overlays, each topic is counted separately, so compare tags only within one topic.
     """
 
     origin: ProcessId

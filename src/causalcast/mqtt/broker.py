@@ -357,7 +357,7 @@ class MqttBroker:
         if not tree.has_room(publication.reach):
             if publication.qos or retain or not (tree.has_room(HERE) and tree.is_stranded()):
                 return False
-            # Waiting would hold up the client's local messages for as long as the cut lasts.
+            # Waiting would hold up the client's local messages for as long as the partition lasts.
             publication.reach = HERE
             tree.report(
                 "dropped",
@@ -486,8 +486,8 @@ class MqttBroker:
         if known is None or rank(known) < rank(publication):
             self._retain(publication, is_own=is_own and not publication.topic.startswith(LINK_TOPICS))
         elif rank(known) > rank(publication):
-            # During a cut the hub retains "open", and then the site "closed". The site's valve gets "open" when the cut
-            # ends, since no publication is dropped. So it must get "closed" once more.
+            # During a partition the hub retains "open", and then the site "closed". The site's valve gets "open" when
+            # the partition ends, since no publication is dropped. So it must get "closed" once more.
             self._correct(publication, known, self._subscribers(publication.topic, None))
 
     def _correct(

@@ -145,7 +145,7 @@ class MqttListener:
         # A client must be able to replace its own dead connection.
         if len(self.clients) >= self._most_clients + (former is not None and former.client is not None):
             error = PacketError(Reason.BUSY, f"the node has {self._most_clients:,} clients, which is its limit")
-            # At a site that is cut off and full, the packets of clients that have left may wait for days.
+            # At a site that is partitioned and full, the packets of clients that have left may wait for days.
             gone = next((each for each in self.waiting if each.has_input_ended and each in self.clients), None)
             if gone is None:
                 raise error

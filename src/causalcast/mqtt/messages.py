@@ -176,7 +176,7 @@ class TreeAccess(Protocol):
         """Return whether the node takes more publications of this reach now."""
 
     def is_stranded(self) -> bool:
-        """Return whether the node can keep no more for others, and is cut off, perhaps with the nodes below it."""
+        """Return whether the node can keep no more for others, and is partitioned, perhaps with the nodes below it."""
 
     def is_near(self, identity: str) -> bool:
         """Return whether that node is one of the near ones."""

@@ -8,9 +8,9 @@ own way whether there is a common member. `Deployment` compares the lists, by a 
 That is a guess, since one machine has many spellings. So it only delays. If a member's own list still leads to a
 foreign group after `PATIENCE_S`, the user has said that the two belong together, see `ListedForeigners`.
 
-For example, the workers list `a:7400`, and the seed restarts with `a.lan:7400` in its list. It founds a group, and
+For example, the workers list `a:7400`, and the seed restarts with `a.lan:7400` in its list. It bootstraps a group, and
 refuses the workers as foreign. A minute later their list still leads to it, and the two groups meet as if their lists
-were equal. Had DNS given the workers a stranger's address for 40 s, nothing would have merged.
+were equal. Had DNS given the workers the address of another deployment for 40 s, nothing would have merged.
 
 Members of one group may have different lists: c may join through b, which has joined through a. So a member's digest
 also takes entries from the member that it has joined through.

@@ -1,20 +1,20 @@
-"""The rule that decides which process founds a group, for TCB, the overlays and trees.
+"""The rule that decides which process bootstraps a group, for TCB, the overlays and trees.
 
 A process without a state asks every address of its `join` list. If a member answers, it joins there. Otherwise it
-founds the group if all of this holds:
+bootstraps the group if all of this holds:
 
 1. It is on its own list.
 2. Every address of the list has answered. A majority is not enough: the silent address may be the last member.
-3. It ranks first among the processes that can found the group. The smallest name is first.
+3. It ranks first among the processes that can bootstrap the group. The smallest name is first.
 4. No other process claims the role.
 
 A process *claims* the role while 1 and 3 hold, and before its first round of questions. It says so in its answers.
 Rule 4 matters if two lists differ, as they do for a moment when they are one DNS name. A founder has made its claim
-before it asks. So of two processes that ask each other, at least one hears the other's claim.
+before it asks. So of two processes that ask each other, at least one receives the other's claim.
 
 For example, `hq` lists itself and its child `alpha`, and `alpha` lists only `hq`. After its first round, `alpha` says
-that it cannot found the group, by rule 1. So `hq` founds it, although `alpha` is the smaller name. If both list both,
-`alpha` founds it, and `hq` joins.
+that it cannot bootstrap the group, by rule 1. So `hq` bootstraps it, although `alpha` is the smaller name. If both list
+both, `alpha` bootstraps it, and `hq` joins.
 
 A bus drops rule 2, since it must start while another machine is down. A second group then costs it only a gap.
 
@@ -36,9 +36,9 @@ class Seeker(NamedTuple):
     is_me: bool
     """Whether the process that asks has reached itself."""
     claims: bool = False
-    """Whether it says that it is going to found the group."""
+    """Whether it says that it is going to bootstrap the group."""
     can_found: bool = True
-    """False if it is known not to found the group, whatever its rank."""
+    """False if it is known not to bootstrap the group, whatever its rank."""
     send_only: bool = False
     """Such a process ranks last, since it would have no state to give to the others."""
     incarnation: int = 0
@@ -49,11 +49,11 @@ class Founding(NamedTuple):
     """What a process concludes from one round of answers."""
 
     founder: str
-    """The name that ranks first. It is empty if none of those that have answered can found the group."""
+    """The name that ranks first. It is empty if none of those that have answered can bootstrap the group."""
     claims: bool
     """Whether the process claims the role in its answers from now on."""
     founds: bool
-    """Whether it founds the group now."""
+    """Whether it bootstraps the group now."""
 
 
 def who_founds(seekers: Collection[Seeker], *, all_have_answered: bool) -> Founding:

@@ -1,23 +1,24 @@
-"""The rule for two groups of one deployment that meet, on TCB and on trees. They never merge, but one may give way.
+"""The rule for two groups of one deployment that meet, on TCB and on trees. They never merge, but one may yield.
 
-A second group arises when a process starts without its state, reaches nobody, and founds a group while other members
-run on. Such a process first listens for a call from them, but a short silence proves nothing. So the mistake must not
-be final. A group that gives way ends as evicted members do, and each next start joins the other group.
+A second group arises when a process starts without its state, reaches nobody, and bootstraps a group while other
+members run on. Such a process first listens for a call from them, but a short silence proves nothing. So the mistake
+must not be final. A group that *yields* discards its history: its members end as evicted members do, and each next
+start joins the other group.
 
-1. A group that *must stay* never gives way.
-2. A *lone founder*, which has never had another member, gives way to any other group, and no such group to it.
-3. Otherwise a group gives way to one that must stay, and else to a larger one. The rank breaks a tie.
+1. A group that *must stay* never yields.
+2. A *lone founder*, which has never had another member, yields to any other group, and no such group to it.
+3. Otherwise a group yields to one that must stay, and else to a larger one. The rank breaks a tie.
 
-If neither gives way, an operator decides. A group must stay if a restart would cost it data: some member has a journal
+If neither yields, an operator decides. A group must stay if a restart would cost it data: some member has a journal
 or a state. On TCB, so must one with a member that has no `join` list, which could not find the other group. A lone
 founder must stay only on TCB, and only if its journal or state has a write of its own. On a tree it can lose nothing
 but messages that nobody has got.
 
-For example, s1 to s3 are the seeds of a group with w1 and w2. They restart without journals while w1 and w2 are cut
-off, and found a group of three. When the network heals, w1 and w2 give way. If w1 had a journal, s1 to s3 would. Had
-only s1 been a seed, it would give way even with a new journal, and even to w1 alone.
+For example, s1 to s3 are the seeds of a group with w1 and w2. They restart without journals while w1 and w2 are
+partitioned, and bootstrap a group of three. When the network heals, w1 and w2 yield. If w1 had a journal, s1 to s3
+would. Had only s1 been a seed, it would yield even with a new journal, and even to w1 alone.
 
-A group that gives way only shrinks from then on, so the verdict stands. At most one of two groups gives way, as long
+A group that yields only shrinks from then on, so the verdict stands. At most one of two groups yields, as long
 as both judge by the same values. Source: ours.
 """
 
@@ -44,7 +45,7 @@ class Claimant(NamedTuple):
 
 
 def gives_way(own: Claimant, other: Claimant) -> bool:
-    """Return whether the group `own` gives way to the group `other`."""
+    """Return whether the group `own` yields to the group `other`."""
     if own.must_stay:
         return False
     if own.is_lone_founder != other.is_lone_founder:

@@ -69,7 +69,7 @@ TWIN_STACKS: Final = (
     ),
     _static(
         name="vv-classical",
-        summary="the middleware's version vectors, and the application's besides",
+        summary="the middleware's version vectors, and separate ones for the application",
         ordering=ClassicalVV,
         wire_types=(*ClassicalVV.wire_types, *Relay.wire_types),
         promises=_DELIVERY,

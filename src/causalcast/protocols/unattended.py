@@ -1,20 +1,20 @@
-"""The rule by which a member that has no operator, which is a bus, gives up an absent member.
+"""The rule by which a member that has no operator, which is a bus, evicts an absent member.
 
 A group protects its state: it evicts only with a majority, and otherwise stops its senders until an operator decides.
 A bus has neither a state nor an operator, and a gap is all that a mistake can cost it. So it never stops for an absent
 member. It keeps a bounded amount for that member, and then goes on without it, whatever the others think.
 
 A member of `peers` is expected back, so only that bound counts for it. A member that came by `join` may have a name
-that never returns, so it is also given up after the grace period. A member that is heard is never given up: a slow one
+that never returns, so it is also evicted after the grace period. A member that is heard is never evicted: a slow one
 slows its senders. None of this applies beside a member that has a journal or a state.
 
-Two sides of a partition may thus give each other up. When they meet, `giving_way` decides which joins the other. Who
-was first does not count: on TCB, a side that finds itself given up by a smaller one gives that one up in turn. A tree
-cannot take an eviction back, so there a node that hears fewer nodes than it misses waits much longer, except for nodes
-that are known to have ended.
+Two sides of a partition may thus evict each other. When they meet, `giving_way` decides which joins the other. Who
+was first does not count: on TCB, a side that finds itself evicted by a smaller one evicts that one in turn. A tree
+cannot take an eviction back, so there a node that reaches fewer nodes than it misses waits much longer, except for
+nodes that are known to have ended.
 
-For example, a deploy kills one of two workers without a goodbye. The other is no majority. It keeps the dead worker's
-messages for a minute, or until they fill its bound, and then evicts it.
+For example, a deploy kills one of two workers without a graceful shutdown. The other is no majority. It keeps the dead
+worker's messages for a minute, or until they fill its bound, and then evicts it.
 
 Source: ours.
 """
@@ -31,16 +31,16 @@ if TYPE_CHECKING:
 MAJORITY_LEAD_S: Final = 4.0
 """A bus waits so much longer than the grace period. Where there is a majority, its eviction then comes first.
 
-Otherwise a cut that heals at this moment could leave one member that has evicted all others, and none that has
+Otherwise a partition that heals at this moment could leave one member that has evicted all others, and none that has
 evicted it. All others would then have to join again.
 """
 
 OUTNUMBERED_S: Final = 86_400.0
-"""The grace period at a node of a tree that hears fewer nodes than it misses. It may be the one that is cut off."""
+"""The grace period at a node of a tree that reaches fewer nodes than it misses, and so may be in a minority."""
 
 
 def gives_up(silent_s: float, *, is_expected_back: bool, is_full: bool, grace_s: float | None) -> bool:
-    """Return whether a bus gives up a member that its failure detector has found silent for `silent_s` seconds."""
+    """Return whether a bus evicts a member that its failure detector has found silent for `silent_s` seconds."""
     is_overdue = grace_s is not None and silent_s > grace_s + MAJORITY_LEAD_S
     return is_full or (is_overdue and not is_expected_back)
 
@@ -55,11 +55,11 @@ def evicted_s(silent_s: float, *, is_expected_back: bool, is_full: bool, grace_s
 def given_up_together(
     silence: Mapping[ProcessId, float], expected_back: Collection[ProcessId], *, is_full: bool, grace_s: float | None
 ) -> list[ProcessId]:
-    """Return the members that a bus on TCB gives up now, in order of name. `silence` has the seconds of each.
+    """Return the members that a bus on TCB evicts now, in order of name. `silence` has the seconds of each.
 
-    The members behind one cut were last heard up to a heartbeat apart. If the cut healed when only the first was given
-    up, the others would take that eviction over, although they have heard that member all the time. So once one member
-    is due, all go that have been silent for the grace period.
+    The members behind one partition were last heard up to a heartbeat apart. If the partition healed when only the
+    first was evicted, the others would take that eviction over, although they have reached that member all the time. So
+    once one member is due, all go that have been silent for the grace period.
     """
 
     def due(lead_s: float) -> list[ProcessId]:

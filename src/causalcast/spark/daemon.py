@@ -1,4 +1,4 @@
-"""A wrapper of PySpark's daemon, which forks the Python workers. It is silent when Spark hangs up on a worker.
+"""A wrapper of PySpark's daemon, which forks the Python workers. It is silent when Spark disconnects a worker.
 
 Spark does so after a failed task, and reports the worker's error itself. PySpark's own daemon would add a traceback of
 the broken connection. The daemon forks, so this module must import nothing that starts threads.

@@ -16,7 +16,7 @@ the interface. The fixture is in `causalcast.pytest_plugin`. Apart from all thes
 overlay's state.
 
 Each machine has its own time of day. Since a reading of the clock takes time, budgets of time count work. A reader that
-stops holds its writer up, and a cut link is silent. No virtual time passes until a forked child has ended.
+stops holds its writer up, and a broken link is silent. No virtual time passes until a forked child has ended.
 """
 
 import sys

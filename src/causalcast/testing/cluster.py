@@ -75,7 +75,7 @@ class _Member:
         """Whether others list the member in `join`.
 
         A member of an overlay joins anew at each start, even with a journal. So it is listed only while it runs, and
-        the first to start after a total outage founds the overlay again.
+        the first to start after a total outage bootstraps the overlay again.
         """
         stack = self.options.get("stack")
         if stack is not None and "journal" not in protocols.stack(stack).capabilities:

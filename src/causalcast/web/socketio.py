@@ -64,7 +64,7 @@ class _OverBus:
 
     @property
     def host_id(self) -> str:
-        """What the library tells its own messages by. Workers that were forked from one parent must differ in it."""
+        """The id by which the library recognizes its own messages. Each forked worker needs a different one."""
         pid = os.getpid()
         return self._host_id if pid == self._parent else f"{self._host_id}-{pid}"
 

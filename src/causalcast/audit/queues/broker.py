@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 BROKER_SECONDS: Final = 20.0
 """The time that a broker has for each answer."""
 REFUSED_SECONDS: Final = 3.0
-"""The time after which brokers that only refuse or drop connections are given up."""
+"""The time after which brokers that only refuse or drop connections count as unreachable."""
 _FIRST_WAIT: Final = 0.5
 _OF_A_LOGIN: Final = ("_AUTHENTICATION", "_SSL", "SASL_AUTHENTICATION_FAILED")
 _ADVICE: Final = {

@@ -123,7 +123,7 @@ def parser_notes(spans: Iterable[tuple[str, Facts]]) -> list[str]:
 
 
 def void_notes(spans: Iterable[tuple[str, Facts]]) -> list[str]:
-    """Return a note on the deliveries that count in the order, although their payloads were given up."""
+    """Return a note on the deliveries that count in the order, although their payloads were discarded."""
     count = sum(facts.void for _, facts in spans)
     return [f"Void deliveries, whose payloads were lost with their senders: {count:,}."] if count else []
 

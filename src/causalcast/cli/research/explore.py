@@ -201,7 +201,7 @@ def _case(  # noqa: PLR0913, PLR0917 - what the options say, in their order
 
 
 def _in_one_group(case: Case) -> Case:
-    """Return `case` with all its first members joining the first. On an overlay, each would found a group."""
+    """Return `case` with all its first members joining the first. On an overlay, each would bootstrap a group."""
     from causalcast.simulation.world.steps import JoinStep  # noqa: PLC0415 - the other commands do without it
 
     founder, *others = case.members

@@ -5,9 +5,9 @@ while a member is away. But delivery is causal: a member that has a batch has al
 token names an *anchor* first, a batch of the member that gives the token, and then only the counts beyond the anchor's
 past. It is an ordinary token. A clone finds the anchor's past in its log.
 
-A group that starts again without its journals is a new group, and refuses the old group's tokens. If it was founded
-with `peers=`, a replica can tell that only after it has received a new batch from one of the token's writers, and waits
-until then.
+A group that starts again without its journals is a new group, and refuses the old group's tokens. If it was
+bootstrapped with `peers=`, a replica can tell that only after it has received a new batch from one of the token's
+writers, and waits until then.
 """
 
 from __future__ import annotations

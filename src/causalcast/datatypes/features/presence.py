@@ -117,7 +117,7 @@ class PresenceTable:
 
 
 class Announcer:
-    """The announcer sends and hears the notes of one member, and follows its links.
+    """The announcer sends and receives the notes of one member, and follows its links.
 
     `check` raises if the caller may not use the replica, and `send` broadcasts a note or raises `CausalcastError`.
     """

@@ -1,7 +1,7 @@
 """This module finds the member that serves a follower.
 
 A search asks the addresses in random order, and takes the first member that is current and has the missing records.
-Failing that, it takes the best that it has seen: a current member before one that is cut off, and records before a
+Failing that, it takes the best that it has seen: a current member before one that is partitioned, and records before a
 copy. So a member that has just restarted, and has no records, gives no copy while another member has them.
 """
 

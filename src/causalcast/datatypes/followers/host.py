@@ -56,7 +56,7 @@ _T = TypeVar("_T")
 PING_S: Final = 5.0
 """The time between two pings."""
 PONG_S: Final = 4.0
-"""A member that sends no byte for so long after a ping is given up."""
+"""A member that sends no byte for so long after a ping is disconnected."""
 STALE_S: Final = 10.0
 """A follower looks for another member once its own has not been current for so long, and again at this interval."""
 CUT_OFF_S: Final = 15.0

@@ -8,10 +8,10 @@ Two of three agree, so lima takes an hour off its time, for its writes and its d
 and belongs to the majority itself. Without tokyo there is no majority. Each then keeps its own time, and expired
 entries are removed only by the earlier one.
 
-A member that is cut off keeps the majority's time, unless it has restarted or its clock has stepped since. It then uses
-its own time, and leaves the removal of expired entries to the others. A member that is ahead does not change how later
-conflicts among the others are decided, except for a batch that also edits a text, a sequence or a cell's string or
-float: that ranks after every write that its replica has seen.
+A member that is partitioned keeps the majority's time, unless it has restarted or its clock has stepped since. It then
+uses its own time, and leaves the removal of expired entries to the others. A member that is ahead does not change how
+later conflicts among the others are decided, except for a batch that also edits a text, a sequence or a cell's string
+or float: that ranks after every write that its replica has seen.
 """
 
 from __future__ import annotations

@@ -195,7 +195,7 @@ class Holder:
             each.sharing = len(self._comparers)
 
     def _has_links_to_holders(self, name: str) -> bool:
-        """Return whether no holder hears this one only through a relay. A note's payload would stop its events."""
+        """Return whether no holder reaches this one only through a relay. A note's payload would stop its events."""
         group = self._host.group
         return {*group.reachable()}.difference(group.connected()).isdisjoint(group.holdings.get(name, ()))
 

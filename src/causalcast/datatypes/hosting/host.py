@@ -242,7 +242,7 @@ class GroupHost(DocumentOwner):
     async def stop(self, timeout: float | None, *, leave: bool, force: bool = True) -> None:
         """Close or leave the group. Raises `JournalError`, after closing, if the last writes could not be stored.
 
-        A leave with `force` gives up the names that are still held. One without should follow `prepare_leave`.
+        A leave with `force` discards the names that are still held. One without should follow `prepare_leave`.
         """
         if self._watcher is not None:
             self.check_thread()

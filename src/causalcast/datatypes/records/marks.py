@@ -42,7 +42,7 @@ EDITED: Final = "edited"
 ZONE: Final = "zone"
 DRAWN: Final = "drawn"
 NOTED_BYTES: Final = 2**20
-"""A larger note stays empty, since it doubles the size of its batch. Its texts and sets then merge with a rival's."""
+"""A larger note stays empty, since it doubles the size of its batch. Its texts and sets then merge with others."""
 _FLAT: Final = frozenset({type(None), bool, int, float, str, bytes})
 
 Note: TypeAlias = dict[str, int | str | list[Any]]

@@ -1,7 +1,7 @@
 """This module writes the stored form of a record into its map, within one batch.
 
 A field keeps the data type in which it is stored, whichever class writes it. Replacing a text by a register would
-remove the whole text, and a concurrent edit of that text would be all that stays of it. Only a register gives way to
+remove the whole text, and a concurrent edit of that text would be all that stays of it. Only a register is replaced by
 the counter, set, text or map that a class wants: that begins with the register's whole value, and loses nothing of it.
 """
 

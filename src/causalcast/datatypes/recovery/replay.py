@@ -1,9 +1,9 @@
 """This module makes the writes of a batch again, as new ones: those of a lost batch, or those of a follower.
 
 They count as made now, like a client's retry: an assignment beats whatever was written since. Inserts go beside the
-element that they were written beside. A batch is given up whole if its position in a text is gone, or if a name has got
-another type. A lost batch is also given up if it would remove a whole value, which would take later writes of other
-members with it, or if it is a migration, which another member may have run meanwhile.
+element that they were written beside. A batch is discarded whole if its position in a text is gone, or if a name has
+got another type. A lost batch is also discarded if it would remove a whole value, which would take later writes of
+other members with it, or if it is a migration, which another member may have run meanwhile.
 """
 
 from __future__ import annotations

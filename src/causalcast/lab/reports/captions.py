@@ -81,8 +81,9 @@ def table(experiment: Experiment, summary: Summary, made: str) -> str:
 def version_to_cite(summary: Summary) -> str:
     """Return the version of causalcast that a reader installs to repeat these results.
 
-    The bundled results are made shortly before a release, by a development version. So such a version gives way to the
-    running one, if that has the same code or ships these very results. Results of an older model keep their version.
+    The bundled results are made shortly before a release, by a development version. So such a version is replaced by
+    the running one, if that has the same code or ships these very results. Results of an older model keep their
+    version.
     """
     made, _, digest = summary.version.partition("+")
     if ".dev" not in made or summary.older:

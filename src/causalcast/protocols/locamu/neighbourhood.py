@@ -355,7 +355,7 @@ class Neighbourhood(FixedTree):
                 self._remove(message)
 
     def _keeps_plain_ids(self, welcome: Welcome) -> bool:
-        """Whether this joiner must do without a suffix, because 0.7.0 or earlier has founded its tree.
+        """Whether this joiner must do without a suffix, because 0.7.0 or earlier has bootstrapped its tree.
 
         A node of such a release drops the suffix when it forwards, so the nodes on its two sides would disagree on ids.
         No node can tell that the last of them is upgraded. Within one tree, a plain name is used only once, since the

@@ -726,8 +726,8 @@ class RoutedLoCaMu(LoCaMu):
         """Whether a message of `topic` from a former node at `path`, or below it, may still be on its way.
 
         A new leaf there would pass that message on, as it does all from its own position, and so needs the causes. For
-        example, a leaf answers the root's question while their hub is cut off, and is replaced. The root has the answer
-        for the new leaf, which reaches the hub first. Unless it carries the topic, the hub gets only the answer.
+        example, a leaf answers the root's question while their hub is partitioned, and is replaced. The root has the
+        answer for the new leaf, which reaches the hub first. Unless it carries the topic, the hub gets only the answer.
         """
         return any(row in self.log.seen and self._is_on_the_way(path, row) for row in self._index.of(topic))
 

@@ -521,7 +521,7 @@ class CPTCast(PRC):
         self._port.set_timer(STUCK_NS, STUCK_TIMER)
 
     def _unstick(self) -> None:
-        """Give up each link that has been blocked by the same message for a whole period."""
+        """Close each link that has been blocked by the same message for a whole period."""
         before = self._stuck or {}
         self._stuck = None
         for peer, head in before.items():

@@ -74,7 +74,7 @@ MAX_WAYS: Final = 3
 """Attempts over ways of safe links (MAX_DISCOVERIES), before the other side is asked what it has."""
 
 MAX_ATTEMPTS: Final = 8
-"""Attempts of both kinds before the link is given up for another neighbour (SWITCH_NEIGHBOUR)."""
+"""Attempts of both kinds before the link is abandoned for another neighbour (SWITCH_NEIGHBOUR)."""
 
 MAX_DOUBLINGS: Final = 7
 """How often the time for an attempt doubles at most."""

@@ -26,7 +26,7 @@ from causalcast.protocols.stack import Stack
 OVERLAY_STACKS: Final = (
     Stack(
         name="flood",
-        summary="everyone passes everything on: causal while no link is added, complete while none breaks; the control",
+        summary="flooding, which is causal while no link is added and reliable while no link fails; the control",
         membership=HyParView,
         dissemination=Flood,
         ordering=Path,
@@ -41,7 +41,7 @@ OVERLAY_STACKS: Final = (
     ),
     Stack(
         name="plumtree",
-        summary="payloads along a tree, announcements besides: reliable, in no order",
+        summary="reliable, unordered broadcast with payloads along a tree and announcements on the other links",
         membership=HyParView,
         dissemination=Plumtree,
         ordering=Path,
@@ -57,7 +57,7 @@ OVERLAY_STACKS: Final = (
     Stack(
         name="tcb-plumtree",
         sockets="fixed",
-        summary="the tags and stability of tcb, each payload along a tree",
+        summary="the tags and stability of tcb, with payloads sent along a spanning tree",
         membership=CirculantMembership,
         dissemination=partial(Plumtree, retention=BY_NUMBER),
         ordering=TCB,
@@ -74,7 +74,7 @@ OVERLAY_STACKS: Final = (
         sockets="service",
         topics=True,
         one_order=True,
-        summary="causal order by path: a new link carries messages once a ping has proved it safe",
+        summary="causal order from FIFO links: a new link carries messages only after a ping has proved it safe",
         membership=Spray,
         dissemination=PC,
         ordering=Path,
@@ -93,7 +93,7 @@ OVERLAY_STACKS: Final = (
         sockets="service",
         topics=True,
         one_order=True,
-        summary="causal order by path, and links that remember what is still to come over them",
+        summary="causal order from FIFO links, each of which remembers the duplicates that it has yet to deliver",
         membership=HyParView,
         dissemination=PRC,
         ordering=Path,
@@ -112,7 +112,7 @@ OVERLAY_STACKS: Final = (
         sockets="service",
         topics=True,
         one_order=True,
-        summary="causal order by path, payloads along a tree",
+        summary="causal order from FIFO links, with payloads sent along a spanning tree",
         membership=HyParView,
         dissemination=CPTCast,
         ordering=Path,
@@ -128,7 +128,7 @@ OVERLAY_STACKS: Final = (
     ),
     Stack(
         name="cptcast-cyclon",
-        summary="cptcast over views that are exchanged all the time",
+        summary="cptcast over partial views that are shuffled continuously",
         membership=Cyclon,
         dissemination=CPTCast,
         ordering=Path,

@@ -56,7 +56,7 @@ if TYPE_CHECKING:
 
 REPORT_TIMER: Final = "tcb-dynamic.report"
 REPORT_NS: Final = 1_000_000_000
-"""While several evictions are open, a member answers goodbyes and the reports of others at most once in this time."""
+"""While several evictions are open, a member answers leave notices and others' reports at most once in this time."""
 
 FINAL_COUNTS: Final = 1024
 """How many evicted members' final counts are remembered."""
@@ -86,8 +86,8 @@ class Evictions:
     def begin(self, name: ProcessId, *, may_wait: bool = False) -> None:
         """Accept nothing more from `name`, and report what is here of it. A second call does nothing.
 
-        `may_wait` says that the other members hear of this eviction anyway, from another report or from the goodbye of
-        `name`. While several evictions are open, the own report then waits for `REPORT_TIMER`.
+        `may_wait` says that the other members learn of this eviction anyway, from another report or from the leave
+        notice of `name`. While several evictions are open, the own report then waits for `REPORT_TIMER`.
         """
         membership = self._membership
         members = self._members

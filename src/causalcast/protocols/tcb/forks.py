@@ -68,7 +68,7 @@ class HistorySummary(msgspec.Struct, frozen=True):
     refused: tuple[tuple[str, int, int], ...] = ()
     """Column, counter and digest of dots that took back their origin's word."""
     decided: dict[str, int] = {}
-    """By column, a dot that is not stable yet, and that the author must not give up because it is evicted."""
+    """By column, a dot that is not stable yet, and that the author must not discard because it is evicted."""
 
 
 class Findings(msgspec.Struct, frozen=True):
@@ -230,7 +230,7 @@ def verdict(me: ProcessId, mine: Findings, other: ProcessId, theirs: Findings) -
             return ForkVerdict.AGREE
     if not (mine.covers or theirs.covers):
         return ForkVerdict.CONFLICT
-    # The member that lacks messages gives way. If neither lacks any, the one with the higher name does.
+    # The member that lacks messages yields. If neither lacks any, the one with the higher name does.
     return ForkVerdict.GIVE_WAY if (mine.covers, other) < (theirs.covers, me) else ForkVerdict.PREVAIL
 
 

@@ -73,7 +73,8 @@ class Joins:
     """Both sides of joins at one process.
 
     Invariants: a process that waits to be admitted is in `_copying` or in `MemberTable.joiners`, never in both. A
-    member is sent broadcasts only once it is known to have this process's join, so nobody gets dots of a stranger.
+    member is sent broadcasts only once it is known to have this process's join, so nobody gets dots of an unknown
+    member.
     """
 
     __slots__ = (
@@ -147,7 +148,7 @@ class Joins:
         self._early.append((sender, message))
 
     def drop(self) -> None:
-        """Drop the early messages, because this process has given up."""
+        """Drop the early messages, because this process has abandoned its join."""
         self._early.clear()
 
     def install(self, contact: ProcessId, state: Transfer) -> None:

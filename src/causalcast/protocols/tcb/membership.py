@@ -221,7 +221,7 @@ class DotMembership(Membership):
     def suspect(self, peer: ProcessId, *, may_wait: bool = False) -> None:
         """Begin to evict `peer`; see `Process.suspect` and `Evictions.begin`.
 
-        A joiner without state gives up if `peer` is its contact.
+        A joiner without state abandons its join if `peer` is its contact.
         """
         members = self.members
         if members.state == OUT:

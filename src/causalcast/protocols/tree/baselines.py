@@ -226,7 +226,7 @@ laboratory_stack: Final = partial(
 )
 DELTA_NEIGHBOURHOOD: Final = laboratory_stack(
     name="delta-neighbourhood",
-    summary="FIFO multicast with one message of each publisher on its way",
+    summary="FIFO multicast with one message of each publisher in flight",
     dissemination=DeltaNeighbourhood,
     wire_types=DeltaNeighbourhood.wire_types,
     promises=frozenset({"P1", "fifo"}),

@@ -47,7 +47,7 @@ def origin_of(column: int, roster: Roster) -> ProcessId:
 
 
 class Columns(dict[str, int]):
-    """The column of each identity. It raises `ProtocolViolationError` for a stranger."""
+    """The column of each identity. It raises `ProtocolViolationError` for a non-member."""
 
     def __missing__(self, origin: ProcessId) -> int:
         match = _IDENTITY.fullmatch(origin)

@@ -220,7 +220,7 @@ class Missed(WireMessage, frozen=True, array_like=True, gc=False, tag=57):
 
 
 def slot_of(origin: str, roster: Roster) -> int:
-    """The slot of a member; raises `ProtocolViolationError` for a stranger."""
+    """The slot of a member; raises `ProtocolViolationError` for a non-member."""
     slot = roster.slots.get(origin)
     if slot is None:
         raise ProtocolViolationError(f"{origin!r} is not a member of this group")
@@ -229,7 +229,7 @@ def slot_of(origin: str, roster: Roster) -> int:
 
 @lru_cache(maxsize=8)
 def set_of(members: tuple[ProcessId, ...], roster: Roster) -> int:
-    """Their slots as a set; one object for all processes of a group. Raises `NotAMemberError` for a stranger."""
+    """Their slots as a set; one object for all processes of a group. Raises `NotAMemberError` for a non-member."""
     found = 0
     for name in members:
         found |= 1 << roster.slot(name)

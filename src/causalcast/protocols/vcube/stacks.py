@@ -136,7 +136,7 @@ VCUBE_STACKS: Final = (
     _deployable(
         _aggregating,
         name="causal-aggregation",
-        summary="causal order by vectors over VCube trees, messages sent with those they wait for",
+        summary="causal order by vector clocks over VCube trees, with messages bundled with their missing causes",
     ),
     _causal(
         name="causal-aggregation-off",
@@ -164,7 +164,7 @@ VCUBE_STACKS: Final = (
     ),
     _aggregating(
         name="causal-aggregation-bundling",
-        summary="causal aggregation, unrelated messages bundled while others wait",
+        summary="causal aggregation that also bundles unrelated messages while others wait",
         dissemination=BundlingTree,
     ),
     _deployable(
@@ -182,12 +182,12 @@ VCUBE_STACKS: Final = (
     ),
     _single_rooted(
         name="srpt-s",
-        summary="topics over a single tree each, whose root orders all: baseline",
+        summary="topics over a single tree each, whose root orders all messages; a baseline",
         dissemination=SRPT,
     ),
     _single_rooted(
         name="srpt-b",
-        summary="topics over a single tree of brokers each, who serve the others: baseline",
+        summary="topics over a single tree of brokers each, which serve the other members; a baseline",
         dissemination=BrokeredSRPT,
     ),
     _single_rooted(
@@ -206,7 +206,7 @@ REPAIRED_STACKS: Final = (
     _deployable(
         _repaired,
         name="vcube-tree",
-        summary="causal order by vectors over VCube trees that are repaired when members crash",
+        summary="causal order by vector clocks over VCube trees that are repaired when members crash",
         dissemination=CausalTree,
         ordering=ChangedVector,
         wire_types=(*CausalTree.wire_types, *DiagnosedVCube.wire_types),
@@ -214,7 +214,7 @@ REPAIRED_STACKS: Final = (
     ),
     _repaired(
         name="single-tree",
-        summary="causal order by vectors over one tree that is repaired when members crash",
+        summary="causal order by vector clocks over one tree that is repaired when members crash",
         dissemination=CausalSingleTree,
         ordering=ChangedVector,
         wire_types=(*CausalSingleTree.wire_types, *DiagnosedVCube.wire_types),

@@ -37,7 +37,7 @@ if TYPE_CHECKING:
     from causalcast.runtime.transport.port_probes import PortProbes
 
 GIVEN_UP: Final = 64
-"""So many members that were given up are remembered, and so many that are silent, the latest ones."""
+"""So many members that were evicted are remembered, and so many that are silent, the latest ones."""
 LONG_EVICTED_S: Final = 600.0
 """After so long, a member that has not returned from its eviction makes no `close` fail."""
 
@@ -49,7 +49,7 @@ class _Absentee(NamedTuple):
 
 
 class Absentees:
-    """The members that one member of a bus has given up. Its host knows those that it still counts."""
+    """The members that one member of a bus has evicted. Its host knows those that it still counts."""
 
     def __init__(self) -> None:
         self._silent: list[ProcessId] = []
@@ -118,7 +118,7 @@ class Absentees:
         """Call this before `host` closes. Afterwards, the result returns whom it has missed, if it was the last to go.
 
         A member that closes at the same time, or does not answer a close that `waits`, passes nothing on. Nor does one
-        that has joined during the cut without a backlog, as the successors in a deploy of a cube do.
+        that has joined during the partition without a backlog, as the successors in a deploy of VCube-PS do.
         """
         began = time.monotonic()
         missing = host.departure.missing

@@ -1,11 +1,11 @@
 """`History` tells a bus, after an eviction, in which topics its group may lack messages.
 
-An evicted member may have messages that the group never got: its own, and those of the side with which it was cut off.
+An evicted member may have messages that the group never got: its own, and those of its partition.
 The readers of the group must get a gap for them before its next message, and only for them. So the bus remembers
 the number of each origin's last message in each topic, and compares that with the group once it has joined again.
 
-For example, a dashboard has got messages 1 to 50 of a server, and is then cut off and evicted. The group has those 50,
-so its return gives nobody a gap. Had it published to `totals` meanwhile, the readers of that topic would get one.
+For example, a dashboard has got messages 1 to 50 of a server, and is then partitioned and evicted. The group has those
+50, so its return gives nobody a gap. Had it published to `totals` meanwhile, the readers of that topic would get one.
 """
 
 from __future__ import annotations

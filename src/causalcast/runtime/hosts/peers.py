@@ -53,7 +53,7 @@ class PeerStatus(msgspec.Struct, frozen=True):
     lag: int | None = None
     """How many messages of this member the peer is not known to have consumed."""
     reason: str = ""
-    """Why the peer is silent or refused, or what keeps messages from it. Empty if nothing is known to."""
+    """Why the peer is silent or refused, or what keeps messages from it. Empty if no cause is known."""
     lag_s: float | None = None
     """The age in seconds of the oldest message that the peer has not acknowledged, or 0 if there is none.
 

@@ -32,7 +32,7 @@ class RejoinState(msgspec.Struct, frozen=True, array_like=True):
     donor: tuple[str, int] | None = None
     """The address of the member whose state is to be copied."""
     given_up: tuple[Gap, ...] = ()
-    """The stable messages that the donor lacks, and that an operator has given up."""
+    """The stable messages that the donor lacks, and that an operator has discarded."""
 
 
 class Lifecycle(msgspec.Struct, array_like=True):
@@ -42,7 +42,7 @@ class Lifecycle(msgspec.Struct, array_like=True):
     """
 
     begun: bool = False
-    """Whether the member has founded its group, or has asked to be let in."""
+    """Whether the member has bootstrapped its group, or has asked to be let in."""
     entered: bool = False
     """Whether the application knows that it is a member."""
     ended_as: str = ""
@@ -81,7 +81,7 @@ class Lifecycle(msgspec.Struct, array_like=True):
         self.applies = applies
 
     def begin(self, *, takes_state: bool = False) -> None:
-        """Note that the member founds its group, or asks to be let in."""
+        """Note that the member bootstraps its group, or asks to be let in."""
         self.begun = True
         self.takes_state = takes_state
 

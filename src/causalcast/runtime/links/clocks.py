@@ -6,7 +6,7 @@ like one from a clock that is an hour behind.
 
 A member asks on each new connection, and every `CLOCK_CHECK_S`. When its own clock steps, all its readings are void. It
 then asks all peers again within a heartbeat, and has them ask in turn. A reading outlasts its connection, so a member
-that is cut off still knows that its clock is wrong.
+that is partitioned still knows that its clock is wrong.
 """
 
 from __future__ import annotations

@@ -234,7 +234,7 @@ def _hello_in(frame: bytes) -> Hello:
 def _body(wanted: int, kind: int, frame: bytes) -> bytes:
     """Return the body of a frame of the proof. Raises `LinkError` for any other frame."""
     if kind == CLOSE:
-        # A stranger's word must not make a member leave or give way.
+        # An unauthenticated peer must not make a member leave or yield.
         said = read_close(HEADER.unpack_from(frame)[2], frame[HEADER.size :])
         raise PeerClosedError(said.reason, REFUSED if said.code == REFUSED else EARLY)
     if kind != wanted:

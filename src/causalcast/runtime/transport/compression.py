@@ -67,7 +67,7 @@ class Inflater:
     """The receiving side. No record yields more than `RECORD_BYTES`.
 
     A record is unpacked as its bytes come. On a slow line it takes longer than a link may be silent, and a link that
-    saw no progress meanwhile would be given up, and begin its frame again.
+    saw no progress meanwhile would be closed, and begin its frame again.
     """
 
     def __init__(self) -> None:

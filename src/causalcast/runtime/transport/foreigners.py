@@ -46,7 +46,7 @@ class Foreigners:
     def answered(self, address: Address, host: str, refusal: LinkError | None) -> None:
         """Note how the process at `host` has answered a dial of `address`, and overrule the guess if that is due.
 
-        The member's hellos then have no digest for `PATIENCE_S`, in which the groups merge or one of them gives way.
+        The member's hellos then have no digest for `PATIENCE_S`, in which the groups merge or one of them yields.
         """
         if address in self.entries:
             self._reached[address] = host

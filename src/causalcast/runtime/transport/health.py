@@ -54,7 +54,7 @@ class LinkHealth(msgspec.Struct, frozen=True):
     behind_s: float = 0.0
     """For how long a message has been on its way from the peer, at least. It is 0 if none is known to be."""
     relayed_by: ProcessId = ""
-    """The member that hears the peer and passes its messages on, while this link is down or far behind."""
+    """The member that reaches the peer and passes its messages on, while this link is down or far behind."""
     is_receiving: bool = False
     """Whether data, and not only probes, has come within `patience_s`. A peer whose disk hangs sends only probes."""
 

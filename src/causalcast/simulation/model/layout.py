@@ -91,7 +91,7 @@ def _of_processes(fault: Fault, residents: Mapping[str, Sequence[ProcessId]]) ->
 
 
 def outages_of(fault: Fault) -> Iterator[Outage]:
-    """Yield the outages of a partition, a cut or a flap. Other faults have none."""
+    """Yield the outages of a partition, a link failure or a flap. Other faults have none."""
     match fault:
         case Partition(groups, at_ns, for_ns):
             side = {name: number for number, group in enumerate(groups) for name in group}

@@ -25,7 +25,7 @@ class SimulatedSessions:
         self._gone: set[ProcessId] = set()
         """The processes that cannot be connected to, because they are not there yet, have crashed, or have left."""
         self._unnoticed_until: dict[ProcessId, int] = {}
-        """For each process that has gone, the time before which nobody hears of that."""
+        """For each process that has gone, the time before which nobody learns of that."""
         self._blocks: Sequence[Callable[[ProcessId, ProcessId], bool]] = ()
 
     def block(self, blocks: Sequence[Callable[[ProcessId, ProcessId], bool]]) -> None:
@@ -42,7 +42,7 @@ class SimulatedSessions:
             self._tell(name, peer, trips=2)
 
     def disconnect(self, name: ProcessId, peer: ProcessId) -> None:
-        """`name` closes its link to `peer`, which hears of it if it wants to, behind what was sent before."""
+        """`name` closes its link to `peer`, which learns of it if it wants to, behind what was sent before."""
         self._forget(name, peer)
         if name in self._wanted[peer]:
             self._tell(peer, name)
@@ -56,7 +56,7 @@ class SimulatedSessions:
         self._gone.discard(name)
 
     def ended(self, name: ProcessId, detection_ns: int = 0) -> None:
-        """`name` has crashed or left: who is connected to it hears of that, after `detection_ns` at the earliest."""
+        """`name` has crashed or left: its connected peers learn of that, after `detection_ns` at the earliest."""
         self._gone.add(name)
         self._unnoticed_until[name] = self._simulator.time_after(detection_ns)
         for peer in list(self._wanted[name]):

@@ -352,7 +352,7 @@ def fetch(url: str, folder: Path, selection: KeySelection, report: Report) -> Ke
             selection = selection._replace(database=server.database)
         try:
             backup = _fetch_backup(server, folder, selection, report)
-            server.connect()  # a site hangs up after its backup
+            server.connect()  # a site disconnects after its backup
             if backup.rules is None:  # it has no homes and places, or its release writes none into backups
                 backup.rules = rules_of(server, report)
             if backup.rules is None or not backup.rules.lacking:

@@ -1,7 +1,7 @@
 """This module receives what a Redis sends to a replica: a snapshot, then a stream of the commands that it has run.
 
 A thread moves both into temporary files as fast as they come. Otherwise the master would keep them in its memory while
-the copy is slow, and give the replica up.
+the copy is slow, and disconnect the replica.
 """
 
 from __future__ import annotations

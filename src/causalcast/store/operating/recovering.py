@@ -1,7 +1,7 @@
 """This module previews and applies what a site has set aside: lost writes, old journals and kept copies.
 
 Lost writes are replayed before anything is imported, because an old journal has their effects too. An old journal is
-imported only if stable writes were given up with it, since an import also brings back keys that were deleted.
+imported only if stable writes were discarded with it, since an import also brings back keys that were deleted.
 
 An import overwrites nothing, so it leaves out every write to a key that the store has too. Each key of an imported file
 is therefore compared with the store. Those that differ are saved in a file of their own, and the command reports no

@@ -1,4 +1,4 @@
-"""This module estimates when a site's backlog will be full, so that an operator hears of it long before."""
+"""This module estimates when a site's backlog will be full, so that an operator learns of it long before."""
 
 from __future__ import annotations
 

@@ -169,7 +169,7 @@ class WritesJob:
 
 
 class ReviewJob:
-    """Sends the probes that are due. Every `PROBE_S` it also looks for what has been given up, or is stuck."""
+    """Sends the probes that are due. Every `PROBE_S` it also looks for what was abandoned, or is stuck."""
 
     def __init__(
         self, engine: Engine, group: Group, probes: Probes, lost: LostWrites, comparisons: Comparisons

@@ -381,7 +381,7 @@ class Arcs(Overlay):
         """Give `peer` an arc instead of another one.
 
         In a small view, the oldest arc may be the only one between two parts of the group. With `hands_on`, such a view
-        therefore gives up only an arc that it has twice.
+        therefore drops only an arc that it has twice.
         """
         if not self.hands_on or len(self._arcs()) >= ENOUGH_ARCS:
             self._take_instead_of_oldest(peer)
@@ -392,7 +392,7 @@ class Arcs(Overlay):
             self._give(doubled[0])
 
     def _take_for_repair(self, peer: ProcessId) -> None:
-        """Add an arc to a peer that was found again. Its lost arc was replaced, so a full view gives another up."""
+        """Add an arc to a peer that was found again. Its lost arc was replaced, so a full view drops another."""
         if self.hands_on and len(self._arcs()) >= ENOUGH_ARCS:
             self._take_instead_of_oldest(peer)
         else:

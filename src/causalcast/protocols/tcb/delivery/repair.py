@@ -146,7 +146,7 @@ class DotRepair:
     def remind(self, name: ProcessId) -> None:
         """Tell `name` again that it is parked, if it is. Call this when `name` has come to know this process.
 
-        A member gives up on a stranger whose supply does not help, and would then stay parked for good.
+        A member stops asking an unknown member whose supply does not help, and would then stay parked for good.
         """
         if name in self._members.parked and self.is_paced:  # the replay of an earlier release must send nothing more
             self._port.send([name], Parked())

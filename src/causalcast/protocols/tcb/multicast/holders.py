@@ -80,9 +80,9 @@ class Holders:
         return [name for name, its in self.roles.get(topic, {}).items() if its == role and listens_to(name)]
 
     def is_handed_over(self, topic: str) -> bool:
-        """Whether another holder has taken the dot by which this process gives up `topic`.
+        """Whether another holder has taken the dot by which this process releases `topic`.
 
-        That holder has all that this process had, and knows of the dot if it wants to give up the topic itself.
+        That holder has all that this process had, and knows of the dot if it wants to release the topic itself.
         """
         ledger = self._ledger
         counter = self._said.get(topic)

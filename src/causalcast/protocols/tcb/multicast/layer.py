@@ -521,7 +521,7 @@ class Multicast:
         self.holders.say(topic, HOLDING)
 
     def drop(self, topic: str) -> None:
-        """Hold `topic` no longer, or give up fetching its state."""
+        """Hold `topic` no longer, or stop fetching its state."""
         had = self.holders.role(topic) >= HOLDING
         self.holders.say(topic, NONE)
         if had:

@@ -197,7 +197,7 @@ class DigestHistory:
                 table.pop(column, None)
 
     def transfer(self, lanes: Lanes) -> HistoryState:
-        """The state for a joiner. Without the refusals it would give way to a member to which its contact does not."""
+        """The state for a joiner. Without the refusals it would yield to a member to which its contact does not."""
         floors = {column: (node.digest, lanes.unpack(node.past)) for column, node in sorted(self.floors.items())}
         return HistoryState(floors, dict(sorted(self.runs.items())), dict(self.ends), {}, dict(self.refused))
 

@@ -57,7 +57,7 @@ if TYPE_CHECKING:
     from causalcast.protocols.vcube.recovery.founders import Founders
 
 CENSUS_ROUNDS: Final = 8
-"""The length of a census. Its result holds for as many rounds again, in case the rival does not answer at once."""
+"""The length of a census. Its result holds for as many rounds again, in case the other group answers late."""
 
 
 class Ruling(Enum):
@@ -74,7 +74,7 @@ class Ruling(Enum):
     AHEAD = auto()
     """The peer must take a census."""
     LOST = auto()
-    """This process gives way."""
+    """This process yields."""
     WON = auto()
     FOREIGN = auto()
     """The two belong to different deployments, and both go on."""
@@ -92,11 +92,11 @@ class Greeting:
     """With `knows_epoch`, the latest incarnation that the sender knows to have the addressee's name, or 0."""
     founders: Founders
     hears: int
-    """How many members the sender hears, itself included."""
+    """How many members the sender reaches, itself included."""
     census_round: int
     """See `Admission.census_round`."""
     has_journal: bool = False
-    """Whether the sender, or a member that it hears, has a journal.
+    """Whether the sender, or a member that it reaches, has a journal.
 
     The journal of a founder that has never met a member does not count. That is mostly a new disk behind a partition,
     and the running group must not end for it.
@@ -174,7 +174,7 @@ class Admission:
         return Ruling.WON if theirs.census_round > CENSUS_ROUNDS else Ruling.AHEAD
 
     def judge_refusal(self, stranger: ProcessId, hears: int) -> Ruling:
-        """Rule on the bare word of a `stranger` that this process is out, which tells nothing of its side."""
+        """Rule on a `stranger`'s claim that this process is evicted, which says nothing of its partition."""
         if 2 * hears <= self.names:
             return self._fall_behind(stranger)
         self.note_lead(stranger)
@@ -195,7 +195,7 @@ class Admission:
             self._end_census()
 
     def end_round(self) -> None:
-        """Count a round in which the host has called all members, and has greeted the rival."""
+        """Count a round in which the host has called all members, and has greeted the other group."""
         if self.census_round >= 2 * CENSUS_ROUNDS:
             self._end_census()
         elif self.census_round:

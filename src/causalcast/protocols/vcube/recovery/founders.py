@@ -1,4 +1,4 @@
-"""A table of founders tells apart two groups that were founded under the same names.
+"""A table of founders tells apart two groups that were bootstrapped under the same names.
 
 A founder's identity is its bare name. If b and c lose their state during a partition from a, they bootstrap a second
 group, and number their publications from 1 again. A later process can reach both groups without meeting b or c, and

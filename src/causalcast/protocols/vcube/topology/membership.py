@@ -62,7 +62,7 @@ class VCube(Membership):
         return self.destinations(self.dimension)
 
     def slot_of(self, peer: ProcessId) -> int:
-        """The slot of a process that sent something; raises `ProtocolViolationError` for a stranger and for itself."""
+        """The slot of a sender; raises `ProtocolViolationError` for a non-member and for itself."""
         slot = self.slots.get(peer, self.slot)
         if slot == self.slot:
             raise ProtocolViolationError(f"{peer!r} is no other member of this group")

@@ -87,7 +87,7 @@ class LoCaMuMembership(DurableMembership):
     def must_join_anew(self) -> bool:
         """Whether the node of the journal has left, was evicted, or was never let in.
 
-        A root that has had children is excepted: if they have another root by now, it would found a second tree.
+        A root that has had children is excepted: if they have another root by now, it would bootstrap a second tree.
         """
         host = self._host
         view = host.tree.view
@@ -305,7 +305,8 @@ class LoCaMuMembership(DurableMembership):
         may_be_cut_off = identity in host.liveness.silent and host.unattended.applies
         host.perform(inputs.Suspected(identity))
         if may_be_cut_off and identity in self.ending_links:
-            # Its side may be the larger one. A frame would evict it when the cut ends, whereas a refusal lets it judge.
+            # Its side may be the larger one. A frame would evict it when the partition ends, whereas a refusal lets it
+            # judge.
             if (connection := host.mesh.connection(identity)) is not None:
                 connection.drop(LinkError(f"{identity} is silent, and was evicted"))
             host.perform(inputs.LetGo(identity, self.ending_links[identity]))

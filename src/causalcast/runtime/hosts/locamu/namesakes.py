@@ -1,9 +1,9 @@
 """`Namesakes` keeps two trees apart while one name is running in both.
 
 That proves two deployments, whatever their lists say. For example, production's root dies, and its address goes to the
-root of staging, which has the same names. Production's nodes call that address, and one tree would give way.
+root of staging, which has the same names. Production's nodes call that address, and one tree would yield.
 
-All that makes a tree give way begins with a `Locate`. So the caller lists some of its running nodes there, and a node
+All that makes a tree yield begins with a `Locate`. So the caller lists some of its running nodes there, and a node
 that reaches another process under one of these names answers nothing else. A node that has merely restarted no longer
 runs on the other side. An idle link may hide that, so both sides probe the name, and the next question is answered.
 """

@@ -48,7 +48,7 @@ class Whereabouts(msgspec.Struct, frozen=True):
     gone: tuple[str, ...]
     """Those that have left or were evicted."""
     path: str
-    """The sender's position. It is empty if the sender is cut off, since it may then have been replaced itself."""
+    """The sender's position. It is empty if the sender is partitioned, since it may then have been replaced itself."""
     knows_caller: bool
     waiting: tuple[str, ...] = ()
     """The nodes whose tunnels wait at the sender for the caller."""
@@ -57,9 +57,9 @@ class Whereabouts(msgspec.Struct, frozen=True):
     replaced: tuple[str, ...] = ()
     """Those of the nodes whose successors wait at the sender, a new root."""
     has_prevailed: bool = False
-    """Whether the sender is the root of another tree, to which the caller must give way."""
+    """Whether the sender is the root of another tree, to which the caller must yield."""
     side: TreeSide | None = None
-    """If the sender is a root that would give way to a larger tree; see `unattended`."""
+    """If the sender is a root that would yield to a larger tree; see `unattended`."""
     is_rootless: bool = False
     """Whether the sender is a bus that has lost all its ancestors."""
     namesake: str = ""

@@ -10,7 +10,7 @@ which joins the halves. They do so only if they have met before, or if a new roo
 rule *vouch* applies, which spares a root a tunnel for each pair of its children.
 
 Cost: two connections at each node in between. They carry the link's reports, and no messages while those nodes keep up.
-Both ends try to dial each other about once a minute, and then give up the tunnel.
+Both ends try to dial each other about once a minute, and then close the tunnel.
 """
 
 from __future__ import annotations

@@ -1,10 +1,10 @@
-"""The members that have disappeared without a goodbye. They are the evidence that a lone member is not the last.
+"""The members that have disappeared without a graceful shutdown. They show that a lone member is not the last.
 
-No member of an overlay lists the group. But when a part of the group is cut off, or the rest is killed, some member of
-that part loses a neighbour. It passes that name on when it goes, so the last member of the part knows it too.
+No member of an overlay lists the group. But when a part of the group is partitioned, or the rest is killed, some member
+of that part loses a neighbour. It passes that name on when it goes, so the last member of the part knows it too.
 
 A member forgets a name after `MISSED_S`, but only while it has a neighbour and reaches all seeds. Otherwise it may be
-its own side that is cut off. So a dead seed stays missing.
+its own partition that is isolated. So a dead seed stays missing.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ class MissingReport(WireMessage, frozen=True, array_like=True, gc=False, tag=210
     details: tuple[tuple[int, bool], ...]
     """For each name, the seconds for which it has been missing, and whether its link has failed."""
     left: list[str]
-    """The members that have lately said goodbye to the sender. The receiver may have been cut off from them then."""
+    """The members that have lately announced their shutdown to the sender. The receiver may have missed that."""
 
 
 class _Disappearance(NamedTuple):
@@ -49,7 +49,7 @@ class MissingMembers:
     def __init__(self) -> None:
         self._entries: dict[ProcessId, _Disappearance] = {}
         self._left_at: dict[ProcessId, float] = {}
-        """The latest `MISSING_NAMES` members that have said goodbye here, and when."""
+        """The latest `MISSING_NAMES` members that have announced their shutdown here, and when."""
         self._reporters: deque[ProcessId] = deque(maxlen=MISSING_NAMES)
 
     def __iter__(self) -> Iterator[ProcessId]:
@@ -77,7 +77,7 @@ class MissingMembers:
             del entries[min(entries, key=entries.__getitem__)]
 
     def heard_from(self, identity: ProcessId) -> None:
-        """Stop missing `identity` and its earlier runs, because it has said hello or goodbye."""
+        """Stop missing `identity` and its earlier runs, because it has connected or shut down gracefully."""
         self._left_at.pop(identity, None)
         name = member_name(identity)
         self._entries = {each: entry for each, entry in self._entries.items() if member_name(each) != name}
@@ -98,7 +98,7 @@ class MissingMembers:
             self.heard_from(name)
 
     def left(self, identity: ProcessId) -> None:
-        """Note the goodbye of `identity`, which outweighs the reports of other members for `MISSED_S`."""
+        """Note the graceful shutdown of `identity`, which outweighs the reports of other members for `MISSED_S`."""
         self.heard_from(identity)
         self._left_at[identity] = time.monotonic()
         if len(self._left_at) > MISSING_NAMES:
@@ -108,7 +108,7 @@ class MissingMembers:
         return [name for name, at in self._left_at.items() if time.monotonic() - at < MISSED_S]
 
     def port_closed(self, name: ProcessId) -> None:
-        """Stop missing `name` if it was only late. It may have left since, and said goodbye to other members."""
+        """Stop missing `name` if it was only late. It may have left since, and announced that to other members."""
         if name in self._entries and not self._entries[name].has_failed:
             del self._entries[name]
 

@@ -1,7 +1,7 @@
 """Two runs of one name both number their messages from 1. This module keeps them apart. It has no input or output.
 
 A contact gives a joiner a new identity if it knows the name. But no member of an overlay knows all names: a seed may
-found a group of its own, and a member may restart on the other side of a partition. When the parts meet again, the
+bootstrap a group of its own, and a member may restart on the other side of a partition. When the parts meet again, the
 second run's messages would pass for the first run's.
 
 So each member remembers which run a plain name stands for: the first of which it has heard. It calls any other run

@@ -49,7 +49,7 @@ class Rendezvous:
         return list(islice(callers, SEEK_ADDRESSES))
 
     def left(self, name: ProcessId) -> None:
-        """Stop naming a member that has said goodbye."""
+        """Stop naming a member that has shut down gracefully."""
         self._callers.pop(name, None)
 
     def learn(self, seed: ProcessId, names: Sequence[ProcessId]) -> None:

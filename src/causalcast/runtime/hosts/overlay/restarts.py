@@ -1,7 +1,7 @@
-"""A bus that restarts and founds an overlay is not given again what its predecessor has handled.
+"""A bus that restarts and bootstraps an overlay is not given again what its predecessor has handled.
 
 A joiner takes over its contact's counts, so all earlier messages are old to it. But a restarted seed may find nobody,
-and found a group of its own. When the survivors then call, the two groups merge, and it is sent all that they keep.
+and bootstrap a group of its own. When the survivors then call, the two groups merge, and it is sent all that they keep.
 It cannot tell this from a first start, which does get those messages. The survivors can: they have known another
 incarnation under that name, or at that address.
 

@@ -1,7 +1,7 @@
 """`SeedCalls` lets a seed that restarts find the buses that have outlived it.
 
-A seed listens for only `SEED_LISTENING_S` before it founds a group, and may then publish and close within a moment. So
-while no address of its list answers, a bus calls them all every `SEED_CALL_S`, however long that lasts. Only the
+A seed listens for only `SEED_LISTENING_S` before it bootstraps a group, and may then publish and close within a moment.
+So while no address of its list answers, a bus calls them all every `SEED_CALL_S`, however long that lasts. Only the
 members that notice the loss do so, which are the seed's former neighbours.
 """
 

@@ -74,13 +74,13 @@ class Bootstrap:
 
     def __init__(self, host: TCBHost, *, asked_before: bool) -> None:
         self.forced = host.settings.store.founding
-        """Whether the operator has said to found the group without the addresses that do not answer."""
+        """Whether the operator has said to bootstrap the group without the addresses that do not answer."""
         self._asked_before = asked_before
         """Whether an earlier attempt has asked to be let in. Its contact may have admitted it and told nobody yet."""
         self.waiting = ""
         """What the process waits for now, for `status`."""
         self.may_found = True
-        """False while this process knows that another is to found the group, or that it is not on its own list."""
+        """False while this process knows that another is to bootstrap the group, or that it is not on its own list."""
         self._host = host
         self._has_unreachable_caller = False
         """Whether a member has called this process as its seed, and cannot be dialled, as behind NAT."""
@@ -104,7 +104,7 @@ class Bootstrap:
         """How many chunks of the state have come, in all fetches."""
 
     def force(self) -> None:
-        """Found the group without the addresses that do not answer, as an operator has said."""
+        """Bootstrap the group without the addresses that do not answer, as an operator has said."""
         self.forced = True
 
     async def enter(self) -> None:
@@ -166,7 +166,7 @@ class Bootstrap:
                 has_listened = listening_s >= least_s or not (replies or self._may_be_called)
                 # Two rounds with the same processes prove a moment at which none of them was a member.
                 is_founder = founding.founds and (seekers == before or starts_without_absentees)
-                # The one that is to found the group may be no bus, and wait for an address for ever.
+                # The one that is to bootstrap the group may be no bus, and wait for an address for ever.
                 if has_listened and (not replies or is_founder or (starts_without_absentees and listening_s > JOIN_S)):
                     has_missed_some = len(answers) < len(replies) or self._has_unreachable_caller
                     host.membership.note_bootstrap(
@@ -255,7 +255,7 @@ class Bootstrap:
         return answer
 
     def _candidates(self, answers: Iterable[PeerAnswer]) -> list[Seeker]:
-        """Return those that may found the group. A bus that has run before is among them, whatever its list says."""
+        """Return those that may bootstrap the group. A bus that has run before is one, whatever its list says."""
         seekers = [*map(self._seeker, answers)]
         if self._settings.way_back is not None and not any(each.is_me for each in seekers):
             seekers.append(Seeker(self._name, is_me=True, incarnation=self._mesh.me.incarnation))
@@ -268,7 +268,7 @@ class Bootstrap:
         )
 
     def _is_founder(self, answers: list[PeerAnswer]) -> bool:
-        """Return whether `answers` allow this process to found the group at once, alone or with its `peers`."""
+        """Return whether `answers` allow this process to bootstrap the group at once, alone or with its `peers`."""
         host = self._host
         if self._mesh.listed and not host.membership.lifecycle.rejoin_state.contacts:
             nobody_objects = all(answer.stage == "seeking" or answer.expects for answer in answers)
@@ -282,7 +282,7 @@ class Bootstrap:
         return (self.forced or all_new) and all(answer.stage == "seeking" for answer in others)
 
     def _found(self) -> None:
-        """Found the group. Founders that list each other all derive the same id from their names."""
+        """Bootstrap the group. Founders that list each other all derive the same id from their names."""
         host = self._host
         founders = [BookEntry(name, *address, 0) for name, address in self._mesh.listed.items()]
         group_id = roster_digest(Roster((self._name, *self._mesh.listed))) if founders else secrets.token_hex(16)

@@ -51,7 +51,7 @@ logger = logging.getLogger("causalcast")
 
 
 class _CallPart(msgspec.Struct, array_like=True, gc=False):
-    """A request or its reply. Without a body, the caller has given up, or the callee has refused."""
+    """A request or its reply. Without a body, the caller has cancelled, or the callee has refused."""
 
     number: int
     """Positive for a call by the end that has dialled the line, and negative for one by the other end."""
@@ -124,8 +124,8 @@ class CallLines:
     async def call(self, member: ProcessId, request: bytes, *, early: bool, bulk: bool, patient: bool) -> bytes:
         """Send `request` to `member`, and return the reply.
 
-        A request waits here while `CALL_WINDOW_BYTES` are unacknowledged, so that it is never sent if its caller gives
-        up meanwhile. Raises `CallError`, which says whether the request may have arrived.
+        A request waits here while `CALL_WINDOW_BYTES` are unacknowledged, so that it is never sent if its caller
+        cancels it meanwhile. Raises `CallError`, which says whether the request may have arrived.
         """
         line = await self._line_for((member, bulk))
         rpc = line.rpc
@@ -202,7 +202,7 @@ class CallLines:
         for bulk in (False, True):
             for line in self._lines.get((member, bulk), ()):
                 if line.rpc.error is None:
-                    line.rpc.send(_CallPart(0), early=True)  # this gives up a call that nobody has made
+                    line.rpc.send(_CallPart(0), early=True)  # this cancels a call that nobody has made
 
     # ------------------------------------------------------------------ opening a line
 

@@ -93,7 +93,7 @@ class Dispute(NamedTuple):
     seen: float
     """When a comparison last confirmed the dispute."""
     conflict_since: float | None
-    """When the conflict was first seen. It is `None` if the other member has to give way."""
+    """When the conflict was first seen. It is `None` if the other member has to yield."""
     incarnation: int
     since: float
     """When the present series of confirmations began, all from that incarnation and less than `RIVAL_S` apart."""
@@ -199,7 +199,7 @@ class ForkDetector:
         return self._search(most=None)
 
     def outdated(self, peer: ProcessId, reason: str) -> None:
-        """Ask `peer`, whose link shows that this member has lost state. The comparison decides who gives way."""
+        """Ask `peer`, whose link shows that this member has lost state. The comparison decides who yields."""
         self._outdated[peer] = reason
         self._ask_soon(self._mesh.address_of(peer))
 
@@ -230,8 +230,8 @@ class ForkDetector:
         """Evict the silent members with the name of the running member `identity`, if its join cannot be learnt here.
 
         For example, c' has joined through b in place of c, and b has died before a heard of that. When a evicts b, it
-        waits for the report of the dead c, and meanwhile takes no join of b from a stranger. So c is evicted without
-        a vote, as it was at b. That decides the eviction of b, and c' learns that it must join again.
+        waits for the report of the dead c, and meanwhile accepts no join of b from an unknown member. So c is evicted
+        without a vote, as it was at b. That decides the eviction of b, and c' learns that it must join again.
 
         After a mere partition, the join is fetched instead. So nobody is evicted while a fetch is under way.
         """
@@ -315,7 +315,7 @@ class ForkDetector:
         return list(self._searches.values())
 
     def _former_addresses(self, missing: set[ProcessId]) -> Collection[Address]:
-        """Return where a bus looks for a side that it has given up, while no seed can bring the two together."""
+        """Return where a bus looks for a side that it has evicted, while no seed can bring the two together."""
         mesh = self._mesh
         self._missed_at.update(dict.fromkeys(filter(None, map(mesh.address_of, sorted(missing)))))
         if self._missed_at:
@@ -396,7 +396,7 @@ class ForkDetector:
                 is_fellow = mesh.book.incarnation(answer.identity) == answer.incarnation
                 would_oust = answer.excluded or self._discarded_join(answer) is not None
                 if is_fellow and would_oust and self.rivals.outnumbers(answer):
-                    # The comparison then finds a conflict, in which the smaller side gives way.
+                    # The comparison then finds a conflict, in which the smaller side yields.
                     host.perform(Suspected(answer.identity))
                 with contextlib.suppress(LinkError):  # the next search asks again
                     comparison = await self.compare(address, answer) if self._needs_comparison(answer) else None
@@ -413,7 +413,7 @@ class ForkDetector:
                 host.perform(Expelled(peer))
 
     def _learn_from(self, address: Address, answer: PeerAnswer) -> None:
-        """Update what is known of `address`. A dispute or a rival there ends when somebody else answers."""
+        """Update what is known of `address`. A dispute or a second group there ends when somebody else answers."""
         name = answer.identity if answer.stage == "member" else ""
         is_rival = answer.group_id not in ("", self._mesh.me.roster)
         if not is_rival:
@@ -473,7 +473,7 @@ class ForkDetector:
         return replace(findings, behind=True) if other.name in self._outdated else findings
 
     def _act(self, address: Address, answer: PeerAnswer, comparison: HistoryComparison | None) -> None:
-        """Carry out the verdict on the member that gave `answer`: dispute with it, give way to it, or link to it."""
+        """Carry out the verdict on the member that gave `answer`: dispute with it, yield to it, or link to it."""
         host = self._host
         name = answer.identity
         self._unchecked.discard(name)
@@ -481,8 +481,8 @@ class ForkDetector:
         if ruling in (ForkVerdict.CONFLICT, ForkVerdict.PREVAIL):
             self._dispute(address, answer, is_conflict=ruling is ForkVerdict.CONFLICT)
         elif (reason := self._reason_to_give_way(answer, comparison)) is not None:
-            # Among buses, the smaller side gives way once a member of this one has evicted one of its members.
-            # That never happens if this side has founded the group again, and has never heard the other.
+            # Among buses, the smaller side yields once a member of this one has evicted one of its members.
+            # That never happens if this side has bootstrapped the group again, and has never reached the other.
             has_predecessor = answer.holder not in (0, self._mesh.me.incarnation)
             if has_predecessor or not self.rivals.outnumbers(answer):
                 host.perform(Ousted(reason, name, (address.host, address.port)))
@@ -612,7 +612,7 @@ class ForkDetector:
         )
 
     async def resync(self, name: str) -> None:
-        """Give way to the member `name`, with all that are in the same conflict with it. Raises `NotAMemberError`."""
+        """Resynchronize from `name`, with all that are in the same conflict with it. Raises `NotAMemberError`."""
         host = self._host
         mesh = self._mesh
         present = {each: address for each in host.protocol.present() if (address := mesh.address_of(each))}

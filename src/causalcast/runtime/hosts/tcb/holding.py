@@ -343,7 +343,7 @@ class Holding:
     async def _until_stalled(self, condition: Callable[[], bool]) -> bool:
         """Wait for `condition`, which messages bring about, and return whether it holds.
 
-        The wait ends `CUT_S` after all that was under way has come, since giving up means to copy the topic again.
+        The wait ends `CUT_S` after all that was under way has come, since a timeout means copying the topic again.
         """
         host = self._host
         if await host.until(condition, ASK_AGAIN_S):
@@ -421,7 +421,7 @@ class Holding:
     async def kept_without(self, name: ProcessId, topics: Collection[str]) -> tuple[str, ...]:
         """Return those of `topics` that a member other than `name` shows to hold now.
 
-        A connection proves nothing: the holder at its other end may have given way too, and be asking the same.
+        A connection proves nothing: the holder at its other end may have yielded too, and be asking the same.
         """
         multicast = self.multicast
         me = self._host.name

@@ -169,7 +169,7 @@ class Rejoin:
     def _rejoin_state(
         self, donor: Address | None, comparison: HistoryComparison | None, *, is_rival: bool = False
     ) -> RejoinState:
-        """Return what the next incarnation needs to join through `donor`, with the list of what is given up."""
+        """Return what the next incarnation needs to join through `donor`, with the list of what is discarded."""
         host = self._host
         lifecycle = self._host.membership.lifecycle
         rejoin_state = with_unconfirmed(

@@ -1,4 +1,4 @@
-"""A *rival* is a member of another group of the same name. This module keeps track of rivals, and acts on them.
+"""This module tracks the members of a second group of the same name (`rivals`), and resolves the split brain.
 
 A second group arises when all members on the `join` list (the *seeds*) restart without journals while other members
 keep running. So a group that has no member at any seed keeps calling its seeds. A process that is about to bootstrap a
@@ -65,7 +65,7 @@ _ANOTHER_BUS: Final = (
 
 
 class _SeedHolder(NamedTuple):
-    """The rival that has last answered at a seed."""
+    """The member of a second group that has last answered at a seed."""
 
     group_id: str
     start: tuple[str, ...]
@@ -84,7 +84,7 @@ def _remember(latest: dict[K, float], key: K) -> None:
 
 
 class Rivals:
-    """The rivals of one process, and its calls to seeds at which its group has no member. All state here is a cache."""
+    """A cache of the members of second groups, and the calls to seeds at which this group has no member."""
 
     def __init__(self, host: MemberCore, *, holds_a_seed: Callable[[], bool], ask_seeds: Callable[[], None]) -> None:
         """`holds_a_seed` tells whether a member that is heard listens at a seed. `ask_seeds` begins to ask some."""
@@ -94,7 +94,7 @@ class Rivals:
         self._ask_seeds = ask_seeds
         self._join_list = tuple(map(str, host.settings.contacts))
         self.heard: dict[Address, tuple[ProcessId, float]] = {}
-        """The rivals by address, each with the time at which it was last heard."""
+        """The members of second groups by address, each with the time at which it was last heard."""
         self._related_at: dict[Address, float] = {}
         """The latest addresses at which a member of a related group has answered."""
         self._callers: dict[Address, float] = {}
@@ -102,9 +102,9 @@ class Rivals:
         self._related: dict[str, float] = {}
         """The ids of the latest groups that are known to be related, each with the time at which it was last heard."""
         self._at_seeds = ListedForeigners()
-        """The seeds at which a rival answers that is not known to be related."""
+        """The seeds at which a member of a second group answers that is not known to be related."""
         self._seed_holders: dict[Address, _SeedHolder] = {}
-        """The rivals at the seeds. One that has given way stays here until a member answers at its address."""
+        """The members of second groups at the seeds. One that has yielded stays until a member answers there."""
         self._namesake_met_at = -math.inf
         """When this member has last stayed because a name was running in both groups."""
         self._awaited_rival = ("", 0.0, 0.0)
@@ -113,10 +113,10 @@ class Rivals:
         self._twin_met_at = -math.inf
         """Who has last answered that this member's own name runs in its group too, and when."""
         self._fellows_told_at = -math.inf
-        """When all members were last told to ask a rival, by this member or by another."""
+        """When all members were last told to ask a member of a second group, by this member or by another."""
         self._calling: asyncio.Task[None] | None = None
         self._beaten: dict[Address, float] = {}
-        """The seeds at which a rival gives way, and when that was last found. Its next start must be called in time."""
+        """The seeds at which a second group yields, and when that was last seen. Its next start needs a timely call."""
 
     @property
     def has_namesake(self) -> bool:
@@ -125,13 +125,13 @@ class Rivals:
 
     @property
     def conflict(self) -> str:
-        """What an operator is told of the rivals; empty if there is none."""
+        """What an operator is told of the second groups; empty if there is none."""
         if self.has_namesake:
             return twin_conflict(self._twin, member_name(self._host.name))
         return self._describe(min(self.heard.values())[0]) if self.heard else ""
 
     def related_members(self) -> dict[ProcessId, Address]:
-        """Return the addresses of the rivals that are `heard` and known to be in a related group."""
+        """Return the addresses of the members of second groups that are `heard` and known to be in a related group."""
         return {name: address for address, (name, _) in self.heard.items() if address in self._related_at}
 
     def _describe(self, rival: ProcessId) -> str:
@@ -187,7 +187,7 @@ class Rivals:
     # ------------------------------------------------------------------ preventing a second group
 
     def tick(self) -> None:
-        """Forget the rivals that have fallen silent, and begin to call the seeds if that is due."""
+        """Forget the members of second groups that have fallen silent, and begin to call the seeds if that is due."""
         now = time.monotonic()
         if self.heard:
             self.heard = {where: each for where, each in self.heard.items() if now - each[1] <= DISPUTE_S}
@@ -233,7 +233,7 @@ class Rivals:
     # ------------------------------------------------------------------ ending a second group
 
     def met(self, name: ProcessId, address: Address | None) -> None:
-        """Remember and report that `name` is a rival."""
+        """Remember and report that `name` is in a second group."""
         if not self.heard:
             self._host.log(
                 logging.WARNING if self._host.liveness.needs_no_majority else logging.ERROR, self._describe(name)
@@ -242,7 +242,7 @@ class Rivals:
             self.heard[address] = name, time.monotonic()
 
     def none_at(self, address: Address, answer: PeerAnswer) -> None:
-        """Take note that the process which has given `answer` at `address` is no rival."""
+        """Take note that the process which has given `answer` at `address` is not in a second group."""
         self.heard.pop(address, None)
         self._related_at.pop(address, None)
         if answer.stage == "member":
@@ -251,14 +251,14 @@ class Rivals:
         self._at_seeds.none_at(address)
 
     def told_of(self, address: Address, group_id: str) -> None:
-        """Take note that a fellow gives way to the rival at `address`, and tells all members so."""
+        """Take note that a fellow yields to the other group at `address`, and tells all members so."""
         self._fellows_told_at = time.monotonic()
         _remember(self._callers, address)
         if group_id:
             _remember(self._related, group_id)
 
     async def answered(self, address: Address, answer: PeerAnswer, *, is_seed: bool) -> None:
-        """Act on the answer of a rival: give way if the rule says so. `is_seed`: this member's list has `address`."""
+        """Act on a second group's answer: yield if the rule says so. `is_seed`: this member's list has `address`."""
         host = self._host
         now = time.monotonic()
         self.met(answer.identity, address)
@@ -280,7 +280,7 @@ class Rivals:
             _remember(self._beaten, address)
             if self._has_outstayed(answer, own) and await self.join_loser(address, answer):
                 return
-        # A group with another kind of state would refuse this member, which would then found a group once more.
+        # A group with another kind of state would refuse this member, which would then bootstrap a group once more.
         if gives_way(own, other) and (answer.state == host.settings.takes or host.settings.send_only):
             why = "it has bootstrapped a second group" if own.is_lone_founder else _NOTHING_TO_LOSE
             # As after a `resync`, a lone founder's next start with its journal takes the state of the other group.
@@ -331,7 +331,7 @@ class Rivals:
     async def settle(self, address: Address, answer: PeerAnswer) -> bool:
         """Act on a conflict with another side of this group, and return whether that needs no operator.
 
-        Only a bus gives way here. Each side has evicted the other, and has gone on without it.
+        Only a bus yields here. Each side has evicted the other, and has gone on without it.
         """
         own = self.standing()
         other = answer.standing
@@ -370,7 +370,7 @@ class Rivals:
             self._twin_met_at = time.monotonic()
 
     async def _give_way(self, address: Address, rival: PeerAnswer, why: str, *, forced: bool = False) -> None:
-        """End this member, and have its fellows ask the rival too. Otherwise it might join them again."""
+        """End this member, and have its fellows ask the other group too. Otherwise it might join them again."""
         host = self._host
         mesh = self._mesh
         if self.has_a_name_twice(rival):
@@ -388,7 +388,7 @@ class Rivals:
             host.perform(Ousted(ending, rival.identity, (address.host, address.port), forced))
 
     async def _tell(self, fellow: Address, request: AskRival) -> None:
-        # A fellow that misses the request finds the rival later, at a seed.
+        # A fellow that misses the request finds the other group later, at a seed.
         with contextlib.suppress(LinkError, TimeoutError):
             async with asyncio.timeout(ASK_S), self._mesh.rpc(fellow, request) as rpc:
                 await rpc.read(ANSWER)

@@ -36,7 +36,7 @@ class RpcServer:
     async def serve(self, rpc: Rpc) -> None:
         """Reply to the requests of a caller. Raises `LinkError` and `TimeoutError`.
 
-        Another request may follow a `Question` or a `Fetch`, see `ContactLines`. Otherwise the caller hangs up.
+        Another request may follow a `Question` or a `Fetch`, see `ContactLines`. Otherwise the caller disconnects.
         """
         while True:
             async with asyncio.timeout(HANDSHAKE_S):

@@ -29,7 +29,7 @@ class MemberStage(Enum):
     LEFT = auto()
     """It has left, or its join was refused."""
     EVICTED = auto()
-    """The others have evicted it, or it has given way to another history. Only the input `Revived` leads back."""
+    """The others have evicted it, or it has yielded to another history. Only the input `Revived` leads back."""
     STOPPED = auto()
     """It has failed, or has closed for good."""
 

@@ -151,7 +151,7 @@ class VCubeDeparture(FixedDeparture):
         return bool(host.links[name].fate) or name in self._fellow_closers
 
     async def _ask_who_stays(self) -> None:
-        """Fill `_fellow_closers`. Goodbyes that cross are not read, and each member would count on the others."""
+        """Fill `_fellow_closers`. Leave notices that cross are not read, and each member would count on the others."""
         host = self._host
         nonce = host.random.getrandbits(63)
         receipts = self._receipts.setdefault(nonce, [])

@@ -44,7 +44,7 @@ class Receipt(WireMessage, frozen=True, array_like=True, gc=False, tag=197):
     has_backlog: bool = False
     """If it has left: whether it still has publications for other members."""
     is_closing: bool = False
-    """Whether the sender is about to say goodbye."""
+    """Whether the sender is about to shut down."""
 
 
 WIRE_TYPES: Final = (Holders, FramesLost, AskReceipt, Receipt)

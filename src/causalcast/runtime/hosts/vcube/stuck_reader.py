@@ -5,7 +5,7 @@ But it also stops the waves that pass through the member, every subscription amo
 has taken nothing for `STUCK_S` reads on, and beyond a larger bound it replaces the oldest messages by gaps.
 
 The member decides this itself, because only it can tell a slow reader from a stuck one: to its peers, both acknowledge
-nothing for minutes. If they suspected it instead, their links to it would fill, and they would give it up for good.
+nothing for minutes. If they suspected it instead, their links to it would fill, and they would evict it for good.
 """
 
 from __future__ import annotations

@@ -2,13 +2,14 @@
 
 A rank comes from the ranks that the other sites announce, never from the time of day:
 
-- A site that was away ranks behind all that were not. Once it hears a majority, it takes the last place for good.
+- A site that was away ranks behind all that were not. Once it reaches a majority, it takes the last place for good.
   Several such sites do so in their order, so that the master stays.
 - The senior site of a majority moves ahead of all ranks that it knows. So a lost master does not get its name back,
   even if it has not noticed its absence.
 
-For example, paris, london and tokyo have the ranks 1, 2 and 3. While paris is cut off, london takes 0. On its return
-paris takes 4. Earlier releases announce the time of their start, in milliseconds, which is compared as any other rank.
+For example, paris, london and tokyo have the ranks 1, 2 and 3. While paris is partitioned, london takes 0. On its
+return paris takes 4. Earlier releases announce the time of their start, in milliseconds, which is compared as any other
+rank.
 """
 
 from __future__ import annotations

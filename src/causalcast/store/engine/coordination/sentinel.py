@@ -236,7 +236,7 @@ class Sentinel:
         return [known[each] for each in connected if each in known and not known[each].may_have_ended]
 
     def _fit_others(self, connected: list[str]) -> list[_Nominee]:
-        """Return the other sites that serve. One cut link loses none that a third site reaches."""
+        """Return the other sites that serve. One broken link loses none that a third site reaches."""
         witnesses = self._running(connected)
         reached = {site.run for site in witnesses}
         if self._is_fit and self._sites.has_room():  # else this site may never hear that the third has lost it

@@ -131,7 +131,7 @@ class SiteGroup(Protocol):
         """End the isolation of this site at a new address; returns the reply."""
 
     async def resync(self, client: Client, name: str) -> Reply:
-        """Give way to the site of that name, and answer the client before this incarnation ends."""
+        """Resynchronize from the site of that name, and answer the client before this incarnation ends."""
 
     def never_gets(self, origin: str, counter: int) -> bool:
         """Return whether this site provably has no batch of that dot, and none can come."""

@@ -1,6 +1,6 @@
 """This module tells the group which messages carry writes that a quorum has acknowledged.
 
-Such a message is not stable while any site is away. A site that learns of its eviction gives its unstable messages up,
+Such a message is not stable while any site is away. A site that learns of its eviction discards its unstable messages,
 so one site that evicts the others by force could undo what they have decided as a quorum. With the row of this module,
 the two sides report a conflict instead, and an operator chooses.
 

@@ -180,7 +180,7 @@ class ExactReads:
     def last_attempt(self, client: Client, args: Arguments, block: Block) -> Reply:
         """Return the reply to a blocked command that has timed out, or the wait for that reply.
 
-        A site that lags or is cut off would call a full queue empty. So the command passes a barrier, and runs once
+        A site that lags or is partitioned would call a full queue empty. So the command passes a barrier, and runs once
         more if one of its keys may serve it then.
         """
         if client.is_last_attempt or not any(map(self._directory.is_exact, block.keys)):

@@ -3,7 +3,7 @@
 A snapshot of a running site's disk looks like the disk after a crash. Only another site can tell the two apart, and
 only one that was still listening when the snapshot was taken. So a site records its *witnesses*: the sites that it
 could reach last. After a crash it abstains until one of them sends a batch that follows a batch of the new process. A
-witness that knew a later history of this site would have refused that batch, and would have had this site give way.
+witness that knew a later history of this site would have refused that batch, and would have had this site yield.
 
 An orderly stop records no witnesses. The row is written only when the set of connected sites changes.
 

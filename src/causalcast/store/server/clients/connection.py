@@ -252,7 +252,7 @@ class ClientConnection(Client):
 
     def _pace_reading(self) -> None:
         """Stop reading the socket while much input is unparsed, and go on when that has changed."""
-        # A congested client may send its whole pipeline before it reads, and a blocked one may hang up.
+        # A congested client may send its whole pipeline before it reads, and a blocked one may disconnect.
         paused = len(self._input) > READ_AHEAD_BYTES and not self._congested and self.block is None
         if paused != self._paused and not self._transport.is_closing():
             self._paused = paused

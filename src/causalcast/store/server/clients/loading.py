@@ -66,7 +66,8 @@ class Loading(asyncio.Protocol):
     def hand_over(self) -> None:
         """Make this an ordinary client, if the site is ready and no request is under way.
 
-        Hanging up instead would cross a request that is on its way, and its client could not tell whether it has run.
+        Disconnecting instead would cross a request that is on its way, and its client could not tell whether it has
+        run.
         """
         is_idle = self._serving is None and not self._parser.buffered and not self._transport.is_closing()
         if is_idle and self._server is not None and self._server.ready:
@@ -82,7 +83,7 @@ class Loading(asyncio.Protocol):
         self.hand_over()
 
     def _answer(self, args: Arguments) -> None:
-        """Answer one request, or refuse it and hang up. Raises `ReplyError`."""
+        """Answer one request, or refuse it and disconnect. Raises `ReplyError`."""
         words = [word.lower() for word in args[:2]]
         if self._server is None:
             self._refuse()

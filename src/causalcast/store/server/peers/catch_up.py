@@ -2,8 +2,8 @@
 
 Every site answers a `SiteProbe` with an `Echo`. By causal delivery, whoever applies that echo has all that its author
 had. An echo that took long leaves out what was written meanwhile, so the site asks again for as long as the echoes
-become much quicker. It gives up on a site from which nothing comes. The module has no input or output; times are in
-seconds.
+become much quicker. It stops waiting for a site from which nothing comes. The module has no input or output; times are
+in seconds.
 """
 
 from __future__ import annotations
@@ -72,6 +72,6 @@ class StartupCatchUp:
             self._caught_up.add(origin)
 
     def is_over(self, reachable: Iterable[str], limit_s: float, now: float) -> bool:
-        """Whether the site should serve now. If `awaited` is not empty then, it has given up on those."""
+        """Whether the site should serve now. If `awaited` is not empty then, it has stopped waiting for those."""
         self.awaited = [each for each in reachable if each not in self._caught_up]
         return not self.awaited or now - self._moved > STANDSTILL_S or now - self._began >= limit_s

@@ -3,12 +3,12 @@
 | Trouble | The site is unfit while | after |
 |---|---|---|
 | `disk` | its journal or its backlog cannot be written: the disk is full, fails or hangs | 1 s |
-| `quorum` | in an exact store, it hears no majority of voters that can vote | 3 s |
+| `quorum` | in an exact store, it reaches no majority of voters that can vote | 3 s |
 | `deliveries` | it lacks a write to a place, and so applies no later write of any site | 5 s |
 
 `/readyz`, INFO, the metrics and `check-store` show the verdict. Sentinel names an unfit site last, and requests for a
 place go to an unfit holder last. Other sites learn the verdict from an announcement. A site without a disk can
-announce nothing, so its group hangs up on them.
+announce nothing, so its group disconnects them.
 
 What is only slow is no trouble: a sync that ends, a voter whose bytes come, a write that is on its way. Nor is what
 hits all sites alike, such as a full backlog, or what hits only some keys, such as a home of `lock:*` with no quorum.

@@ -257,7 +257,7 @@ class Backups:
             logger.warning("the backup lacks the keys of %s: back up a holder of each too", listed(lacking))
 
     async def send(self, client: Client) -> Reply:
-        """Carry out SYNC: send a backup as a master sends one to a replica, and hang up. Raises `ReplyError`."""
+        """Carry out SYNC: send a backup as a master sends one to a replica, and disconnect. Raises `ReplyError`."""
         folder = self._path.parent if os.access(self._path.parent, os.W_OK) else Path(tempfile.gettempdir())
         with contextlib.ExitStack() as files:
             try:

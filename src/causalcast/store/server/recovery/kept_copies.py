@@ -3,7 +3,7 @@
 A file has the keys of one pattern. It is an RDB file, so `causalcast store import` and Redis read it, and its label is
 an auxiliary field. All methods block, for a time that grows with the keys.
 
-An example. paris holds the place `eu:*`. It is cut off, runs `INCR eu:visits`, and is evicted meanwhile.
+An example. paris holds the place `eu:*`. It is partitioned, runs `INCR eu:visits`, and is evicted meanwhile.
 
 1. Before paris joins again, `set_aside` reads the rows of the incarnation that has ended, and writes the keys of `eu:*`
    to `journal.kept-HASH.rdb`. The hash is of the identity and the claim, so a second attempt replaces the same file.

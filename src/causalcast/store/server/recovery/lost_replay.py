@@ -35,7 +35,7 @@ _WITHHELD: Final = NEWER, MAYBE_NEWER, AT_HOME, FAILED
 
 
 async def listing(lost: LostWrites, engine: Engine, *, pending: int) -> Reply:
-    """Return how many batches are certain, unproven and replayed, the first of them, and the ranges given up.
+    """Return how many batches are certain, unproven and replayed, the first of them, and the ranges discarded.
 
     `pending` counts the messages of the site's former identity that may still be added to the list.
     """

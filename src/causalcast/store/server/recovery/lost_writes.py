@@ -60,7 +60,7 @@ class LostWrites:
         """The size of the file before the entries that are not synced, if there are any."""
         self.batches = {"certain": 0, "unproven": 0}
         self.given_up: list[str] = []
-        """The ranges of stable batches that this site has given up."""
+        """The ranges of stable batches that this site has discarded."""
         self.other_lines = 0
         """How many commands outside entries the last reading has found. Earlier releases wrote such commands."""
         self._unreported = dict(self.batches)
@@ -115,7 +115,7 @@ class LostWrites:
                         new.write(unproven + line.removeprefix(certain) if line.startswith(certain) else line)
 
     def record_given_up(self, gaps: Iterable[Gap]) -> None:
-        """Name stable batches that a resync has given up. Raises `StoreError`."""
+        """Name stable batches that a resync has discarded. Raises `StoreError`."""
         for text in (f"{gap.origin}:{gap.first}-{gap.last}" for gap in gaps):
             if text not in self.given_up:
                 self.given_up.append(text)

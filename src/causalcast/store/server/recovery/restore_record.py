@@ -1,4 +1,4 @@
-"""This module remembers from which files a store was founded, so that its site can restart with the same `--restore`.
+"""This module remembers the files from which a store was bootstrapped, so that a site can keep the same `--restore`.
 
 Supervisors repeat a process's settings. The file `JOURNAL.restored` tells such a repetition from the wish to restore
 something else, which must be refused. It has the SHA-256 of each file, so a restart with `--restore` reads them once.

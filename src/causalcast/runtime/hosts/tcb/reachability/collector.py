@@ -4,7 +4,7 @@ Otherwise one message would cost a phantom from all to all, and an idle group a 
 is the relay of `relay`, with every member as an origin and without dots. It makes each part once, for all subscribers.
 
 Nothing has to be agreed. Each member subscribes to the least name that it reaches, and asks those origins to spare it
-their phantoms and heartbeats that the collector says it hears. It takes the request back as soon as the collector
+their phantoms and heartbeats that the collector says it reaches. It takes the request back as soon as the collector
 leaves an origin out, or falls silent itself. So members with different collectors only cost
 more. A hung member is noticed after `SILENCE_S` as before, since each part says when the collector last heard it.
 

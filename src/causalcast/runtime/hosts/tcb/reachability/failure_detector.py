@@ -2,7 +2,7 @@
 
 Silence alone evicts nobody unless `evict_after` is set. Otherwise this member only votes, and the protocol evicts a
 member once a majority has voted against it. So a minority partition cannot evict the majority. A member
-that a relay or the collector hears is not silent. A bus also evicts without a majority, see `protocols.unattended`.
+that a relay or the collector reaches is not silent. A bus also evicts without a majority, see `protocols.unattended`.
 
 Only the time in which this member is connected to a majority counts against a silent one, and the count begins anew
 whenever the majority is lost. For example, a is partitioned off for 55 s, and b's network link fails just before a
@@ -218,7 +218,7 @@ class FailureDetector:
                 host.perform(Suspected(name))
         own_name = member_name(host.name)
         for name in [name for name in present if own_name in name]:
-            # A clone and its original may join at once, and a returning contact may bring a join that was given up.
+            # A clone and its original may join at once, and a returning contact may bring a join that was abandoned.
             is_namesake = member_name(name) == own_name and host.protocol.listens_to(name)
             # Of two that are connected only the smaller identity evicts, so that they do not evict each other.
             prevails = name in self.silent or (host.name < name and self._mesh.is_connected(name))
@@ -238,7 +238,7 @@ class FailureDetector:
         is_stalled = len(protocol.present()) - len(protocol.listened()) >= BUS_OPEN_EVICTIONS
         is_full = is_stalled or len(protocol.gone) >= BUS_FORMER_MEMBERS or self._is_out_of_room()
         grace_s = self._settings.grace_period
-        # Stalled evictions end only if the last dead member is given up before the next one dies.
+        # Stalled evictions end only if the last dead member is evicted before the next one dies.
         absent = [name for name in self.unheard if is_stalled and self._silence.get(name, 0.0) > ABSENT_S]
         silence = {name: self._silence[name] + self._inherited.get(name, 0.0) for name in {*self.silent, *absent}}
         # A member that is back may have heard the others until now. It would take their eviction over, and carry it to

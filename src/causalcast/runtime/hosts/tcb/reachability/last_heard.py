@@ -88,7 +88,7 @@ class LastHeard:
     # ------------------------------------------------------------------ what this member tells others
 
     def for_relay(self, names: Iterable[ProcessId]) -> dict[ProcessId, float]:
-        """Return those of `names` that this member hears, each with its `quiet_s`."""
+        """Return those of `names` that this member reaches, each with its `quiet_s`."""
         return {name: self.quiet_s(name) for name in names if self.is_heard(name)}
 
     def for_subscribers(self, names: Iterable[ProcessId]) -> dict[ProcessId, float]:

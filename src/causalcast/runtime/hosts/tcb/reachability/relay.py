@@ -8,7 +8,7 @@ A relay beside a slow link carries the same messages twice. That helps only if t
 bottleneck, which only a trial can tell. A relay that falls behind too, and is not much faster, ends for `RELAY_REST_S`.
 
 A supplier that does not hear the origin is asked once. It remembers who has asked, and sends them `HEARS` over their
-links when it hears the origin again. So a member that is away costs the others nothing. Only a new connection to the
+links when it reaches the origin again. So a member that is away costs the others nothing. Only a new connection to the
 supplier, which may have forgotten the question, leads to another question.
 
 In a large group one member relays the phantoms and the liveness of all, see `collector`.
@@ -74,7 +74,7 @@ class RelayPart(msgspec.Struct, array_like=True, gc=False):
     batch: bytes
     """An encoded `RelayedBatch`; empty if there is no news."""
     quiet_s: dict[str, float]
-    """For each origin that the supplier hears, the seconds since it last did."""
+    """For each origin that the supplier reaches, the seconds since it last did."""
     clock: float
     """The supplier's monotonic clock. Only differences count: they show how long parts have queued."""
     echoing: tuple[str, ...] = ()
@@ -94,7 +94,7 @@ class _Route:
         self.was_down = False
         """Whether the origin's link has been silent while this relay ran."""
         self.supplier: ProcessId = ""
-        """The member that has said that it hears the origin, while its RPC stands."""
+        """The member that has said that it reaches the origin, while its RPC stands."""
         self.asked: dict[ProcessId, Connection[MemberLink]] = {}
         """The suppliers that will say when they hear the origin, each with the connection over which it will."""
         self.may_ask = asyncio.Event()
@@ -300,7 +300,7 @@ class Relays:
     # ------------------------------------------------------------------ the receiver
 
     async def _fetch_from_any(self, route: _Route) -> None:
-        """Try the suppliers in turn, and stay with one for as long as it hears the origin."""
+        """Try the suppliers in turn, and stay with one for as long as it reaches the origin."""
         backoff = Backoff(SLOW_POLL_S, SEARCH_S)
         for turn in itertools.count():
             while not (suppliers := self._unasked(route)):
