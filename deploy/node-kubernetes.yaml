@@ -1,4 +1,4 @@
-# A tree of three MQTT brokers: a root and two sites. docs/operate/monitoring.md says how to make the Secret `mqtt`.
+# A tree of three MQTT brokers: a root and two sites. README.md says how to make the Secret `mqtt`.
 # The image names the journal, the secret's file, and the ports of the tree and the metrics.
 # A session lives at one node, so clients connect to a pod's own name, such as mqtt-site-0.mqtt:1883.
 # Nodes must find each other before they are ready, by names that outlive their addresses.

@@ -191,6 +191,18 @@ def audit_in_session(  # noqa: PLR0913 - the options of the command
     """Audit paths or a DataFrame in a session, classic or Connect, which keeps its settings and stays usable.
 
     The other arguments and the errors are those of `run_audit`.
+
+    On a cluster, plan the memory as follows:
+
+    - For a queue, give `spark.executor.memoryOverhead` 1 GiB for each core. If an executor is lost, run the audit
+      again.
+    - For a broadcast, one process's log must fit into an executor's memory, and the driver holds 4 bytes for each
+      message and sender. Choose an `--out` that all executors share; otherwise PySpark 3.5 limits the values of one
+      partition to 2 GiB.
+    - If the executors cannot read a local input file, the driver holds all rows in memory. For large inputs, pass a URI
+      or a DataFrame.
+
+    To use the Hadoop connectors of a Connect server, pass `spark.read.json(URI)` instead of the URI.
     """
     from causalcast.audit.engine.spark import as_frame, running  # noqa: PLC0415 - the local engine needs no PySpark
 

@@ -14,6 +14,8 @@ broadcasts of a run have the same name, as after a rollback, or if a message has
 
 Only Spark's own operators are used, so all functions run on Spark Connect. None collects anything, but each looks for
 one row of the kinds that it needs, and raises `MissingRowsError` without one.
+
+Frame sizes are those before compression and TLS, without the link's own acknowledgements and heartbeats.
 """
 
 from __future__ import annotations

@@ -2,6 +2,13 @@
 
 This happens at the border between the broker and the tree. So sessions, retained messages, wills, the ACL and the rules
 of reach all have the names that the node's clients use, and only broadcasts have the prefix.
+
+Sessions survive a change of the prefix, but a site that returns to a former prefix may receive some messages again.
+Messages without the prefix reach neither the site's link nor its disk, except in these cases:
+
+- The tree is routed, or a node below the site has no prefix or an unrelated one. The site then receives everything.
+- A message travels up from a node below the site.
+- A publisher does not know the prefix yet, because one of the two nodes is new or was partitioned.
 """
 
 from __future__ import annotations

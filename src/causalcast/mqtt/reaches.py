@@ -1,4 +1,8 @@
-"""`ReachRules` decides how far a node sends a topic, by the filters of `--mqtt-local`, `--mqtt-up` and `--mqtt-all`."""
+"""`ReachRules` decides how far a node sends a topic, by the filters of `--mqtt-local`, `--mqtt-up` and `--mqtt-all`.
+
+When a node restarts with wider filters or another prefix, it sends its own clients' retained values and deletions to
+the nodes that are now in scope.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Finds the files that are logs under a mapping, and reads a span of such a file as records or events."""
+"""Finds the files that are logs under a mapping, and reads a span of such a file as records or events.
+
+In a directory, the audit reads files that end in `.log`, `.logfmt`, `.out`, `.txt` or the extension of a trace, such as
+`.jsonl`, `.csv` or `.parquet`, and any other file with an event in its first 16 KiB.
+"""
 
 from __future__ import annotations
 

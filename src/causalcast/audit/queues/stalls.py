@@ -8,6 +8,8 @@ that a worker has just received when the logs end.
 
 A worker that hangs falls silent once it has prefetched its tasks. So the time runs until the end of all given logs,
 such as that of a scheduler, and not of the worker's own.
+
+Celery tasks are no sign of a hang if no task of their name has run, because they may be waiting for an ETA.
 """
 
 from __future__ import annotations

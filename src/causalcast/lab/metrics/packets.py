@@ -3,6 +3,9 @@
 A *packet* is what one process sends to another: several messages where they are aggregated, else one. Its bytes are
 those that section 4.5.3 counts, not those of our frames. A message is *received* when its packet arrives, and
 *delivered* when the application takes it; in between it is *pending*.
+
+Bytes in `packets` follow de Araujo 2019, section 4.5.3: 20 for the header, and for each message 2 for its source, 4 for
+each entry, and its payload. `queue_ns` begins when the process sends a message, not while it holds the message back.
 """
 
 from __future__ import annotations

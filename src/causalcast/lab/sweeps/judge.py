@@ -1,6 +1,9 @@
 """The audit's verdict on one run: whether each message reached everybody once, unaltered and in causal order.
 
 It does not depend on what the stack promises, since costs compare only between stacks that do the same work.
+
+A member that joins or leaves must deliver only what was broadcast at least a grace time after it joined and before it
+left. The grace is the longest of 1 s, 20 times the run's slowest hop, and twice its slowest delivery.
 """
 
 from __future__ import annotations

@@ -7,6 +7,12 @@
 - `unanswered`: no experiment answers the row, or its results are not there.
 
 People read the `outcome`, which tells a difference from a mistake of the publication.
+
+An *exact* value must hold for every seed, and any other value on average. A value that was published from a single run
+agrees if it lies within the range of 20 or more of our runs; with fewer runs, its tolerance applies.
+
+`lab compare` and `lab show` read `./results`, the package's results, or `--results`. For a user's own file they take
+the newer of `./results` and `build/lab`.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""`MqttLogins` leads each client from its CONNECT to its session, and disconnects it when its password is revoked."""
+"""`MqttLogins` leads each client from its CONNECT to its session, and disconnects it when its password is revoked.
+
+To detect a changed password, the node keeps the passwords of connected clients in memory.
+"""
 
 from __future__ import annotations
 

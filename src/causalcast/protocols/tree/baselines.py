@@ -2,6 +2,10 @@
 
 All send along the edges of a fixed tree, as in those experiments, which have no faults. They keep their order also over
 links that reorder. None recovers the messages of a node that crashes. Santos 2019 prints no handlers for them.
+
+To simulate a baseline, name it as `causalcast.protocols.tree.baselines:GROUP_VECTORS`, `:CAUSAL_BARRIERS` or
+`:DELTA_NEIGHBOURHOOD`. Simulated processes fill the tree level by level, and
+`locamu(children=3)` changes its fan-out.
 """
 
 from __future__ import annotations

@@ -4,6 +4,9 @@ Nothing tells a copy from a member that has moved, so an operator decides. The j
 its own inode, and another file at another address does not start. The same file may get a new address, as a volume does
 in a container. A snapshot of a disk keeps its inodes, so a *pinned* journal is isolated at any other address. The pin
 is in the journal so that it also applies to a copy that is started without the option.
+
+The pinned address is the text of `advertise`, or else of `listen`, with the host name filled in if the text has no
+host.
 """
 
 from __future__ import annotations

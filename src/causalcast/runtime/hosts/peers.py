@@ -59,6 +59,13 @@ class PeerStatus(msgspec.Struct, frozen=True):
 
     On `tcb-dynamic` a peer acknowledges what it has consumed, and on other stacks what it has received. The age is
     unknown while this member is itself behind on the peer's data, since the acknowledgements wait behind that.
+
+    On TCB the message is one of this member's own. On the overlays it is any message that is queued for the peer, and
+    an age above 10 s stays visible for two minutes after the link has ended.
+
+    On VCube-PS it can also be an own message that is waiting because of the peer. The publisher probes the member that
+    forwards its waves and up to 64 subscribers behind that member, and reports those whose link is congested. If it
+    finds none, it reports the forwarding member, or its only subscriber.
     """
 
 

@@ -4,6 +4,11 @@ Light covers 200 km of fibre in a millisecond, and a route is taken to be half a
 message also spends 1 ms in routers and hosts. So London and Frankfurt, 638 km apart, are 5.8 ms from each other.
 
 The suite `benchmark-v1` rests on these constants, so they must not change.
+
+For the eight cities of the benchmark, the 28 computed round trips have a mean of 144 ms, against 152 ms in Azure's
+medians of July 2026 (`articles/networking/azure-network-latency.md` in MicrosoftDocs/azure-docs, at commit
+0185e938dd5412a714faa433fd46cf67302c249b). 23 are within a fifth of Azure's, and the worst, Frankfurt to Tokyo, is 40 %
+shorter.
 """
 
 from __future__ import annotations

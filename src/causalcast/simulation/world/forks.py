@@ -9,6 +9,8 @@ payload, and two properties take their position:
   objects to something, or has forgotten what the other sent it. The numbers of a durable link show the latter.
 
 A joiner's application does not see what came before its join, so what a joiner lacks is not held against it.
+
+`tcb-dynamic` satisfies both properties, and `tcb` does not. The search stops before members resynchronize.
 """
 
 from __future__ import annotations

@@ -4,6 +4,15 @@
 drives the repairs and ends the subscriptions of borrowed topics.
 
 Invariant: once the host has set a budget, all topics together retain no more than that after each call.
+
+A member may learn of a new subscriber late, so it retains at least the last 1,024 messages of each topic for five
+minutes, up to 32 MiB in total. Each message counts as its payload plus 512 bytes, and at the limit the largest topics
+are trimmed first. Each publisher's last batch stays 10 to 15 s longer, so that the delivery can be completed if that
+publisher has crashed.
+
+While the group has spare names, and for a minute after the last one has started, a named topic retains all messages of
+those five minutes that fit, because a spare may be running in another partition. Ten seconds after a member
+unsubscribes, only the topic's counters remain, unless a member is suspected.
 """
 
 from __future__ import annotations

@@ -11,6 +11,8 @@ rule *vouch* applies, which spares a root a tunnel for each pair of its children
 
 Cost: two connections at each node in between. They carry the link's reports, and no messages while those nodes keep up.
 Both ends try to dial each other about once a minute, and then close the tunnel.
+
+If a bypass can never work, f = 0 saves these connections, but the descendants of a replaced node must then join again.
 """
 
 from __future__ import annotations

@@ -5,6 +5,9 @@
 * Too many of this member's messages are not known to have reached another member, see `own_messages`.
 
 `Group` asks it before each send, and the sessions report their backlogs and the pauses that peers ask for.
+
+A member does not wait for another member to get its messages if the ports of all other members refuse connections, so
+that the survivor of a crash keeps working.
 """
 
 from __future__ import annotations

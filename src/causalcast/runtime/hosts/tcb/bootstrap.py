@@ -15,6 +15,11 @@ A join has these steps, each of which may fail and leave the group as it was:
 The joiner picks the member with the fewest waiting events as its contact. It waits for its admission for as long as
 the contact makes progress, and at most 3 s for the welcomes of a majority, so dead members cannot block a join. If
 the contact is evicted before any other member has heard of the joiner, the joiner gets `EvictedError`.
+
+If the connection breaks during the transfer of the state, the transfer resumes where it stopped. If the contact has
+restarted or stays unreachable, the new member starts over, and raises `JoinError` after four attempts. A contact with a
+state consumes its queued events before it takes the snapshot, so a stalled application there delays the join. A
+`send_only` member gets no state, and bootstraps a group only if all members are `send_only`.
 """
 
 from __future__ import annotations

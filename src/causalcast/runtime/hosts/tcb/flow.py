@@ -16,6 +16,11 @@ Replicated state must stay writable, so a slow member must cost it no more than 
 `Settings.replicates_state`, a member that is behind is parked although it is reachable, and only the backlog's limit
 holds the sender up. Fetching adds up to a second of delay, so a link first gets `_DRAIN_S` to take a short burst. It
 holds at most twice `RESEND_BYTES` meanwhile.
+
+A member with `peers` and no journal also buffers for the peers that it has never met, and blocks if it has no
+connection and those buffers are full.
+
+If a member's machine hangs, senders that are far ahead pause once for about 4 s.
 """
 
 from __future__ import annotations

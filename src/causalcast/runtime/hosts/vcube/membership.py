@@ -7,6 +7,9 @@ The host calls this part at the start, and for the inputs that end or reopen a l
 silent peer whose resend buffer is full stays a member, and its link reopens when it returns. An incarnation that has
 left, was evicted or has a successor is refused for good. In both cases frames are lost, so `VCubePS.lapsed` begins a
 repair. The members need no agreement for any of this: the larger epoch always wins.
+
+A replacement starts in about a second after a crash, and otherwise waits until the previous process has been
+unreachable for 5 s. It raises `JoinError` if a member is still connected to that process after 10 s.
 """
 
 from __future__ import annotations

@@ -23,4 +23,6 @@ dead and another restarts.
 A read of an exact store does not go through the log, which would cost two syncs, and would send every reply to all
 sites. A leader lease would make reads free, but would rest on clocks, and a silent site would stop all writes until
 its lease ends.
+
+A new leader converts the 10,000 TTLs that end soonest to its own clock, if the clocks differ by 20 ms or more.
 """

@@ -12,6 +12,10 @@ Nor may one such write lower a pooled connection's counts for good. So it is for
 WAIT has reported it, and the connection has written again. After `SET eu:order`, each `WAIT 2` gives 1, however often
 the client asks. But if `INCR orders` follows one of them, the next `WAIT 2` is about that write alone, and gives 2.
 WAITAOF forgets a write only by the same rule for disks, so an earlier WAIT never raises its count.
+
+If the holder that ran a write fails before the write is confirmed, `WAIT` returns 0 or `-PLACEDOWN` until that holder
+is back. If the holder is evicted or replaced, `WAIT` reports that the write may be lost, and the site closes the
+connection.
 """
 
 from __future__ import annotations

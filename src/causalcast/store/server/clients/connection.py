@@ -3,6 +3,10 @@
 Bytes go from `_input` through the parser to `_requests`. A *turn* answers some of these requests into `_output`. From
 there the replies go to the socket at once, or through the `ReplyGate` if they may depend on a write that the journal
 lacks.
+
+Many libraries resend an unanswered pipeline, so before a site disconnects a client, it answers every pipeline that has
+already written. A blocking command in such a pipeline returns early, with nil or `-UNBLOCKED`. A command that cannot
+finish in time gets `-ERR`, and may have run if it had begun.
 """
 
 from __future__ import annotations
