@@ -228,4 +228,4 @@ def test_while_syncs_fail_all_messages_name_the_error_and_then_the_member_goes_o
             assert (await group.broadcast(b"2")).counter == 2
 
     run(main())
-    assert "room" not in caplog.text
+    assert "free some space" not in caplog.text

@@ -238,7 +238,7 @@ def test_a_full_disk_stops_broadcasts_and_nothing_else(tmp_path: Path, caplog: p
                 await asyncio.sleep(0.01)
             full = mock.patch("os.pwrite", side_effect=OSError(errno.ENOSPC, "No space left on device"))
             for _ in range(3):
-                with full, pytest.raises(JournalError, match="nothing was done; make room"):
+                with full, pytest.raises(JournalError, match="nothing was done; free some space"):
                     await ann.broadcast(bytes(TAIL_BYTES))
             event = await anext(ann)
             assert isinstance(event, Delivered)
