@@ -1,6 +1,7 @@
 """The channel layer writes what msgspec writes, except that subclasses of containers are as the program sees them."""
 
 import collections
+import dataclasses
 import datetime
 import enum
 
@@ -76,3 +77,21 @@ def test_deep_values_pass_and_the_errors_name_their_cause():
     deep.append(deep)
     with pytest.raises(RecursionError):
         encode(deep)
+
+
+@pytest.mark.parametrize("extra", [None, SafeString("safe")])
+def test_a_cycle_that_branches_is_refused(extra):
+    thread = {"title": extra, "replies": []}
+    thread["replies"] += [{"thread": thread}, {"thread": thread}]
+    with pytest.raises(RecursionError):
+        encode(thread)
+
+
+def test_a_dataclass_omits_its_fields_without_a_value():
+    @dataclasses.dataclass
+    class Change:
+        key: int
+        title: str = msgspec.UNSET
+        saved: bool = dataclasses.field(init=False)
+
+    assert msgspec.msgpack.decode(encode(Change(1))) == msgspec.msgpack.decode(msgspec.msgpack.encode(Change(1)))

@@ -9,16 +9,22 @@ from __future__ import annotations
 import copy
 import dataclasses
 import marshal
-from typing import Any
+from typing import Any, Final
 
 import msgspec
 
+_SCALARS: Final = frozenset({str, int, float, bool, bytes, type(None)})
+
 
 def plain_containers(value: Any) -> Any:
-    """Return `value`, or a copy in which no container is of a subclass. Raises `RecursionError` for a cycle."""
+    """Return `value`, or a copy in which no container is of a subclass.
+
+    For a cycle, either this or the encoder raises `RecursionError`.
+    """
     try:
-        # This refuses every subclass, and takes a small part of the time of a walk in Python.
-        marshal.dumps(value, 2)
+        # This refuses every subclass, and takes a small part of the time of a walk in Python. Formats before 3 have no
+        # references, and would take exponential time for a cycle that branches.
+        marshal.dumps(value)
     except ValueError:
         return _copy(value)
     return value
@@ -26,14 +32,19 @@ def plain_containers(value: Any) -> Any:
 
 def _copy(value: Any) -> Any:
     if isinstance(value, dict):
-        return {_copy(key): _copy(each) for key, each in value.items()}
+        return {
+            key if type(key) in _SCALARS else _copy(key): each if type(each) in _SCALARS else _copy(each)
+            for key, each in value.items()
+        }
     if isinstance(value, list | tuple | set | frozenset):
-        return tuple([_copy(each) for each in value])
+        return tuple([each if type(each) in _SCALARS else _copy(each) for each in value])
     if isinstance(value, msgspec.Struct):
         duplicate = copy.copy(value)
         for name in value.__struct_fields__:
             msgspec.structs.force_setattr(duplicate, name, plain_containers(getattr(value, name)))
         return duplicate
     if dataclasses.is_dataclass(value) and not isinstance(value, type):
-        return {field.name: _copy(getattr(value, field.name)) for field in dataclasses.fields(value)}
+        # As in msgspec, a field without a value is omitted.
+        fields = ((field.name, getattr(value, field.name, msgspec.UNSET)) for field in dataclasses.fields(value))
+        return {name: _copy(each) for name, each in fields if each is not msgspec.UNSET}
     return value
