@@ -119,3 +119,44 @@ def test_a_killed_receiver_gets_no_more_jobs(sign):
     sender.flush(now)
     settle([*running, sender], chance, now)
     assert [len(each.unread) for each in running] == [10 // len(running)] * len(running)
+
+
+@pytest.mark.parametrize("number", range(10))
+def test_the_jobs_of_a_long_outage_are_taken_once(number):
+    chance = random.Random(f"{SEED} {number}")
+    log = []
+    receivers = [start(log, name, receives=True) for name in ("one", "two")]
+    sender = start(log, "sender", receives=False)
+    settle([*receivers, sender], chance)
+    now = 3 * LEASE_S
+    start(log, "on the sender's machine", receives=False, now=now)
+    settle([sender], chance, now)
+    for each in range(10):
+        assert sender.named.send("mail", job(each), now)
+    sender.flush(now)
+    settle([*receivers, sender], chance, now)
+    assert sorted(msgspec.msgpack.decode(content) for each in receivers for content in each.unread) == [*range(10)]
+
+
+def test_an_only_receiver_that_is_silent_is_not_addressed_since_it_may_have_a_successor():
+    log = []
+    processes = [start(log, "killed", receives=True), start(log, "sender", receives=False)]
+    settle(processes, random.Random(SEED))
+    assert not processes[1].named.send("mail", job(0), LEASE_S)
+
+
+def test_a_channel_for_each_reply_costs_no_more_as_they_accumulate():
+    chance = random.Random(SEED)
+    log = []
+    processes = [start(log, name, receives=True) for name in ("one", "two")]
+    settle(processes, chance)
+    sizes = []
+    for number in range(100, 150):
+        before = len(log)
+        asker, other = processes[number % 2], processes[1 - number % 2]
+        asker.named.begin(f"reply-{number}", 0)
+        asker.flush()
+        settle(processes, chance)
+        sizes.append(sum(len(payload) for payload, _ in log[before:]))
+        assert [other.named.count_receivers(each, 0) for each in ("mail", f"reply-{number}")] == [2, 1]
+    assert len(set(sizes)) == 1

@@ -8,6 +8,8 @@ has seen each sender's jobs. The heir remembers the recent jobs of other address
 and all later ones. So no job that was under way is lost or taken twice, and nobody waits for anybody.
 
 A message without an address, as from a group or from a sender that knows no receiver, is taken by the oldest receiver.
+Receivers that do not know each other would both take it. So a sender that has lost several receivers, as in a network
+outage, keeps addressing them.
 
 The class has no input or output. Its owner files each payload that it finds in `outgoing`, here and on the bus.
 """
@@ -31,7 +33,9 @@ JOB, PRESENCE, WITHDRAWAL = range(4, 7)
 BEAT_S: Final = 2.0
 """How often a receiver repeats its announcement."""
 LEASE_S: Final = 5 * BEAT_S
-"""A receiver that has not announced itself for so long is forgotten."""
+"""A receiver that has not announced itself for so long is presumed dead."""
+KEPT_RECEIVERS: Final = 64
+"""Such a receiver is forgotten once more than so many are known, or another one announces one of its channels."""
 ANSWER_S: Final = 1.0
 """How long the receivers have to answer a process that has just started."""
 NAMED_CHANNELS: Final = 1024
@@ -59,6 +63,8 @@ class _Presence(msgspec.Struct, frozen=True, array_like=True):
     """For each channel that the process receives from: since when in nanoseconds, and its address."""
     asks: bool
     """Whether all receivers must answer."""
+    is_addition: bool = False
+    """Whether `channels` has only a new channel, whose other receivers must answer."""
 
 
 class _Withdrawal(msgspec.Struct, frozen=True, array_like=True):
@@ -145,7 +151,9 @@ class NamedChannels:
         if offer := self._offer(channel):
             addresses.append(offer[1])
         if not addresses:
-            return False
+            addresses = [each.channels[channel][1] for each in self._others.values() if channel in each.channels]
+            if len(addresses) < 2:
+                return False
         # Each job of a task queue is a new sender, so the first turn is random.
         turn = self._turns.pop(channel, self._id) + 1
         self._turns[channel] = turn
@@ -177,9 +185,13 @@ class NamedChannels:
     def begin(self, channel: str, now: float) -> None:
         """Become a receiver of `channel`."""
         if not self.is_receiving(channel) and (channel in self._own or len(self._own) < NAMED_CHANNELS):
-            self._own.setdefault(channel, _Reception()).offer = time.time_ns(), _new_id()
-            self.asked_at = self.asked_at or now
-            self._announce(asks=True)
+            offer = time.time_ns(), _new_id()
+            self._own.setdefault(channel, _Reception()).offer = offer
+            # A program may use a new channel for each reply, so the cost must not grow with their number.
+            asks = self.asked_at is None
+            self._put(PRESENCE, self._member, _Presence(self._id, {channel: offer}, asks, is_addition=True))
+            if asks:
+                self.asked_at = now
 
     def withdraw(self, channel: str, unread: Iterable[msgspec.Raw], now: float) -> None:
         """Stop receiving from `channel`. Another receiver, if there is one, gets `unread` and what is under way."""
@@ -244,16 +256,22 @@ class NamedChannels:
         self._put(PRESENCE, self._member, _Presence(self._id, channels, asks))
 
     def _presence_came(self, member: str, presence: _Presence, now: float) -> None:
-        self._others = {key: each for key, each in self._others.items() if now < each.expires_at}
-        if presence.asks:
-            for each in self._others.values():
-                if not each.channels.keys().isdisjoint(presence.channels):
-                    each.is_doubted = True
-                    each.expires_at = min(each.expires_at, now + BEAT_S + ANSWER_S)
-            if any(each.offer for each in self._own.values()):
-                self._announce(asks=False)
-        if presence.channels:
-            self._others[presence.process] = _Receiver(member, presence.channels, now + LEASE_S)
+        channels = presence.channels
+        known = self._others.pop(presence.process, None)
+        for process, each in [*self._others.items()]:
+            shares_a_channel = not each.channels.keys().isdisjoint(channels.keys())
+            if now >= each.expires_at and (shares_a_channel or len(self._others) > KEPT_RECEIVERS):
+                del self._others[process]
+            elif shares_a_channel and presence.is_addition:
+                each.is_doubted = True
+                each.expires_at = min(each.expires_at, now + BEAT_S + ANSWER_S)
+        if any(map(self.is_receiving, self._own if presence.asks else channels if presence.is_addition else ())):
+            self._announce(asks=False)
+        if known is not None and presence.is_addition:
+            known.channels |= channels
+            channels = known.channels
+        if channels:
+            self._others[presence.process] = _Receiver(member, channels, now + LEASE_S)
 
     def _job_came(self, channel: str, job: _Job, now: float) -> list[msgspec.Raw]:
         self._seen.pop(job.sender, None)
