@@ -8,6 +8,7 @@ import pytest
 from prometheus_client import CollectorRegistry
 
 import causalcast
+from causalcast.runtime.api.internals import GroupInternals
 from causalcast.runtime.bus.topics import TopicTable
 from causalcast.runtime.metrics import GroupCollector
 from causalcast.testing import Cluster
@@ -46,6 +47,34 @@ def test_a_cluster_runs_kills_and_restarts_buses(stack):
         cluster.kill("c")
         assert cluster.running == ["a", "b"]
         assert cluster.run(talk(cluster["b"], cluster.restart("c"))) == b"hello"
+
+
+@pytest.mark.parametrize("stack", FIVE)
+@pytest.mark.parametrize("turns", [1, 2])
+def test_close_refuses_the_further_calls_of_a_busy_publisher(stack, turns, monkeypatch):
+    monkeypatch.setattr(GroupInternals, "must_wait_to_send", lambda _: True)  # a turn takes no virtual time
+    sent = []
+
+    async def publish_all(bus):
+        for number in range(20_000):
+            await bus.publish("news", bytes(3000))
+            sent.append(number)
+
+    async def main(bus):
+        publishing = asyncio.create_task(publish_all(bus))
+        for _ in range(turns):
+            await asyncio.sleep(0)
+        before = len(sent)
+        await bus.close()
+        with pytest.raises(causalcast.GroupClosedError):
+            await publishing
+        assert len(sent) <= before + 1  # the call that was waiting
+
+    with Cluster(1) as cluster:
+        for name in "ab":
+            cluster.bus(name, stack=stack)
+        cluster.settle()
+        cluster.run(main(cluster["b"]))
 
 
 @pytest.mark.parametrize("stack", FIVE)

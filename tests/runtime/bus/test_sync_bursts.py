@@ -9,24 +9,30 @@ import pytest
 
 import causalcast
 from causalcast import Bus, SyncBus
-from causalcast.runtime.api.burst_calls import WRITTEN_CALLS
+from causalcast.runtime.api.burst_calls import WRITTEN_CALLS, Burst
 from harness.ports import free_address
 
 JOB = """
-import multiprocessing, os, sys
+import multiprocessing, os, sys, threading
 import causalcast
 
 def job(seed, count, ending):
     bus = causalcast.SyncBus(causalcast.Bus("job", listen="127.0.0.1:0", join=seed)).start()
-    for number in range(count):
-        bus.publish("t", b"%d" % number)
+
+    def burst():
+        for number in range(count):
+            bus.publish("t", (b"%d" % number).ljust(30_000 if ending == "multiprocessing" else 0))
+
+    if ending == "multiprocessing, in a thread":
+        return threading.Timer(0.2, burst).start()
+    burst()
     if ending in ("flush", "close"):
         getattr(bus, ending)()
     if ending not in ("exit", "multiprocessing"):
         os._exit(0)
 
 arguments = sys.argv[1], int(sys.argv[2]), sys.argv[3]
-if sys.argv[3] == "multiprocessing":
+if sys.argv[3].startswith("multiprocessing"):
     multiprocessing.get_context("fork").Process(target=job, args=arguments).start()
 else:
     job(*arguments)
@@ -39,7 +45,11 @@ def numbers(messages, how_many):
 
 @pytest.mark.parametrize(
     ("ending", "how_many"),
-    [("kill", WRITTEN_CALLS), ("flush", 1000), ("close", 1000), ("exit", 1000), ("multiprocessing", 1000)],
+    [
+        ("kill", WRITTEN_CALLS),
+        *((ending, 1000) for ending in ("flush", "close", "exit", "multiprocessing")),
+        ("multiprocessing, in a thread", 200),
+    ],
 )
 def test_a_job_loses_nothing_at_its_end(ending, how_many):
     seed = free_address()
@@ -91,3 +101,23 @@ def test_under_backpressure_a_timeout_sends_nothing_and_all_earlier_calls_arrive
         assert [int(each.payload) for each in islice(delivered, sent)] == [*range(sent)]
         bus.publish("t", b"-1", timeout=30)
         assert next(delivered).payload == b"-1"
+
+
+@pytest.mark.parametrize("stack", ["tcb-dynamic", "pc", "cptcast", "vcube-ps", "locamu"])
+def test_close_sends_what_backpressure_has_kept_in_the_outbox(stack, monkeypatch):
+    peers = {name: free_address() for name in "ab"}
+    buses = [SyncBus(Bus(name, listen=peers[name], peers=peers, stack=stack)) for name in peers]
+    with ThreadPoolExecutor(2) as pool:
+        reader, sender = pool.map(SyncBus.start, buses)
+    with reader, sender, reader.subscribe("t") as messages:
+        sender.publish("t", b"0")
+        assert numbers(messages, 1) == [0]
+        flow = sender._bus._traffic.member.host.flow  # noqa: SLF001 - no limit stalls all five systems at once
+        has_room = type(flow).has_room
+        monkeypatch.setattr(type(flow), "has_room", lambda self: self is not flow and has_room(self))
+        monkeypatch.setattr(type(flow), "has_room_in", lambda self, _: self is not flow, raising=False)
+        monkeypatch.setattr(Burst, "includes_next", lambda _: True)
+        for number in range(100):
+            sender.publish("t", b"%d" % number)
+        sender.close()
+        assert numbers(messages, 100) == [*range(100)]

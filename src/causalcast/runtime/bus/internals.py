@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from causalcast.model import CausalcastError
+
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
@@ -21,6 +23,23 @@ class BusInternals:
     def publish(self) -> Callable[[str, bytes], Awaitable[None]]:
         """`Bus.publish` itself, which spares each message of a burst a call."""
         return self._bus.publish
+
+    def publish_without_room(self, topic: str, payload: bytes) -> bool:
+        """Publish even under backpressure, and return whether that was possible."""
+        if not self._bus._is_in.is_set():
+            return False
+        try:
+            self._bus._table.check_not_ended()
+            self._bus._publish_without_room(topic, payload)
+        except CausalcastError:
+            return False
+        return True
+
+    async def wait_while_connected(self) -> None:
+        """Wait until another member has acknowledged all publications, or none is connected."""
+        bus = self._bus
+        if bus._is_connected:
+            await bus._traffic.member.wait_until_acknowledged(lambda: not bus._is_connected)
 
     @property
     def has_room(self) -> bool:

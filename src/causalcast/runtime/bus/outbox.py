@@ -47,7 +47,7 @@ class Outbox:
         self._is_asleep = True
         self._has_work = asyncio.Event()
         self._has_moved = asyncio.Event()
-        self._publishing = asyncio.create_task(self._publish_all(), name="causalcast empties the outbox")
+        self._publishing = self._start()
 
     def __len__(self) -> int:
         return len(self._waiting)
@@ -82,6 +82,23 @@ class Outbox:
         while self._taken < due and self._waiting and self._bus.has_room:
             await asyncio.sleep(0)
 
+    def hand_over(self) -> None:
+        """Give the bus what waits, even under backpressure. Call this only at the end, since it exceeds the window.
+
+        The senders have returned, so one slow member must not cost all others these publications.
+        """
+        if not self._waiting:
+            return
+        self._publishing.cancel()  # a `publish` that is cancelled sends nothing
+        self._publishing = self._start()
+        self._has_work.set()
+        if isinstance(self._error, NoRoomError):
+            self._error = None
+        for _ in range(len(self._waiting)):
+            if not self._bus.publish_without_room(*self._waiting[0]):
+                break
+            self._remove_first()
+
     def stop(self, reason: str) -> int:
         """Refuse all further publications, drop those that wait, and return their number."""
         self._publishing.cancel()
@@ -95,6 +112,14 @@ class Outbox:
         if lost:
             logger.error("%s could not send its last %d messages: %s", self._bus.name, lost, reason)
         return lost
+
+    def _start(self) -> asyncio.Task[None]:
+        return asyncio.create_task(self._publish_all(), name="causalcast empties the outbox")
+
+    def _remove_first(self) -> None:
+        self._taken_bytes += len(self._waiting.popleft()[1])
+        self._taken += 1
+        self._has_moved.set()
 
     def _raise_error(self) -> None:
         if (error := self._error) is not None:
@@ -111,7 +136,8 @@ class Outbox:
         except Exception as error:  # the senders have returned, so only the log can tell
             self.stop(str(error))
         except asyncio.CancelledError:
-            self.stop("its bus is closed")
+            if asyncio.current_task() is self._publishing:
+                self.stop("its bus is closed")
             raise
 
     async def _publish_waiting(self) -> None:
@@ -127,10 +153,7 @@ class Outbox:
                 except CausalcastError as error:
                     if await self._keeps_after(error):
                         continue
-                waiting.popleft()
-                self._taken_bytes += len(payload)
-                self._taken += 1
-                self._has_moved.set()
+                self._remove_first()
             with self._lock:
                 self._is_asleep = not waiting
 

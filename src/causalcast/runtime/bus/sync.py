@@ -62,6 +62,10 @@ class SyncBus:
         self._thread = _BusThread(bus.name, "SyncBus", bus.status)
         self._internals = BusInternals(bus)
         self._burst = Burst()
+        self._has_published = False
+        """Whether `publish` was used. The web back ends fill the outbox themselves, and do their own waiting."""
+        self._is_ending = False
+        """Whether the outbox is being drained for the last time, so that no publication may enter it."""
 
     def start(self, timeout: float | None = None) -> Self:
         """Start the thread and join the group. Unless the bus is closed earlier, it closes when the program exits."""
@@ -88,7 +92,7 @@ class SyncBus:
         """
         burst = self._burst
         outbox = self._thread.outbox
-        is_in_burst = burst.includes_next()
+        is_in_burst = burst.includes_next() and not self._is_ending
         is_queued = is_in_burst and outbox is not None and not outbox.is_full and self._thread.is_in_this_process
         if is_queued and outbox is not None and self._internals.accepts(topic, payload):
             outbox.put(topic, payload)
@@ -142,6 +146,7 @@ class SyncBus:
         if self._thread.outbox is not None:
             await self._thread.outbox.emptied()
         await self._bus.publish(topic, payload)
+        self._has_published = True
         if is_written:
             self._internals.write_now()
 
@@ -162,9 +167,17 @@ class SyncBus:
         # A timeout of 0 would mean that errors are only logged.
         return timeout and max(timeout - (time.monotonic() - began), COALESCE_S)
 
+    async def _empty_outbox_for_good(self, timeout: float | None) -> float | None:
+        """Do what `_empty_outbox` does, without waiting for a slow member."""
+        self._is_ending = True
+        if (outbox := self._thread.outbox) is not None:
+            await outbox.settled()
+            outbox.hand_over()
+        return await self._empty_outbox(timeout)
+
     async def _close(self, timeout: float | None) -> None:
         try:
-            timeout = await self._empty_outbox(timeout)
+            timeout = await self._empty_outbox_for_good(timeout)
         except GroupClosedError:
             pass
         except CausalcastError:
@@ -176,14 +189,19 @@ class SyncBus:
         await self._bus.close(timeout)
 
     def _finish_job(self) -> None:
-        """Write all that was published. The bus stays open, since other threads may still publish."""
+        """Deliver all that was published. The bus stays open, since other threads may still publish."""
 
-        async def write() -> None:
-            await self._empty_outbox(None)
+        async def flush() -> None:
+            await self._empty_outbox_for_good(None)
             self._internals.write_now()
+            if self._has_published:  # the connections' buffers end with the process
+                async with asyncio.timeout(LINGER_S):
+                    await self._internals.wait_while_connected()
 
         try:
-            self._thread.wait(write)
+            self._thread.wait(flush)
+        except TimeoutError:
+            logger.warning("%s exits before another member has acknowledged its last publications", self._bus.name)
         except CausalcastError as error:
             logger.warning("%s", error)
 
