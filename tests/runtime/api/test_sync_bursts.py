@@ -92,7 +92,7 @@ def test_with_redeliver_the_next_loop_begins_behind_the_last_event_that_was_done
 
 
 PROGRAM = """
-import multiprocessing, os, sys, time, causalcast
+import os, sys, time, causalcast
 from causalcast.runtime.api import sync
 sync.BURST_PAUSE_S = 60
 
@@ -106,17 +106,18 @@ def run(program, *arguments, cwd=None):
     subprocess.run(command, check=True, cwd=cwd, timeout=100)
 
 
-def test_a_job_of_multiprocessing_writes_its_burst_before_it_ends():
-    job = """
-def job():
-    b = start()
-    for number in range(100):
-        b.broadcast(b"%d" % number)
-multiprocessing.get_context("fork").Process(target=job).start()
+@pytest.mark.parametrize("burst", [5, 100])
+@pytest.mark.parametrize("stack", ["tcb-dynamic", "pc", "cptcast", "locamu"])
+def test_a_process_may_end_abruptly_once_its_broadcasts_have_returned(stack, burst):
+    job = f"""
+b = start(stack={stack!r})
+for number in range({burst}):
+    b.broadcast(b"%d" % number)
+os._exit(0)
 """
-    with member("a") as a:
+    with member("a", stack=stack) as a:
         run(job, a.status().address, free_address())
-        assert [int(each.payload) for each in islice(messages_of(a), 100)] == [*range(100)]
+        assert [int(each.payload) for each in islice(messages_of(a), burst)] == [*range(burst)]
         a.close(0)
 
 

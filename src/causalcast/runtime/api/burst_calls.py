@@ -1,9 +1,8 @@
 """`BurstCalls` answers a thread's rapid calls in the member's thread, without an event-loop iteration for each.
 
 `SyncGroup` cannot queue messages as `SyncBus` does, because `broadcast` returns a tag that is in the journal. But most
-of an ordinary call's cost is its task, its iterations of the event loop, and the write that ends them. So during a
-burst, one callback of the event loop answers call after call, and blocks in between. The messages then leave in one
-write, as those of a task do that broadcasts in a loop.
+of an ordinary call's cost is its task and its iterations of the event loop. So during a burst, one callback of the
+event loop answers call after call, and blocks in between.
 """
 
 from __future__ import annotations
@@ -24,7 +23,7 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 WRITTEN_CALLS: Final = 16
-"""So many sends of a thread after a pause are not part of a burst, so their messages are written without a delay."""
+"""So many sends of a thread after a pause are not part of a burst. `SyncBus` writes them without a delay."""
 
 
 class Burst(threading.local):
