@@ -117,6 +117,11 @@ def trees_of(group):
     return host_of(group).process.dissemination._topics
 
 
+def paths_under_way(group):
+    """The paths over which a member of an overlay is making new links safe."""
+    return [each.route for each in group._host.layer._opening.values() if each.under_way]
+
+
 def decoder_of(host):
     return host.decode
 

@@ -342,6 +342,11 @@ class SafeLinks(Dissemination):
         """Whether this process is a member, and takes the messages that come over the link from `peer`."""
         return self._membership.member and self._carries(peer)
 
+    def retry_broken_ways(self) -> None:
+        """If no link is safe, begin the next attempt for each link that has a way, since its first hop has gone."""
+        for peer in [each for each, opening in self._opening.items() if opening.under_way and not self._safe]:
+            self._attempt(peer)
+
     def was_away(self, nanoseconds: int) -> None:
         """End the periods whose timers this process has missed, so that it serves no message that others forgot."""
         period_ns = self._retention.period_ns

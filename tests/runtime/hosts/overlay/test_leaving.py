@@ -6,9 +6,13 @@ from asyncio import gather, sleep
 
 import pytest
 
-from causalcast import GroupClosedError, LastHolderError
+import causalcast
+from causalcast import Delivered, GroupClosedError, LastHolderError
+from causalcast.support.waiting import poll_until
+from causalcast.testing import Cluster
 from tests.runtime.hosts.overlay.counters import counting, total
 from tests.runtime.hosts.overlay.fleet import play
+from tests.runtime.internals import paths_under_way
 
 both = pytest.mark.parametrize("stack", ["pc", "cptcast"])
 
@@ -139,3 +143,31 @@ def test_a_close_does_not_wait_for_calls_to_dead_addresses(stack):
         assert fleet.network.loop.time() - began < 2  # virtual time
 
     play(story, stack)
+
+
+@both
+@pytest.mark.parametrize("ends", ["close", "leave"])
+def test_the_last_message_arrives_although_the_only_link_was_being_made_safe_through_a_member_that_ended(stack, ends):
+    async def story(network):
+        for link in itertools.permutations("abc", 2):
+            network.latency_s[link] = 0.05
+        groups = {}
+        for name in "abc":
+            group = causalcast.open(name, listen=f"{name}:7400", join=["a:7400"] * (name != "a"), stack=stack)
+            groups[name] = await group.__aenter__()
+
+        def ways():
+            return [path for group in groups.values() for path in paths_under_way(group)]
+
+        await poll_until(ways, every_s=0.001)
+        sender, relay, receiver = (groups[name] for name in ways()[0])
+        network.divide({relay.name: 1})
+        await relay.close(0)
+        network.divide({})
+        await sender.broadcast(b"last")
+        await getattr(sender, ends)()
+        assert await anext(each.message.payload async for each in receiver if type(each) is Delivered) == b"last"
+        await receiver.close()
+
+    with Cluster(1) as cluster:
+        cluster.run(story(cluster.network))
