@@ -5,12 +5,13 @@ from __future__ import annotations
 import asyncio
 import itertools
 import random
+from contextlib import nullcontext
 from functools import partial
 
 import pytest
 
 import causalcast
-from tests.runtime.plant import TOPIC, play
+from tests.runtime.plant import TOPIC, host, play
 
 STACKS = ["locamu(f=0)", "locamu(f=0, routed=true)"]
 LINE = ("r", "r.a", "r.a.b", "r.a.b.c")
@@ -175,3 +176,39 @@ def test_a_message_whose_scope_lies_below_the_orphan_is_no_loss(tmp_path):
         await leave(plant, "r.a.b", "r.a.b.c")
 
     play(scene, STACKS[0], tmp_path)
+
+
+@pytest.mark.parametrize("stack", STACKS)
+def test_a_report_that_crosses_the_close_of_an_orphan_is_no_loss(stack, tmp_path):
+    async def scene(plant, after_s):
+        plant.network.dial_only.add("r-z")  # so no probe shows that this node has ended
+        await settle(plant, FORK, journal=None)
+        for link in itertools.permutations(map(host, FORK), 2):
+            plant.network.latency_s[link] = 0.1
+        said = await plant.all_publish()
+        await asyncio.sleep(after_s)
+        await asyncio.gather(*(node.close() for node in plant.nodes.values()))
+        plant.assert_got_once(said)
+
+    for number, after_s in enumerate((1.05, 1.15, 1.25)):
+        play(partial(scene, after_s=after_s), stack, in_folder(tmp_path, number))
+
+
+@pytest.mark.parametrize("stack", ["locamu", *STACKS])
+@pytest.mark.parametrize("has_arrived", [True, False])
+def test_a_close_raises_only_if_a_child_behind_nat_has_stopped_without_the_message(has_arrived, stack, tmp_path):
+    async def scene(plant):
+        plant.network.dial_only.add("r-a")
+        await plant.start("r", journal=None)
+        await settle(plant, ["r.a"])
+        if has_arrived:
+            await plant.nodes["r"].broadcast(b"last", TOPIC)
+            await asyncio.sleep(0.3)  # less than a report takes
+        await plant.nodes.pop("r.a").close()
+        if not has_arrived:
+            await plant.nodes["r"].broadcast(b"last", TOPIC)
+        with nullcontext() if has_arrived else pytest.raises(causalcast.LastHolderError):
+            await plant.nodes.pop("r").close()
+        assert bool(plant.got["r.a"]) == has_arrived
+
+    play(scene, stack, tmp_path)

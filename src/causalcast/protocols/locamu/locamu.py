@@ -428,9 +428,17 @@ class LoCaMu(Dissemination):
         self._recipients.clear()
 
     def unreported_rows(self, peer: ProcessId) -> tuple[tuple[str, str, int], ...]:
-        """Those of `rows_for` whose number `peer` was not told."""
-        shown = self.log.links[peer].shown or {}
-        return tuple(each for each in self.rows_for(peer) if shown.get(each[:2], UNKNOWN)[0] < each[2])
+        """Those of `rows_for` of which `peer` may not know the number. If it leaves too, it ignores the last report."""
+        link = self.log.links[peer]
+        shown = link.shown or {}
+        kept_there = {row for row, (_, keeps) in (link.told or {}).items() if keeps}
+        rows = self.rows_for(peer)
+        return tuple(each for each in rows if each[:2] in kept_there or shown.get(each[:2], UNKNOWN)[0] < each[2])
+
+    def own_rows_sent_to(self, peer: ProcessId) -> list[Row]:
+        """The own rows that `peer` carries, if it has or was sent all kept messages. Otherwise none."""
+        is_served = self.log.links[peer].shown is not None and not self._due(peer)
+        return [row for row in self.own_counts() if is_served and self.takes(peer, row)]
 
     def have_reported(self, peers: Collection[ProcessId], counts: Mapping[Row, int]) -> bool:
         """Whether for each row, one of the near nodes `peers` has reported its count, unless nobody lacks that."""

@@ -145,7 +145,7 @@ class Gone(WireMessage, frozen=True, array_like=True, gc=False, omit_defaults=Tr
     beyond: tuple[tuple[str, str], ...] | None = None
     """From a leaver on sockets to a node below it: names and addresses of nodes that stay, see `orphans`."""
     rows: tuple[tuple[str, str, int], ...] = ()
-    """With `beyond`: the highest number taken in each row that the leaver has not reported yet."""
+    """With `beyond`: the highest number taken in each row of which the receiver may lack a report."""
     orphan: str = ""
     """If this only tells the receiver that the leave has made an orphan of a node above it: that node's path."""
 

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, cast
 from causalcast.model import Lost, MembershipChanged, ProcessId
 from causalcast.protocols.locamu.leaving import able_to_take_over, is_handed_over, owed_counts
 from causalcast.protocols.locamu.locamu import UNKNOWN
-from causalcast.protocols.locamu.messages import Children, Refresh, Row
+from causalcast.protocols.locamu.messages import Children, Copy, Refresh, Row
 from causalcast.protocols.locamu.shape import LABELLED
 from causalcast.runtime.hosts.roles.departure import Departure
 from causalcast.runtime.journal import inputs
@@ -111,7 +111,23 @@ class LoCaMuDeparture(Departure):
         host.grants.end()
         if not host.tree.view.near:  # such a node keeps nothing, so its counts do not tell
             return self.sent_count > self._acknowledged
-        return self._lacks_acknowledgement(host.dissemination.own_counts())
+        counts = host.dissemination.own_counts()
+        if not host.settings.policy.flushes_before_close:
+            received = {row for peer in host.tree.view.near for row in self._rows_received_by(peer)}
+            counts = {row: count for row, count in counts.items() if row not in received}
+        return self._lacks_acknowledgement(counts)
+
+    def _rows_received_by(self, peer: ProcessId) -> list[Row]:
+        """Return the own rows whose messages the link to `peer` has acknowledged. It may close before it reports them.
+
+        A node that has left acknowledges messages without taking them.
+        """
+        host = self._host
+        link = host.links.get(peer)
+        if link is None or link.departed or peer in host.tree.fellow_leavers:
+            return []
+        waiting = {each.row for each in map(host.decode, link.unacknowledged_bodies()) if isinstance(each, Copy)}
+        return [row for row in host.dissemination.own_rows_sent_to(peer) if row not in waiting]
 
     async def wait_until_acknowledged(self, is_futile: Callable[[], bool]) -> bool:
         host = self._host
