@@ -39,5 +39,5 @@ def _obstacle(link: LinkState, host: MemberCore, reachability: Reachability, ori
     if peer in host.protocol.parked:
         return "it is catching up, since it was unreachable or too slow"
     if link.connected and link.unacknowledged and host.name in origins:
-        return f"it has not acknowledged {link.resend_bytes:,} bytes: they are in flight, or it does not read"
+        return f"{link.resend_bytes:,} bytes are in flight, which it has not acknowledged yet"
     return f"it has yet to get or to apply writes of {', '.join(origins[:3])}{' and others' if origins[3:] else ''}"
