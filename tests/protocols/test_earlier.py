@@ -4,6 +4,7 @@ from dataclasses import replace
 
 import pytest
 
+from causalcast import __version__
 from causalcast.protocols import STACKS, StackProcess, stack
 from causalcast.protocols.earlier.subclasses import Earlier
 from causalcast.protocols.overlay.plumtree import Plumtree
@@ -36,14 +37,16 @@ def test_a_process_has_its_own_classes_again_after_the_rules_of_every_release(en
     assert [type(part) for part in parts_of(process)] == before
 
 
-def test_the_first_release_uses_every_earlier_class_and_the_last_none():
+def classes_used_by(version):
     processes = [process_of(entry) for entry in ALL_STACKS]
     for process in processes:
-        process.follow_rules_of(release_of("0.1.0"))
-    assert set().union(*map(earlier_classes, processes)) == set(Earlier.__subclasses__())
-    for process in processes:
-        process.follow_rules_of(release_of(LAST_RELEASE))
-    assert not any(map(earlier_classes, processes))
+        process.follow_rules_of(release_of(version))
+    return set().union(*map(earlier_classes, processes))
+
+
+def test_the_earlier_releases_use_every_earlier_class_and_this_one_none():
+    assert classes_used_by("0.1.0") | classes_used_by(LAST_RELEASE) == set(Earlier.__subclasses__())
+    assert not classes_used_by(__version__)
 
 
 def test_a_subclass_of_a_layer_keeps_its_methods_and_attributes_in_a_replay():

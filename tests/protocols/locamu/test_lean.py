@@ -107,10 +107,6 @@ class BehindNat(Run):
         return super().arrive()
 
 
-RESUBSCRIBED = (ROUTED, 487)
-"""It shows the limit in the manual: a node unsubscribes just before the root is lost, and subscribes again."""
-
-
 def lean_trial(entry, seed):
     run = (Upgrading if seed % 3 == 0 else Run)(entry, seed)
     return faults_of(run, MOVES[seed % 4]), run
@@ -121,7 +117,7 @@ def test_a_subscriber_gets_each_message_or_a_gap_ahead_of_its_effects_also_durin
     gaps = 0
     for seed in range(examples(gate=8, full=600)):
         faults, run = lean_trial(entry, seed)
-        assert faults == ({"twice"} if (entry, seed) == RESUBSCRIBED else set()), seed
+        assert faults == set(), seed
         gaps += sum(kind == "gap" for kind, *_ in run.history)
     assert gaps
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+import msgspec
 import pytest
 
 from causalcast.protocols import stack
@@ -15,8 +16,8 @@ from causalcast.simulation.world.steps import Broadcast, JoinStep, Subscribe, Su
 from tests.effort import examples
 from tests.protocols.locamu.routed_runs import ROUTED, Run, trial
 
-RESUBSCRIBED = ("root", 487)
-"""It shows the limit in the manual: a node unsubscribes just before the root is lost, and subscribes again."""
+RESUBSCRIBED = 487
+"""In this run, a node unsubscribes just before the root is lost, and subscribes again."""
 
 
 class ChecksRecipients(RoutedLoCaMu):
@@ -48,7 +49,34 @@ class ChecksRecipients(RoutedLoCaMu):
 def test_random_trees_keep_the_promise_under_crashes_suspicions_and_replacements(moving):
     for seed in range(examples(gate=5, full=500)):
         faults = trial(replace(ROUTED, dissemination=ChecksRecipients), seed, moving)
-        assert faults == ({"twice"} if (moving, seed) == RESUBSCRIBED else set()), seed
+        assert faults == set(), seed
+
+
+def test_a_new_root_brings_no_message_again_to_a_node_that_has_subscribed_anew(monkeypatch):
+    assert trial(ROUTED, RESUBSCRIBED, "root") == set()
+    monkeypatch.setattr(RoutedLoCaMu, "unrepeated", lambda _, copy: copy)
+    assert trial(ROUTED, RESUBSCRIBED, "root") == {"twice"}
+
+
+def test_a_node_recalls_a_bounded_number_of_rows_and_takes_no_namesake_for_their_origin(monkeypatch):
+    monkeypatch.setattr("causalcast.protocols.locamu.routing.RECALLED_ROWS", 2)
+    run = Run(ROUTED, names=["r", "r.a", "r.b"])
+    for topic in "tuvw":
+        run.toggle("r.a", topic)
+        run.rest()
+        run.publish("r.b", topic)
+        run.flow()
+        for name in ("r", "r.b", "r.a"):  # so that r.b still keeps the message when r.a drops it
+            run.nodes[name].timer(run.timers.pop(name))
+            run.flow()
+        run.toggle("r.a", topic)
+        run.rest()
+    run.restart("r.a")
+    routing = run.nodes["r.a"].dissemination
+    copy = run.nodes["r.b"].ordering.copy("w", 1, b"")
+    assert [*routing.routes.dropped] == [("r.b", "v"), ("r.b", "w")]
+    assert routing.unrepeated(copy) is None
+    assert routing.unrepeated(msgspec.structs.replace(copy, suffix=7))
 
 
 def test_the_order_between_topics_holds_while_no_node_is_routed_around_and_no_subscription_changes():
@@ -186,6 +214,10 @@ class NeverUnsure(RoutedLoCaMu):
 class NoDrain(RoutedLoCaMu):
     def _is_drained(self, topic, end):
         return True
+
+    def unrepeated(self, copy):
+        """The rule *recall* would hide the repetition, but only of the latest rows."""
+        return copy
 
 
 class NoRegreet(RoutedLoCaMu):

@@ -1,4 +1,4 @@
-"""The rules of LoCaMu before 0.8.0.
+"""The rules of LoCaMu before 0.11.0.
 
 The stages by which a tree of 0.4.0 or 0.5.0 is upgraded are not here, but in `locamu.neighbourhood` and `TreeLog`. They
 are part of a node's stored state and of its frames, and they last beyond the replay.
@@ -43,11 +43,24 @@ class EarlierNeighbourhood(Neighbourhood, Earlier):
         return self.above.log.links[peer].told is None
 
 
+class RepeatingRouting(RoutedLoCaMu, Earlier):
+    """A node remembers nothing of a topic that it has quit."""
+
+    __slots__ = ()
+    before = (0, 11)
+
+    def unrepeated(self, copy: Copy) -> Copy | None:
+        return copy
+
+
 class EarlierRouting(RoutedLoCaMu, Earlier):
-    """Fences always stand, and a former carrier leaves no tombstone."""
+    """In addition, fences always stand, and a former carrier leaves no tombstone."""
 
     __slots__ = ()
     before = (0, 6)
+
+    def unrepeated(self, copy: Copy) -> Copy | None:
+        return copy
 
     def _end_fences(self) -> None:
         """Keep them."""
@@ -76,4 +89,4 @@ def change_rules(process: StackProcess, release: Release) -> None:
     """Have `process` follow the rules of `release`, if it is a node of a tree."""
     follow(process.ordering, EarlierOrdering, release)
     follow(process.membership, EarlierNeighbourhood, release)
-    follow(process.dissemination, EarlierRouting, release)
+    follow(process.dissemination, EarlierRouting if release < EarlierRouting.before else RepeatingRouting, release)

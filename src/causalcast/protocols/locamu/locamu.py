@@ -773,8 +773,12 @@ class LoCaMu(Dissemination):
             if self._drop_up_to(row, counter) and row in log.positions:
                 dropped[row] = counter
             if row not in log.positions and self._nobody_keeps(row, survey):
-                del log.seen[row]
+                self._forget(row)
         return dropped
+
+    def _forget(self, row: Row) -> None:
+        """Forget a row of which no duplicate can come."""
+        del self.log.seen[row]
 
     def _voucher(self, peer: ProcessId) -> ProcessId:
         """The fork between this node and `peer`, if the two lie on different branches and have never spoken.

@@ -221,6 +221,11 @@ class RoutedOrdering(TreeOrdering):
             return PathCopy(name, topic, counter, payload, path, suffix=self._suffix)
         return super().copy(topic, counter, payload)
 
+    def receive(self, message: BroadcastMessage) -> None:
+        assert isinstance(message, Copy)
+        if (news := self._dissemination.unrepeated(message)) is not None:
+            super().receive(news)
+
     def preset(self, topic: str, subscribers: Sequence[ProcessId]) -> None:
         if is_routed(topic):
             self._dissemination.preset(topic, subscribers)

@@ -18,6 +18,7 @@ what it passes on, so the rules below let a node begin and cease to carry withou
 | orphan | What a node says that it carries does not count once the parent that it named is gone | `_is_orphan` |
 | borrow | Before it admits a new root, a child becomes the twin of its siblings in their topics | `awaited_for` |
 | vacancy | While the root's position is empty, keep all that climbs, and quit no topic | `_confirmed` |
+| recall | A node that has quit remembers how far it was, for a new root may bring that again | `unrepeated` |
 | linger | A leaver waits until near nodes have reported its last messages, for a fence may ignore them | `may_leave` |
 
 A parent numbers its admissions with *terms*, which tell a near node whether the parent's word or the child's is newer.
@@ -25,7 +26,6 @@ A parent numbers its admissions with *terms*, which tell a near node whether the
 Promise. As `locamu` within each topic. A subscription is complete after one round trip to the nearest carrier above,
 and waits while a node on that way is down. A subscriber may also get some earlier messages.
 The order *between* topics is promised only with f = 0, where no node is routed around.
-A node that unsubscribes in the last second of a root, and subscribes again under the next, may get a message again.
 
 Cost: a copy for each node on the way to the root and each carrier; a `Route` for each topic that a near node carries.
 A subscription walks the rows and messages of its own topic only. A timer walks the routes only while they change.
@@ -34,6 +34,7 @@ A subscription walks the rows and messages of its own topic only. A timer walks 
 from __future__ import annotations
 
 from functools import lru_cache
+from itertools import islice
 from typing import TYPE_CHECKING, ClassVar, Final, Literal
 
 import msgspec
@@ -67,6 +68,9 @@ if TYPE_CHECKING:
     from causalcast.protocols.locamu.neighbourhood import Neighbourhood
     from causalcast.protocols.locamu.runs import RunPort
     from causalcast.protocols.port import Port, Timer, WireMessage
+
+RECALLED_ROWS: Final = 1_024
+"""A node remembers about so many rows of the topics that it has quit, the latest ones."""
 
 
 class Route(msgspec.Struct, array_like=True):
@@ -109,6 +113,8 @@ class Routes(msgspec.Struct, array_like=True):
     """By near node that was named before its first frame, the last term named. It is unsure until it has told that."""
     has_fences: bool = True
     """Whether the rule *fence* applies. Without detours it does only for greetings that release 0.5.0 has sent."""
+    dropped: dict[tuple[str, str], tuple[int | None, int]] = {}
+    """By row, the suffix and number of the last dropped message. An entry ends with its row, except at a quit."""
 
 
 class RouteReview:
@@ -351,7 +357,16 @@ class RoutedLoCaMu(LoCaMu):
         # A leave or a join may become possible after any one message, see `receive`.
         if view.phase == "leaving" or view.applicants or self._ignores(sender, copies[0]):
             return False
-        return super().continue_run(sender, copies, port)
+        return self.unrepeated(copies[0]) is not None and super().continue_run(sender, copies, port)
+
+    def unrepeated(self, copy: Copy) -> Copy | None:
+        """Return the part of a new `copy` that this node has not had before it last quit the topic, if there is one."""
+        suffix, counter = self.routes.dropped.get(copy.row, (None, 0))
+        if not counter or suffix != copy.suffix:  # a later node of the same name numbers its messages from 1
+            return copy
+        if copy.counter <= counter:
+            return None
+        return msgspec.structs.replace(copy, first=max(copy.first, counter + 1)) if type(copy) is Shed else copy
 
     def _control(self, sender: ProcessId, message: WireMessage) -> None:
         match message:
@@ -587,8 +602,23 @@ class RoutedLoCaMu(LoCaMu):
         for row in self._index.of(topic):
             if row in seen and not self._is_on_the_way(self._path, row):
                 self._drop_up_to(row, seen.pop(row))
+        dropped = self.routes.dropped
+        surplus = max(len(dropped) - len(seen) - RECALLED_ROWS, 0)
+        for row in [*islice((row for row in dropped if row not in seen), surplus)]:
+            del dropped[row]
         self._port.send(self._in_exchange(), Quit(topic))
         self._wake()
+
+    def _drop_up_to(self, row: Row, counter: int) -> int:
+        if is_routed(row[1]) and (count := self._count_up_to(row, counter)):
+            last = self.log.kept[self.log.positions[row][count - 1]]
+            if type(last) is not Shed and self.unrepeated(last) is not None:
+                self.routes.dropped[row] = (last.suffix, last.counter)
+        return super()._drop_up_to(row, counter)
+
+    def _forget(self, row: Row) -> None:
+        super()._forget(row)
+        self.routes.dropped.pop(row, None)
 
     def timer(self, timer: Timer) -> None:
         super().timer(timer)
