@@ -201,10 +201,18 @@ class Ledger:
         return messages, [(origin, end) for origin, end in ends if end > theirs.get(origin, 0)]
 
     def _dormant_to_compare(self, theirs: dict[ProcessId, int]) -> Iterable[MessageId]:
-        """The dormant counts, without those that a process with the counts `theirs` may have forgotten."""
+        """The dormant counts, without those that a process with the counts `theirs` may have forgotten.
+
+        Processes forget the longest silent origins first. So one that still knows many origins that fell silent before
+        a given one cannot have forgotten that one. The orders of two processes differ by up to the active origins.
+        """
         complete = len(theirs) < self._retention.dormant
         held = {message.origin for message in islice(self._held, 1)}
-        return (each for each in self._dormant.items() if complete or each[0] in theirs or each[0] in held)
+        margin = 0 if complete else max(self._retention.dormant // 2, self.origins, 1)
+        for origin, counter in self._dormant.items():
+            if margin <= 0 or origin in theirs or origin in held:
+                yield origin, counter
+            margin -= origin in theirs
 
     def _make_dormant(self, counts: dict[ProcessId, int]) -> None:
         silent = [*self._dormant.items(), *counts.items()]

@@ -1,8 +1,8 @@
 """How long messages are kept to be sent again, and silent origins remembered.
 
 A member finds gaps by comparing a message count for each origin. It remembers these counts for the last 1,024 origins
-that have been silent for 10 to 20 minutes. So in a group with more origins than that, a member that is away for over
-ten minutes may get no `Gap` for an origin that joined and left meanwhile.
+that have been silent for 10 to 20 minutes. Their order tells an origin that a member has missed from one that it has
+forgotten, unless over 512 origins were active or fell silent while that member was away.
 """
 
 from __future__ import annotations
