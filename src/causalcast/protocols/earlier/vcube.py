@@ -1,4 +1,4 @@
-"""The rules of VCube-PS before 0.8.0. They differ only in the parts of `vcube.recovery`."""
+"""The rules of VCube-PS before 0.11.0. They differ only in the parts of `vcube.recovery`."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 from causalcast.protocols.earlier.subclasses import Earlier, follow
 from causalcast.protocols.vcube.recovery.borrowing import Borrowing
 from causalcast.protocols.vcube.recovery.catch_up import CatchUp
+from causalcast.protocols.vcube.recovery.heirs import Heirs
 from causalcast.protocols.vcube.recovery.repairer import Repairer
 from causalcast.protocols.vcube.vcube_ps import VCubePS
 
@@ -15,6 +16,16 @@ if TYPE_CHECKING:
     from causalcast.protocols.releases import Release
     from causalcast.protocols.stack import StackProcess
     from causalcast.protocols.vcube.topic import PubSubTopic
+
+
+class EarlierHeirs(Heirs, Earlier):
+    """A member that has unsubscribed offers no publications."""
+
+    __slots__ = ()
+    before = (0, 11)
+
+    def offer(self, topic: PubSubTopic, suspected: int) -> None:
+        """Invite nobody."""
 
 
 class EarlierBorrowing(Borrowing, Earlier):
@@ -65,6 +76,7 @@ class EarlierCatchUp(CatchUp, Earlier):
 def change_rules(process: StackProcess, release: Release) -> None:
     """Have `process` follow the rules of `release`, if it is one of VCube-PS."""
     if isinstance(pubsub := process.dissemination, VCubePS):
+        follow(pubsub.heirs, EarlierHeirs, release)
         follow(pubsub.borrowing, EarlierBorrowing, release)
         follow(pubsub.repairer, EarlierRepairer, release)
         follow(pubsub.catch_up, EarlierCatchUp, release)

@@ -155,7 +155,10 @@ class Ack(WireMessage, frozen=True, array_like=True, gc=False, tag=45):
     missing: tuple[int, ...]
     """Slots of those who were not waited for."""
     waiting: tuple[Publication, ...]
-    """In the answer to an ASK: the publications that have come there and are not delivered."""
+    """In the answer to an ASK: the publications that have come there and are not delivered.
+
+    For a PUB: a later or different publication that a subscriber has, without its content. See `recovery.reuse`.
+    """
 
 
 class Decline(WireMessage, frozen=True, array_like=True, gc=False, tag=46):

@@ -81,6 +81,7 @@ from causalcast.protocols.vcube.recovery.catch_up import CatchUp
 from causalcast.protocols.vcube.recovery.heirs import Heirs
 from causalcast.protocols.vcube.recovery.repairer import Repairer
 from causalcast.protocols.vcube.recovery.retention import Retention
+from causalcast.protocols.vcube.recovery.reuse import ReuseWatch
 from causalcast.protocols.vcube.recovery.spare_names import SpareNames
 from causalcast.protocols.vcube.table import TopicTable
 from causalcast.protocols.vcube.tally import PubSubTally
@@ -143,6 +144,7 @@ class VCubePS(Dissemination):
         "queued_bytes",
         "repairer",
         "retention",
+        "reuse",
         "spares",
         "table",
         "tally",
@@ -181,6 +183,7 @@ class VCubePS(Dissemination):
         self.catch_up = CatchUp(self, port, membership)
         self.repairer = Repairer(self, port, membership)
         self.spares = SpareNames(self, membership)
+        self.reuse = ReuseWatch(self)
 
     # ------------------------------------------------------------------ what a host asks
 
@@ -334,6 +337,8 @@ class VCubePS(Dissemination):
         barrier[self.origin] = counter
         topic.reach(self.column, counter)
         self.tally.published(len(past) // 2)
+        if topic.busy:
+            self.reuse.queues(topic, counter)
         topic.queue.append(publication)
         self.queued_bytes += BYTES_PER_PUBLICATION + len(payload)
         if not topic.busy:
@@ -379,6 +384,7 @@ class VCubePS(Dissemination):
                     operation = self._wave_from(operation, topic)
                 self.queued_bytes -= operation.memory
                 self.retention.retain(topic, operation)
+                self.reuse.makes_known(topic, operation.counter)
                 key = check_publication(operation, membership.roster).key
                 self.waves.spread(key, operation, None, membership.dimension)
                 continue
@@ -468,6 +474,7 @@ class VCubePS(Dissemination):
         for publication in (wave.waiting or {}).values():
             topic.early.setdefault(check_publication(publication, roster).dot, publication)
         arrived = topic.started((wave.found or {}).items())
+        self.reuse.makes_known(topic, topic.last[self.column])  # from now on, a gap may name them
         if topic.name in self.borrowing.topics:
             self.borrowing.subscribed(topic)
         if topic.name not in self.borrowing.topics:
@@ -586,6 +593,7 @@ class VCubePS(Dissemination):
             found.update(sorted(topic.last.items()))
         if topic.last[self.column]:
             found[self.column] = topic.last[self.column]
+            self.reuse.makes_known(topic, topic.last[self.column])
         columns = self._membership.columns
         waiting.update(((columns[each.origin], each.counter), each) for each in topic.undelivered())
 
@@ -623,6 +631,10 @@ class VCubePS(Dissemination):
         if wave is None:
             self.catch_up.late_ack(ack, column)
             return
+        if column == (self.column if ack.kind == PUB else self._membership.slot):
+            self.reuse.check(self.table.topics[ack.topic], ack)
+        elif ack.kind == PUB and ack.waiting and wave.waiting is None:
+            wave.waiting = {}
         if ack.found and wave.found is not None:
             gather(wave.found, ack)
         if ack.waiting and wave.waiting is not None:
@@ -674,6 +686,7 @@ class VCubePS(Dissemination):
                 topic.finished[column] = number
         if topic.stage is _OUT and topic.viewing and not self.waves.of_topic(topic.name):
             topic.end()
+            self.heirs.offer(topic, ~self._membership.correct)
 
     def _ack(self, wave: Wave) -> Ack:
         kind, column, number, _ = wave.key
@@ -699,9 +712,11 @@ class VCubePS(Dissemination):
             if parent is not None:
                 self._decline(keys.key, topic, parent)
             return
+        is_known = publication.counter <= topic.last[keys.column]
+        objection = self.reuse.objection(topic, publication, keys.column) if is_known else None
         fresh = self.record_publication(topic, publication, keys)
-        if height or parent is None or topic.stage is not _IN or keys.key in self.waves.active:
-            self.waves.spread(keys.key, publication, parent, height)
+        if height or objection or parent is None or topic.stage is not _IN or keys.key in self.waves.active:
+            self.waves.spread(keys.key, publication, parent, height, None, objection)
         else:
             # As `spread` would: nobody is below.
             self.tally.acks += 1
@@ -716,6 +731,7 @@ class VCubePS(Dissemination):
         column = keys.column
         counter = publication.counter
         if counter > topic.last[column] and column == self.column:
+            self.reuse.note(topic)
             raise ProtocolViolationError(
                 f"{publication} was never published: is the name {publication.origin!r} used twice?"
             )
@@ -764,6 +780,7 @@ class VCubePS(Dissemination):
         self.waves.suspected(slot)
         for topic in self.table.all():
             self.heirs.hand_over(topic)
+            self.heirs.offer(topic, 1 << slot)
             self.catch_up.look_for_lost(topic)
 
     def neighbour_up(self, peer: ProcessId) -> None:

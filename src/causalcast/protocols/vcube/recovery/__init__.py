@@ -13,6 +13,7 @@ Each process has one of each of these parts, as an attribute of `VCubePS`:
 | `heirs` | a publisher that crashes in the middle of a broadcast |
 | `catch_up` | a subscription that was completed without waiting for a suspected member |
 | `repairer`, with `repair` | links that lose frames |
+| `reuse` | a publisher whose journal is older than its publications |
 | `spare_names` | listed members that have never run |
 | `borrowing` | a publisher that does not subscribe |
 | `retention`, with `expiry` and `agenda` | the periods, and the memory budget |

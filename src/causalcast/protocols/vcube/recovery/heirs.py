@@ -5,6 +5,9 @@ publisher's latest publication hands it to the heir when the publisher is suspec
 later. The heir sends it to all subscribers. Earlier publications have reached everyone already, or the publisher would
 not have published again.
 
+A member that has unsubscribed meanwhile knows no heir, and may still be the only one that has the publication. On
+sockets it invites all members to ask it, which the subscribers among them do in a `repair`.
+
 `VCubePS` calls this part on a suspicion, and `repairer` for a publication whose publisher is gone. It has no state of
 its own: `PubSubTopic.kept` has each publisher's latest wave.
 """
@@ -14,8 +17,9 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from causalcast.protocols.vcube.incarnations import SLOT_MASK
-from causalcast.protocols.vcube.messages import PUB, Handover, Publication, check_publication
+from causalcast.protocols.vcube.messages import PUB, UNASKED, Aware, Handover, Publication, check_publication
 from causalcast.protocols.vcube.topology.hypercube import everyone, first_child
+from causalcast.protocols.vcube.topology.waves import members_of
 
 if TYPE_CHECKING:
     from causalcast.protocols.vcube.topic import PubSubTopic
@@ -41,6 +45,16 @@ class Heirs:
         for column, publication in sorted(topic.kept.items()):
             if suspected >> (column & SLOT_MASK) & 1 and publication.counter > topic.finished.get(column, 0):
                 self.hand(topic, publication, column)
+
+    def offer(self, topic: PubSubTopic, suspected: int) -> None:
+        """Invite all members to ask, if this process has left `topic` with a publication of the set `suspected`."""
+        pubsub = self._pubsub
+        if topic.viewing or not pubsub.repairer.is_on:
+            return
+        unfinished = (column for column, last in topic.kept.items() if last.counter > topic.finished.get(column, 0))
+        if any(suspected >> (column & SLOT_MASK) & 1 for column in unfinished):
+            for slot in members_of(self._membership.correct & ~pubsub.spares.members & ~(1 << self._membership.slot)):
+                pubsub.send_to(slot, Aware(topic.name, UNASKED, (), ()))
 
     def hand(self, topic: PubSubTopic, publication: Publication, column: int) -> None:
         """Give a publication of `column` to its heir, or be the heir."""

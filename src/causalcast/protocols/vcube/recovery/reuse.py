@@ -1,0 +1,71 @@
+"""Noticing that a publisher numbers its publications anew, because it runs on an old copy of its journal.
+
+The subscribers would drop these as duplicates. A link shows such a loss of state only to the members that got the
+publications directly, and those may be gone. So a subscriber that is beyond a wave says so in its acknowledgement, as
+every member does in its answer to an ASK. The publisher compares that with the last number that it has made known.
+
+A subscriber also reports a wave that differs from the one with that number which it keeps. If exactly one wave was
+lost, and nobody keeps it any more, its repetition cannot be told from a duplicate.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from causalcast.protocols.vcube.messages import ASK, PUB, Ack, Publication
+
+if TYPE_CHECKING:
+    from causalcast.protocols.vcube.topic import PubSubTopic
+    from causalcast.protocols.vcube.vcube_ps import VCubePS
+
+
+class ReuseWatch:
+    """Both sides of the check. It acts only on sockets, and needs no snapshot: without its table it notices less."""
+
+    __slots__ = ("_made_known", "_pubsub", "reused_topic")
+
+    def __init__(self, pubsub: VCubePS) -> None:
+        self._pubsub = pubsub
+        self._made_known: dict[str, int] = {}
+        """For topics with queued publications, the last own number that another member may know."""
+        self.reused_topic: str | None = None
+        """A topic in which another member has more publications of this process than it has made. The host reads it."""
+
+    def queues(self, topic: PubSubTopic, counter: int) -> None:
+        """Note that the own publication `counter` has to wait for its wave."""
+        if self._pubsub.repairer.is_on and not any(isinstance(each, Publication) for each in reversed(topic.queue)):
+            self._made_known[topic.name] = counter - 1
+
+    def makes_known(self, topic: PubSubTopic, counter: int) -> None:
+        """Note that other members learn of the own publications up to `counter`."""
+        if self._made_known.pop(topic.name, None) is not None and counter < topic.last[self._pubsub.column]:
+            self._made_known[topic.name] = counter
+
+    def objection(
+        self, topic: PubSubTopic, wave: Publication, column: int
+    ) -> dict[tuple[int, int], Publication] | None:
+        """Return the `Wave.waiting` of a subscriber that has the number of `wave` already; `None` for a duplicate."""
+        last = topic.last[column]
+        kept = topic.kept.get(column, wave)
+        differs = kept.counter == wave.counter and (kept.payload, kept.past) != (wave.payload, wave.past)
+        if self._pubsub.repairer.is_on and (last > wave.counter or differs):
+            return {(column, last): Publication(wave.origin, wave.topic, last, (), b"")}
+        return None
+
+    def check(self, topic: PubSubTopic, ack: Ack) -> None:
+        """Look for evidence in the acknowledgement of an own wave."""
+        column = self._pubsub.column
+        known = self._made_known.get(topic.name, topic.last[column])
+        if ack.kind == PUB:
+            is_reused = any(each.counter > known or each.counter == ack.number for each in ack.waiting)
+        else:
+            is_reused = (
+                ack.kind == ASK and dict(zip(ack.found[::2], ack.found[1::2], strict=True)).get(column, 0) > known
+            )
+        if is_reused:
+            self.note(topic)
+
+    def note(self, topic: PubSubTopic) -> None:
+        """Note that another member has a publication of this process to `topic` that this process does not know."""
+        if self._pubsub.repairer.is_on:
+            self.reused_topic = topic.name
