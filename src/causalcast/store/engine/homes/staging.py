@@ -4,8 +4,8 @@ The home runs its waiting requests, keeps their operations and replies, and roll
 applies them once a majority has the entry, with the timestamp of the entry's batch. Nothing else writes these keys, so
 nothing is concurrent with an entry, and one that is dropped leaves no trace.
 
-A successor's first entry moves the deadlines from its predecessor's clock to its own, if round trips have shown that
-these differ. So does the leader of a log that goes on, once a change of the table has given it patterns.
+A successor's first entry moves the deadlines from its predecessor's clock to its own, if these differ: see `clocks`.
+So does the leader of a log that goes on, once a change of the table has given it patterns.
 """
 
 from __future__ import annotations
@@ -26,6 +26,7 @@ from causalcast.store.data.operations import (
     Flush,
     Forward,
     ForwardAnswer,
+    HomeEntry,
     LogId,
     Move,
     Name,
@@ -51,8 +52,9 @@ from causalcast.store.errors import AbortError, TooLargeError, shown
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
+    from causalcast import Tag
     from causalcast.store.data.database import Database
-    from causalcast.store.data.operations import HomeEntry
+    from causalcast.store.data.operations import Vote
     from causalcast.store.engine.core import SiteCore
     from causalcast.store.engine.homes.directory import HomeDirectory
     from causalcast.store.engine.homes.terms import HomeTerms
@@ -144,6 +146,12 @@ class Staging:
         if self._clocks.measure(origin, sent_ms, their_ms) and self._directory.table:
             self._clocks.save()
 
+    def note_vote(self, vote: Vote, tag: Tag, wall_ms: int) -> None:
+        """Take what the vote or entry of another site shows of the clocks. `wall_ms` is its author's time."""
+        self._clocks.note_vote(tag, wall_ms)
+        if isinstance(vote, HomeEntry):
+            self._clocks.note_entry(tag.origin, tag.counter, wall_ms)
+
     def has_changed(self, name: Name, seen: bytes) -> bool:
         """Return whether a watched key differs from what the client's site has seen: a `KeyVersion`, or a digest."""
         db = self._databases.of(name)
@@ -233,6 +241,7 @@ class Staging:
         replica = self._replica
         batch = self._replica.begin()
         timestamp = batch.origin, batch.counter, batch.clock, batch.epoch
+        self._clocks.note_entry(batch.origin, batch.counter, replica.now)
         return msgspec.msgpack.encode(EntryContent(*timestamp, replica.now, msgspec.Raw(replica.since(mark)), patterns))
 
     def require_own(self, mark: tuple[int, int]) -> None:
