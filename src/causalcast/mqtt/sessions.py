@@ -195,6 +195,10 @@ class MqttSession:
         self.advanced: list[MqttDelivery] = []
         """Those of them that have reached another stage since."""
         self._ledger = ledger
+        self._saved_will: WillRequest | None = None
+        """The will that the storage has for a session that is not persistent."""
+        self._will_row = 0
+        """The key of that will in the storage."""
         self._unreleased = 0
         """How many in `flying` have QoS 2, and are not released."""
 
@@ -205,7 +209,7 @@ class MqttSession:
 
     def touch(self, *, urgent: bool = False) -> None:
         """Have the next save write this session. If that is `urgent`, all output waits for the save."""
-        if self.expiry_s or self.row:
+        if self.expiry_s or self.row or self.will is not self._saved_will:
             self._ledger.changed[self] = None
             self._ledger.is_urgent |= urgent
 
@@ -229,6 +233,18 @@ class MqttSession:
             self.saved_to = 0
         self.advanced.clear()
         self.changed_filters.clear()
+        self._take_change_of_will(records)
+
+    def _take_change_of_will(self, records: BrokerRecords) -> None:
+        """Save only the will of a session that is not persistent, since a crash makes that will due [3.1.2-8].
+
+        The record is that of an empty session, which ends right after a restart and so publishes the will.
+        """
+        will = None if self.expiry_s else self.will
+        if will is not self._saved_will:
+            self._saved_will = will
+            self._will_row = self._will_row or next(self._ledger.rows)
+            records.sessions[self._will_row] = will and SavedSession(self.name, 0, None, will, set(), 0, self.user)
 
     def add(self, message: SharedMessage, qos: int, identifiers: bytes, *, retain: bool) -> None:
         """Queue a delivery, if the ACL allows it. It takes a position anyway, since a restart may find another ACL."""

@@ -1,4 +1,4 @@
-"""The SQLite file beside the journal that keeps a broker's persistent sessions and retained messages.
+"""The SQLite file beside the journal that keeps a broker's persistent sessions, wills and retained messages.
 
 A *save* writes what has changed up to one instant, in one transaction. The broadcasts after that instant are in the
 group's journal, which hands them over again after a crash. So a message that its subscribers acknowledge within a
