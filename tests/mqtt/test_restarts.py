@@ -6,6 +6,7 @@ import asyncio
 
 import pytest
 
+from causalcast.mqtt.server import FIRST_CONTACT_S
 from harness.mqtt_packets import framed
 from tests.mqtt.virtual import simulate
 
@@ -65,3 +66,48 @@ def test_the_messages_of_a_clean_session_with_a_will_cause_no_saves(tmp_path):
         assert node.server.broker.node.saves == saves
 
     simulate(scene, tmp_path, NAMES[:1])
+
+
+TREE = ("hq", "hq.hub", "hq.hub.site", "hq.hub.other")
+
+
+@pytest.mark.parametrize("name", TREE[:3])
+def test_a_node_with_a_restored_disk_accepts_no_client_if_the_tree_answers(tmp_path, name):
+    async def scene(network, *nodes):
+        node = nodes[TREE.index(name)]
+        backup = node.machine.disk.snapshot()
+        await (await node.client("writer")).publish(b"t", b"after the backup")
+        await asyncio.sleep(2)
+        await node.stop(kill=True)
+        network.latency_s.update({(one, other): 0.2 for one in TREE for other in TREE})
+        node.machine.disk.restore(backup)
+        for _ in range(2):  # a supervisor starts it again
+            node.launch()
+            while not node.task.done():
+                with pytest.raises(ConnectionRefusedError):
+                    await node.dial()
+                await asyncio.sleep(0.05)
+            assert node.group.evicted
+            node.end()
+
+    simulate(scene, tmp_path, TREE)
+
+
+@pytest.mark.parametrize(("root_is", "limit_s"), [("running", 1), ("stopped", 1), ("silent", FIRST_CONTACT_S + 1)])
+def test_a_node_that_restarts_serves_soon_whether_the_tree_answers_or_not(tmp_path, root_is, limit_s):
+    async def scene(network, root, site):
+        await site.stop(kill=True)
+        if root_is == "stopped":
+            await root.stop()
+        elif root_is == "silent":
+            network.divide({"hq": 0, "hq.site": 1})
+        async with asyncio.timeout(limit_s):
+            await site.start()
+        await (await site.client("writer")).publish(b"t", b"kept", retain=True)
+        network.divide({})
+        if root_is == "stopped":
+            await root.start()
+        await asyncio.sleep(20)
+        assert await root.retained(b"t") == {b"t": b"kept"}
+
+    simulate(scene, tmp_path, NAMES)

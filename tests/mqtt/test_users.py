@@ -252,6 +252,7 @@ def test_a_device_that_returns_under_a_new_user_is_not_left_offline_by_its_old_w
             lamp = await node.client("lamp", clean=user == "ann", will=will, keep_alive=keep_alive, **login(user))
             await lamp.publish(b"lamp", b"Online", retain=True)
         if ending == "crash":
+            assert await lamp.ask(framed(0xE0)) is None  # so only the old will can be due
             await node.crash()
         assert await retained() == [state]
         if ending == "keep-alive":

@@ -57,10 +57,13 @@ class VirtualNode:
             self.server = MqttServer(group, self.settings, MqttAccess(*self.files), journal)
             await self.server.run()
 
-    async def start(self):
+    def launch(self):
         self.server = None
         self.process = VirtualProcess(self.machine)
         self.task = asyncio.create_task(self.serve(), context=self.process.context())
+
+    async def start(self):
+        self.launch()
         while not (self.server and self.server.is_serving.is_set()):
             assert not self.task.done(), self.task.result()
             await asyncio.sleep(0.01)
@@ -71,6 +74,9 @@ class VirtualNode:
         self.task.cancel()
         if not kill:
             await asyncio.wait([self.task])
+        self.end()
+
+    def end(self):
         self.process.alive = False
         self.network.end_process(self.process, Wire.reset)
         self.machine.disk.remount()
