@@ -19,14 +19,14 @@ from chaos.sites.connection import Connection, Error, NoReplyError, ask
 from chaos.sites.contents import DATABASES, markers_in, read_all
 from chaos.sites.ledger import Failure
 from chaos.sites.operator import eventually
-from chaos.sites.plan import CHANGING, ORDINARY, STRICT, VOTED
+from chaos.sites.plan import ORDINARY, STRICT, VOTED
 from harness.linearizability import Call, judge
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
     from chaos.sites.contents import Contents, Value
-    from chaos.sites.ledger import Ledger, Write
+    from chaos.sites.ledger import Ledger
     from chaos.sites.operator import Operator
     from chaos.sites.world import World
 
@@ -179,7 +179,6 @@ class Checks:
                 for write in missing
                 if ledger.must_survive(write)
                 and (write.marker not in ledger.listed or not self._may_be_listed(write.key))
-                and not self._is_only_in_an_old_journal(write)
             ]
             if not lost:
                 ledger.counts["writes listed as lost"] = sum(write.marker in ledger.listed for write in missing)
@@ -193,17 +192,6 @@ class Checks:
 
     def _may_be_listed(self, key: str) -> bool:
         return not self._ledger.identities_are_kept and not self._ledger.is_exact(key[0])
-
-    def _is_only_in_an_old_journal(self, write: Write) -> bool:
-        """leaders.md: the list lacks a write if only its deciding vote, of a restored voter, is lost."""
-        ledger = self._ledger
-        restores = [each for each in ledger.rollbacks if each.cause == "restore" and each.at < write.ended]
-        if not (restores and write.key[0] in (VOTED, CHANGING) and self._may_be_listed(write.key)):
-            return False
-        files = self._world.files(write.site)
-        is_kept = any(write.marker.encode() in files[name] for name in filter(_OLD_JOURNAL.fullmatch, files))
-        ledger.counts["writes only in an old journal"] += is_kept
-        return is_kept
 
     def _check_contents(self) -> None:
         ledger = self._ledger

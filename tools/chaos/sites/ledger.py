@@ -11,7 +11,6 @@ The checker makes the same exceptions to the store's promises as the manual:
 - Likewise, replies need not be Redis's from the first fault that may lose a write until all is healed.
 - XREAD may return lower IDs than Redis from a stream that was replaced after the connection had read it.
 - After a burst that overflows a link, writes may arrive a second or so later. Only plans with small links allow it.
-- A write that a restored voter has decided may be only in an old journal.
 - Writes before an operator's choice in a conflict may be gone.
 - If a site has lost its identity or the backlog may be full, only the alarms are judged during an outage.
 - A voter that has crashed may wait for the sites that it could reach last, if the alarms show that.

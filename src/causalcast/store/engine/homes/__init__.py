@@ -7,8 +7,9 @@ At a client's site, `routing` finds the home of a request, and `forwarding` deci
 In an exact store, `reading` lets a read see all earlier writes, and `key_uses` says which prefixes can be freed.
 
 `directory` keeps the table of homes, `patterns` orders its rows, and `changes` decides on its versions. `terms` is the
-protocol of a home, and `handover` moves a home. `witnesses` keeps a restored site from voting. `contention` finds keys
-that lack a home, and `library_homes` knows those of common libraries. `parts` makes all of these.
+protocol of a home, and `handover` moves a home. `witnesses` keeps a restored site from voting, and `dropped` has the
+entries that such a site may have decided nevertheless. `contention` finds keys that lack a home, and `library_homes`
+knows those of common libraries. `parts` makes all of these.
 
 Every voter votes for every entry. Votes of only a majority would save messages, but one slow disk would then delay
 each write.

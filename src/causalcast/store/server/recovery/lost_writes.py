@@ -24,8 +24,9 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, cast
 
-from causalcast.store.data.operations import unpack
+from causalcast.store.data.operations import EntryVote, unpack
 from causalcast.store.engine.coordination.replay import ENTRY, LostHeader
+from causalcast.store.engine.homes.contents import decode_content
 from causalcast.store.errors import ReplyError, StoreError
 from causalcast.store.resp import Arguments, quoted, words
 from causalcast.store.server.recovery.lost_commands import commands_for
@@ -35,6 +36,8 @@ if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Iterable, Iterator
 
     from causalcast import Gap, Lost
+    from causalcast.store.data.operations import HomeEntry, LostId
+    from causalcast.store.engine.homes.dropped import DroppedEntries
 
     Entries = list[tuple[LostHeader, list[Arguments]]]
 
@@ -64,6 +67,8 @@ class LostWrites:
         self.other_lines = 0
         """How many commands outside entries the last reading has found. Earlier releases wrote such commands."""
         self._unreported = dict(self.batches)
+        self._dropped: set[LostId] = set()
+        """The entries of homes that were listed for a lost vote. Each may have several such votes."""
 
     def sync(self) -> None:
         """Bring the file to the disk, before the journal forgets these writes. Raises `StoreError`."""
@@ -84,18 +89,31 @@ class LostWrites:
         """Return the counts of lost writes for the section `causal` of INFO."""
         return {"lost_commands": self.count, "lost_batches": dict(self.batches)}
 
-    def add(self, lost: Lost) -> None:
-        """Append a batch's writes. Raises `StoreError`."""
+    def add(self, lost: Lost, dropped: DroppedEntries | None = None) -> None:
+        """Append a batch's writes, and those of the `dropped` entries for which it has votes. Raises `StoreError`."""
         batch = unpack(lost.payload, lost.dot[0])
-        lines = commands_for(batch.operations)
-        if not lines:
-            return
+        for each in batch.operations:
+            if dropped is not None and isinstance(each, EntryVote) and (entry := dropped.find(each)):
+                self._add_dropped(entry)
         # The payload tells batches of one dot apart also where an earlier release has left no digest.
         header = LostHeader(lost.certain, (*lost.dot, zlib.crc32(lost.payload)), batch.clock)
         if batch.replays:
             # The record of this replay is lost with it, so the entries that it has replayed would run again beside it.
             # With the counter 0, no site finds it certain by itself.
             header = header._replace(certain=False, lost=(lost.dot[0], 0, header.lost[2]))
+        self._add_entry(header, commands_for(batch.operations))
+
+    def _add_dropped(self, entry: HomeEntry) -> None:
+        """Append the writes of a home's entry, once. They are unproven, since their requests may have run again."""
+        content = decode_content(entry.content)
+        lost = content.origin, content.counter, zlib.crc32(entry.content)
+        if lost not in self._dropped:
+            self._dropped.add(lost)
+            self._add_entry(LostHeader(certain=False, lost=lost, clock=content.clock), commands_for([entry]))
+
+    def _add_entry(self, header: LostHeader, lines: list[Arguments]) -> None:
+        if not lines:
+            return
         self._append([[b"MULTI"], header.words(), *lines, [b"EXEC"]])
         self.count += sum(line[0] != b"SELECT" for line in lines)
         for counts in (self.batches, self._unreported):
