@@ -3,6 +3,8 @@
 SQLite's own lock is a POSIX lock, which ends when the process closes *any* descriptor of the file, as an application
 does that archives its folder. So `FILE-lock` is locked with `flock` first, which only its own descriptor can end. It is
 a file of its own because on macOS and NFS an `flock` on the journal would conflict with SQLite's lock.
+
+The file also has the journal's `sync_mark`, and stays for as long as it has one.
 """
 
 from __future__ import annotations
@@ -14,8 +16,10 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from causalcast.runtime.descriptors import close_lock, try_lock
+from causalcast.runtime.journal.sync_mark import SyncMark
 
 IN_USE: Final = "a running process has it open"
+_READ_BYTES: Final = 512
 
 
 class Name(NamedTuple):
@@ -62,12 +66,22 @@ class JournalLock:
             os.fchmod(descriptor, journal.stat().st_mode & 0o666)
         self._descriptor = descriptor
         self._process = os.getpid()
+        self.found_mark: SyncMark | None = None
+        """The mark that an earlier run has left, until `mark` replaces it."""
+        with contextlib.suppress(OSError):
+            self.found_mark = SyncMark.decoded(os.pread(descriptor, _READ_BYTES, 0))
+
+    def mark(self, mark: SyncMark) -> None:
+        """Write `mark` if the disk allows that."""
+        self.found_mark = None
+        with contextlib.suppress(OSError):
+            os.pwrite(self._descriptor, mark.encoded(), 0)
 
     def close(self) -> None:
-        """Remove the lock's file, and release the lock."""
+        """Release the lock, and remove its file unless the next start still needs the `found_mark`."""
         if self._descriptor < 0:
             return
-        if self._process == os.getpid() and not self.name.is_lost():
+        if self._process == os.getpid() and self.found_mark is None and not self.name.is_lost():
             with contextlib.suppress(OSError):
                 os.unlink(self.name.path)
         close_lock(self._descriptor)
