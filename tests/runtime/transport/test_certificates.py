@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import re
 from contextlib import asynccontextmanager
 from datetime import UTC, datetime
 from unittest import mock
@@ -100,7 +101,8 @@ def test_a_member_without_tls_is_named(tmp_path, caplog, name):
 
     async def main():
         async with link(**tls) as state:
-            await until(lambda: "does not speak TLS" in f"{state().reason} {caplog.text}")
+            await until(lambda: "use TLS at all members or at none" in (state().reason or ""))
+            await until(lambda: re.search("refused a connection: .*use TLS at all members or at none", caplog.text))
             assert not state().connected
 
     clock.run(main())

@@ -54,7 +54,7 @@ def test_members_talk_over_tls_across_broken_connections(tmp_path: Path, common:
     [
         ("c", "shows a certificate of c"),
         ("stranger", "cannot be reached"),
-        ("nobody", "cannot be reached|closed|broke"),
+        ("nobody", "use TLS at all members or at none"),
     ],
 )
 def test_whoever_cannot_show_who_it_is_is_turned_away(tmp_path: Path, shown: str, why: str) -> None:

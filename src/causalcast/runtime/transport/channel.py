@@ -49,7 +49,8 @@ if TYPE_CHECKING:
 
 NONCE_BYTES: Final = 32
 _PROOF_BYTES: Final = 32
-_SAME: Final = "give all members the same secret"
+SAME_SECRET: Final = "give all members the same secret"
+"""Ends each refusal for a secret. Peers parse it, so never reword it."""
 
 
 class ClockExchange(Protocol):
@@ -155,16 +156,20 @@ class Channel:
             self._write(_frame(CHALLENGE, self._nonce))
             return b""
         if self._secrecy == EAGER:
-            raise LinkError(f"{hello.sender!r} has no secret, and this group needs one: {_SAME}", REFUSED)
+            raise LinkError(f"{hello.sender!r} has no secret, and this group needs one: {SAME_SECRET}", REFUSED)
         if hello.secret == EAGER:
-            raise LinkError(f"{hello.sender!r} needs a secret, and the member that it calls has none: {_SAME}", REFUSED)
+            raise LinkError(
+                f"{hello.sender!r} needs a secret, and the member that it calls has none: {SAME_SECRET}", REFUSED
+            )
         return self._open(frame)
 
     def _check_dialler(self, kind: int, frame: bytes) -> bytes:
         body = _body(PROOF, kind, frame)
         self._subject = self._nonce + body[:NONCE_BYTES] + self._hello
         if not (shared := self._check(b"dials", body[NONCE_BYTES:])):
-            raise LinkError(f"{_hello_in(self._hello).sender!r} has another secret than this group: {_SAME}", REFUSED)
+            raise LinkError(
+                f"{_hello_in(self._hello).sender!r} has another secret than this group: {SAME_SECRET}", REFUSED
+            )
         self._write(_frame(PROOF, self._proofs(b"hears", shared)))
         return self._open(self._hello)
 
@@ -174,7 +179,9 @@ class Channel:
         if self._secrecy != EAGER and (kind != CHALLENGE or not self._secrecy):
             return self._open(frame)
         if kind == HELLO:
-            raise LinkError(f"{_hello_in(frame).sender!r} has no secret, and this group needs one: {_SAME}", REFUSED)
+            raise LinkError(
+                f"{_hello_in(frame).sender!r} has no secret, and this group needs one: {SAME_SECRET}", REFUSED
+            )
         if len(nonce := _body(CHALLENGE, kind, frame)) != NONCE_BYTES:
             raise LinkError(f"a challenge has {NONCE_BYTES} bytes, not {len(nonce)}", REFUSED)
         self._subject = nonce + self._nonce + self._hello
@@ -184,7 +191,7 @@ class Channel:
 
     def _check_listener(self, kind: int, frame: bytes) -> bytes:
         if not self._check(b"hears", _body(PROOF, kind, frame)):
-            raise LinkError(f"the process that listens there does not know the secret: {_SAME}", REFUSED)
+            raise LinkError(f"the process that listens there does not know the secret: {SAME_SECRET}", REFUSED)
         self._step = lambda _, frame: self._open(frame)
         return b""
 

@@ -58,6 +58,8 @@ class OverlayMembership(Membership):
         ):
             self.is_member = False
             contact = await host.bootstrap.await_caller()
+        if contact is None:
+            self.check_bootstrap()
         self._contact = contact
         self.found_nobody = host.bootstrap.found_nobody
         if contact is not None:

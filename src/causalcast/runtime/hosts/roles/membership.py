@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 from causalcast.model import EvictedError, MembershipChanged, NotAMemberError, ProcessId
 from causalcast.protocols.registry import refusal, require
 from causalcast.runtime.transport.identity import member_name
+from causalcast.runtime.transport.joining import JoinError
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Mapping
@@ -120,6 +121,18 @@ class Membership(ABC):
     @abstractmethod
     def eviction(self) -> EvictedError:
         """Return the error that the application gets once the member `is_evicted`."""
+
+    def check_bootstrap(self) -> None:
+        """Raise `JoinError` if this member is a bus that would start a second group beside a member that refuses it.
+
+        A bus that has been evicted goes on, since its subscribers get a gap anyway.
+        """
+        host = self._host
+        is_new_bus = host.settings.policy.starts_without_absentees and host.settings.way_back is None
+        if is_new_bus and (mismatch := host.mesh.mismatches.first):
+            raise JoinError(
+                f"{host.name} cannot join the group: {mismatch}; to change that setting, stop all members first"
+            )
 
     def note_bootstrap(self, *, found_nobody: bool) -> None:
         """Note whether this member bootstraps its group only because no other address of its list has answered."""

@@ -155,7 +155,7 @@ class Bootstrap:
                     "first"
                 )
             if replies and not donor and winner not in members and self._is_founder(list(answers.values())):
-                self._found()
+                self._found(is_expected=bool(members))
                 break
             members = members or await self._members_among_callers()
             if members:
@@ -286,9 +286,11 @@ class Bootstrap:
         others = [answer for answer in answers if answer.incarnation != self._mesh.me.incarnation]
         return (self.forced or all_new) and all(answer.stage == "seeking" for answer in others)
 
-    def _found(self) -> None:
+    def _found(self, *, is_expected: bool = False) -> None:
         """Bootstrap the group. Founders that list each other all derive the same id from their names."""
         host = self._host
+        if not is_expected:  # by a running member, which accepts this one
+            host.membership.check_bootstrap()
         founders = [BookEntry(name, *address, 0) for name, address in self._mesh.listed.items()]
         group_id = roster_digest(Roster((self._name, *self._mesh.listed))) if founders else secrets.token_hex(16)
         self._assume(self._name, group_id, founders, {})

@@ -102,6 +102,8 @@ class VCubeMembership(FixedMembership):
             await host.mesh.probe_peers(claim.awaited)
         if self.is_evicted:
             return
+        if not claim.is_answered:
+            self.check_bootstrap()
         self.claim = None
         if claim.is_name_used:
             host.liveness.detector.excuse()

@@ -1,0 +1,48 @@
+"""A bus that restarts with another secret, or another use of TLS, starts no second group."""
+
+import asyncio
+
+import pytest
+
+from causalcast import Bus, JoinError
+from harness.ports import free_address
+from tests.runtime.certificates import Files
+from tests.runtime.cluster import run
+
+LISTS = [(stack, way) for stack in ("tcb-dynamic", "pc", "locamu") for way in ("peers", "join")]
+CHANGES = [("x", "y", "same secret"), ("x", "tls", "TLS at all"), ("tls", "x", "TLS at all")]
+
+
+@pytest.mark.parametrize(("stack", "way"), [*LISTS, ("vcube-ps", "peers")])
+def test_a_rolling_change_is_refused_until_all_members_have_stopped(tmp_path, stack, way):
+    files = Files(tmp_path)
+    certificates = {name: files.tls(name) for name in "ab"}
+
+    async def change(old, new, said):
+        where = {name: free_address() for name in "ab"}
+
+        def bus(name, guard):
+            listed = {"peers": where} if way == "peers" else {"join": [*where.values()]}
+            guarded = {"tls": certificates[name]} if guard == "tls" else {"secret": guard * 16}
+            return Bus(name, listen=where[name], stack=stack, **listed, **guarded)
+
+        a, b = await asyncio.gather(bus("a", old).__aenter__(), bus("b", old).__aenter__())
+        await b.close()
+        try:
+            with pytest.raises(JoinError, match=said):
+                await bus("b", new).__aenter__()
+        finally:
+            await a.close()
+        a, b = await asyncio.gather(bus("a", new).__aenter__(), bus("b", new).__aenter__())
+        try:
+            async with b.subscribe("t") as messages:
+                await a.publish("t", b"hello")
+                assert (await anext(aiter(messages))).payload == b"hello"
+        finally:
+            await a.close()
+            await b.close()
+
+    async def main():
+        await asyncio.gather(*(change(*each) for each in CHANGES))
+
+    run(main())
