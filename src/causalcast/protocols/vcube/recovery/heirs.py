@@ -6,7 +6,8 @@ later. The heir sends it to all subscribers. Earlier publications have reached e
 not have published again.
 
 A member that has unsubscribed meanwhile knows no heir, and may still be the only one that has the publication. On
-sockets it invites all members to ask it, which the subscribers among them do in a `repair`.
+sockets it invites other members to ask it, which the subscribers among them do in a `repair`. One subscriber is enough,
+since that one hands the publication to the heir.
 
 `VCubePS` calls this part on a suspicion, and `repairer` for a publication whose publisher is gone. It has no state of
 its own: `PubSubTopic.kept` has each publisher's latest wave.
@@ -14,7 +15,7 @@ its own: `PubSubTopic.kept` has each publisher's latest wave.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from causalcast.protocols.vcube.incarnations import SLOT_MASK
 from causalcast.protocols.vcube.messages import PUB, UNASKED, Aware, Handover, Publication, check_publication
@@ -25,6 +26,13 @@ if TYPE_CHECKING:
     from causalcast.protocols.vcube.topic import PubSubTopic
     from causalcast.protocols.vcube.topology.membership import VCube
     from causalcast.protocols.vcube.vcube_ps import VCubePS
+
+INVITED_MEMBERS: Final = 16
+"""The most members that a former subscriber invites. If there are more, it invites only its neighbours in the cube.
+
+Otherwise a large group would open all its connections whenever the subscribers of a topic and its publisher end
+together, as they do after a job.
+"""
 
 
 class Heirs:
@@ -47,14 +55,21 @@ class Heirs:
                 self.hand(topic, publication, column)
 
     def offer(self, topic: PubSubTopic, suspected: int) -> None:
-        """Invite all members to ask, if this process has left `topic` with a publication of the set `suspected`."""
+        """Invite members to ask, if this process has left `topic` with a publication of the set `suspected`."""
         pubsub = self._pubsub
         if topic.viewing or not pubsub.repairer.is_on:
             return
         unfinished = (column for column, last in topic.kept.items() if last.counter > topic.finished.get(column, 0))
         if any(suspected >> (column & SLOT_MASK) & 1 for column in unfinished):
-            for slot in members_of(self._membership.correct & ~pubsub.spares.members & ~(1 << self._membership.slot)):
+            for slot in self._invited():
                 pubsub.send_to(slot, Aware(topic.name, UNASKED, (), ()))
+
+    def _invited(self) -> list[int]:
+        membership = self._membership
+        others = membership.correct & ~self._pubsub.spares.members & ~(1 << membership.slot)
+        if others.bit_count() <= INVITED_MEMBERS:
+            return members_of(others)
+        return [slot for slot in membership.firsts(others) if slot >= 0]
 
     def hand(self, topic: PubSubTopic, publication: Publication, column: int) -> None:
         """Give a publication of `column` to its heir, or be the heir."""
