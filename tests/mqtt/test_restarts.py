@@ -52,6 +52,32 @@ def test_a_sensor_that_outlives_its_node_ends_online_and_without_a_session(tmp_p
     simulate(scene, tmp_path, NAMES)
 
 
+@pytest.mark.parametrize("kill", [True, False])
+@pytest.mark.parametrize("retain", [True, False])
+def test_a_sensor_that_has_moved_to_another_node_stays_online_when_its_first_node_restarts(tmp_path, retain, kill):
+    async def scene(_, root, site):
+        async def go_online(node):
+            sensor = await node.client("sensor", will=(b"state", b"offline"), will_retain=retain, clean=True)
+            await sensor.publish(b"state", b"online", retain=retain)
+            await asyncio.sleep(3)
+
+        reader = await root.client("reader", b"state")
+        await go_online(site)
+        await site.stop(kill=kill)
+        await go_online(root)
+        await site.start()
+        await asyncio.sleep(5)
+        await (await root.client("writer")).publish(b"state", b"end")
+        seen = []
+        while b"end" not in seen:
+            seen += await reader.payloads(1)
+        assert seen[-2] == b"online"
+        for node in (root, site):
+            assert await node.retained(b"state") == ({b"state": b"online"} if retain else {})
+
+    simulate(scene, tmp_path, NAMES)
+
+
 def test_the_messages_of_a_clean_session_with_a_will_cause_no_saves(tmp_path):
     async def scene(_, node):
         sensor = await node.client("sensor", will=(b"state", b"offline"), clean=True)

@@ -33,9 +33,10 @@ def connect(  # noqa: PLR0913 - the fields of the packet
     is_bridge: bool = False,
     properties: bytes | None = None,
     will_properties: bytes = b"",
+    will_retain: bool = True,
 ) -> bytes:
-    """Return CONNECT. Here and below, `properties` make it a packet of MQTT 5. A will has QoS 1, and is retained."""
-    flags = clean << 1 | (0b101100 if will else 0) | (0 if password is None else 0b11000000)
+    """Return CONNECT. Here and below, `properties` make it a packet of MQTT 5. A will has QoS 1."""
+    flags = clean << 1 | (will_retain << 5 | 0b1100 if will else 0) | (0 if password is None else 0b11000000)
     body = field(b"MQTT") + bytes([is_bridge << 7 | (4 if properties is None else 5), flags]) + keep_alive.to_bytes(2)
     body += _block(properties) + field(name.encode())
     if will:

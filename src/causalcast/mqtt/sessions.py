@@ -209,7 +209,7 @@ class MqttSession:
 
     def touch(self, *, urgent: bool = False) -> None:
         """Have the next save write this session. If that is `urgent`, all output waits for the save."""
-        if self.expiry_s or self.row or self.will is not self._saved_will:
+        if self.expiry_s or self.row or self._will_to_save() is not self._saved_will:
             self._ledger.changed[self] = None
             self._ledger.is_urgent |= urgent
 
@@ -235,12 +235,20 @@ class MqttSession:
         self.changed_filters.clear()
         self._take_change_of_will(records)
 
+    def _will_to_save(self) -> WillRequest | None:
+        """Return the will that needs a record of its own, which only a retained one gets.
+
+        By the restart the client may be online at another node. That corrects a retained will, by their versions. Any
+        other will would be the last that subscribers receive about a connected client.
+        """
+        return self.will if self.will and self.will.retain and not self.expiry_s else None
+
     def _take_change_of_will(self, records: BrokerRecords) -> None:
         """Save only the will of a session that is not persistent, since a crash makes that will due [3.1.2-8].
 
         The record is that of an empty session, which ends right after a restart and so publishes the will.
         """
-        will = None if self.expiry_s else self.will
+        will = self._will_to_save()
         if will is not self._saved_will:
             self._saved_will = will
             self._will_row = self._will_row or next(self._ledger.rows)
