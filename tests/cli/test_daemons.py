@@ -30,16 +30,16 @@ def connects(host, port):
 
 
 @contextlib.contextmanager
-def daemon(kind, folder, *flags, host="127.0.0.1", bind=None, variables=None, stdin=subprocess.DEVNULL):
+def daemon(kind, folder, *flags, member="a", host="127.0.0.1", bind=None, variables=None, stdin=subprocess.DEVNULL):
     """Gives a process that is ready, and its ports, that of the probes first. Its log is the file `log`."""
     http, members, clients = free_ports(3)
     for name in ("password", "secret"):
         (folder / name).touch(0o600)
         (folder / name).write_text(name * 8)
     line = {
-        "site": ["store", "a", f"--bind={bind or host}", f"--port={clients}", "--password-file=password"],
-        "node": ["node", "a"],
-        "broker": ["node", "a", "--stack=locamu", f"--mqtt={host}:{clients}", "--mqtt-password-file=password"],
+        "site": ["store", member, f"--bind={bind or host}", f"--port={clients}", "--password-file=password"],
+        "node": ["node", member],
+        "broker": ["node", member, "--stack=locamu", f"--mqtt={host}:{clients}", "--mqtt-password-file=password"],
     }[kind]
     line += f"--listen={host}:{members}", f"--metrics={host}:{http}", "--secret-file=secret", *flags
     with (
@@ -107,3 +107,25 @@ def test_a_member_that_starts_as_localhost_tells_systemd_and_advises_no_move(tmp
     assert "STATUS=a is isolated" in told
     for text in (told, (tmp_path / "log").read_text()):
         assert ("correct the host name" in text, "moved" in text.lower()) == (True, False)
+
+
+def test_a_broker_that_waits_for_a_silent_parent_tells_systemd_only_once_it_listens(tmp_path):
+    (folder := tmp_path / "site").mkdir()
+    variables = {"NOTIFY_SOCKET": str(tmp_path / "n")}
+    with daemon("broker", tmp_path) as (parent, ports), socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as systemd:
+        join = f"--join=127.0.0.1:{ports[1]}"
+        with daemon("broker", folder, join, member="a.site") as (process, _):
+            process.terminate()
+            process.wait(PATIENCE_S)
+        systemd.bind(variables["NOTIFY_SOCKET"])
+        systemd.settimeout(PATIENCE_S)
+        parent.send_signal(signal.SIGSTOP)
+        try:
+            with daemon("broker", folder, join, member="a.site", variables=variables):
+                told = ""
+                while "READY=1" not in told:
+                    earlier, told = told, systemd.recv(4096).decode()
+        finally:
+            parent.send_signal(signal.SIGCONT)
+    assert "the broker is starting" in earlier
+    assert "the broker is starting" not in told

@@ -144,15 +144,18 @@ def _application(
 
 
 @contextlib.asynccontextmanager
-async def notifying(group: Observable) -> AsyncIterator[None]:
-    """Keep systemd informed, if it has set `NOTIFY_SOCKET`: readiness, status, watchdog and stop. See sd_notify(3)."""
+async def notifying(group: Observable, listening: asyncio.Event | None = None) -> AsyncIterator[None]:
+    """Keep systemd informed, if it has set `NOTIFY_SOCKET`: readiness, status, watchdog and stop. See sd_notify(3).
+
+    Readiness also waits for `listening`, since systemd then starts the units that connect to this one.
+    """
     path = os.environ.get("NOTIFY_SOCKET")
     if not path:
         yield
         return
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as channel:
         notifier = _Notifier(channel, path)
-        task = asyncio.create_task(notifier.follow(group))
+        task = asyncio.create_task(notifier.follow(group, listening))
         try:
             yield
         finally:
@@ -177,7 +180,7 @@ class _Notifier:
             return False
         return True
 
-    async def follow(self, group: Observable) -> None:
+    async def follow(self, group: Observable, listening: asyncio.Event | None) -> None:
         loop = asyncio.get_running_loop()
         pid = str(os.getpid())
         limit = os.environ.get("WATCHDOG_USEC", "")
@@ -188,7 +191,7 @@ class _Notifier:
             fault = readiness(group)
             status = None if fault == "starting" else group.status()
             # A member that starts with full buffers has started all the same.
-            started = status is not None and status.phase == "member"
+            started = status is not None and status.phase == "member" and (listening is None or listening.is_set())
             # An isolated member is ready, since a copy for staging must serve. But its writes reach nobody.
             remarks = filter(None, (status.isolation if status else "", fault))
             line = " ".join("; ".join(remarks).split()) or "ready"
