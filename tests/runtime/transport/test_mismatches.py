@@ -46,3 +46,35 @@ def test_a_rolling_change_is_refused_until_all_members_have_stopped(tmp_path, st
         await asyncio.gather(*(change(*each) for each in CHANGES))
 
     run(main())
+
+
+async def web_server(reader, writer):
+    await reader.read(1)
+    writer.write(b"HTTP/1.1 400 Bad Request\r\n\r\n")
+    writer.close()
+
+
+@pytest.mark.parametrize(("stack", "way"), [("tcb-dynamic", "join"), ("pc", "join"), ("vcube-ps", "peers")])
+def test_a_bus_starts_although_a_listed_address_belongs_to_another_service_or_group(tmp_path, stack, way):
+    async def start_beside(address, **guard):
+        where = {"a": free_address(), "b": address}
+        listed = {"peers": where} if way == "peers" else {"join": [*where.values()]}
+        async with Bus("a", listen=where["a"], stack=stack, **listed, **guard) as bus, bus.subscribe("t"):
+            pass
+
+    async def beside_a_service():
+        address = free_address()
+        host, port = address.split(":")
+        async with await asyncio.start_server(web_server, host, int(port)):
+            await start_beside(address, tls=Files(tmp_path).tls("a"))
+
+    async def beside_a_group(own, other):
+        address = free_address()
+        async with Bus("b", listen=address, join=[address], group="other", secret=other):
+            await start_beside(address, secret=own)
+
+    async def main():
+        secrets = [("x" * 16, "y" * 16), ("x" * 16, "none"), ("none", "y" * 16)] * (stack == "tcb-dynamic")
+        await asyncio.gather(beside_a_service(), *(beside_a_group(*each) for each in secrets))
+
+    run(main())

@@ -50,7 +50,7 @@ if TYPE_CHECKING:
 NONCE_BYTES: Final = 32
 _PROOF_BYTES: Final = 32
 SAME_SECRET: Final = "give all members the same secret"
-"""Ends each refusal for a secret. Peers parse it, so never reword it."""
+"""Ends each refusal for a secret within one group. Peers parse it, so never reword it."""
 
 
 class ClockExchange(Protocol):
@@ -76,6 +76,8 @@ class Channel:
         """The same of the peer, once it is admitted."""
         self.check_version: Callable[[Hello], None] | None = None
         """Called with the hello of a peer that has proved its secret. It raises `LinkError` to refuse that peer."""
+        self.group = ""
+        """The name of the listener's group. Set it before the first `receive`."""
         self.directory = b""
         """See `Hello.directory`. Set it before the first `send`."""
         self.exempts_rpcs = False
@@ -156,22 +158,24 @@ class Channel:
             self._write(_frame(CHALLENGE, self._nonce))
             return b""
         if self._secrecy == EAGER:
-            raise LinkError(f"{hello.sender!r} has no secret, and this group needs one: {SAME_SECRET}", REFUSED)
+            raise self._refuse_dialler(hello, "has no secret, and this group needs one")
         if hello.secret == EAGER:
-            raise LinkError(
-                f"{hello.sender!r} needs a secret, and the member that it calls has none: {SAME_SECRET}", REFUSED
-            )
+            raise self._refuse_dialler(hello, "needs a secret, and the member that it calls has none")
         return self._open(frame)
 
     def _check_dialler(self, kind: int, frame: bytes) -> bytes:
         body = _body(PROOF, kind, frame)
         self._subject = self._nonce + body[:NONCE_BYTES] + self._hello
         if not (shared := self._check(b"dials", body[NONCE_BYTES:])):
-            raise LinkError(
-                f"{_hello_in(self._hello).sender!r} has another secret than this group: {SAME_SECRET}", REFUSED
-            )
+            raise self._refuse_dialler(_hello_in(self._hello), "has another secret than this group")
         self._write(_frame(PROOF, self._proofs(b"hears", shared)))
         return self._open(self._hello)
+
+    def _refuse_dialler(self, hello: Hello, why: str) -> LinkError:
+        # `SAME_SECRET` keeps a bus from bootstrapping, which a member of an unrelated group must not do.
+        is_unrelated = self.group and not hello.client and hello.group != self.group
+        advice = "the group names differ too, so check the address" if is_unrelated else SAME_SECRET
+        return LinkError(f"{hello.sender!r} {why}: {advice}", REFUSED)
 
     # ------------------------------------------------------------------ the dialler
 

@@ -6,13 +6,17 @@ would in the middle of a rolling restart that turns TLS on.
 
 from __future__ import annotations
 
+import asyncio
 from typing import TYPE_CHECKING, Final
 
+from causalcast.runtime.limits import HANDSHAKE_S
 from causalcast.runtime.transport.channel import SAME_SECRET
-from causalcast.runtime.transport.frames import SAME_TLS
+from causalcast.runtime.transport.dialling import connect
+from causalcast.runtime.transport.frames import CLOSE, HEADER, REFUSED, SAME_TLS, TLS_HANDSHAKE
 
 if TYPE_CHECKING:
     from causalcast.runtime.transport.address import Address
+    from causalcast.runtime.transport.dialling import Candidate
 
 MISMATCHES: Final = 16
 """So many addresses are remembered. One is enough to keep a bus from bootstrapping."""
@@ -25,7 +29,7 @@ class Mismatches:
         self._reasons: dict[Address, str] = {}
 
     def note(self, address: Address, failure: str) -> None:
-        """Record the outcome of a dial. `failure` is empty if the peer has said hello."""
+        """Record the outcome of a dial. `failure` is empty unless a member has refused it."""
         self._reasons.pop(address, None)
         # A close frame has the same code for any refusal, so only its text tells the cause.
         if failure.endswith((SAME_SECRET, SAME_TLS)) and len(self._reasons) < MISMATCHES:
@@ -35,3 +39,21 @@ class Mismatches:
     def first(self) -> str:
         """The address and the reason of one mismatch; empty if there is none."""
         return next(iter(self._reasons.values()), "")
+
+
+async def is_member_without_tls(candidate: Candidate) -> bool:
+    """Return whether the listener that has answered a TLS handshake in plaintext is a member, and no other service.
+
+    TLS does not show the bytes that it could not read. So this begins a handshake again, and reads the refusal itself.
+    """
+    try:
+        async with asyncio.timeout(HANDSHAKE_S):
+            reader, writer = await asyncio.open_connection(sock=await connect([candidate], HANDSHAKE_S))
+            try:
+                writer.write(TLS_HANDSHAKE.ljust(HEADER.size, b"\0"))
+                _, kind, code = HEADER.unpack(await reader.readexactly(HEADER.size))
+            finally:
+                writer.transport.abort()
+    except (OSError, asyncio.IncompleteReadError):
+        return False
+    return (kind, code) == (CLOSE, REFUSED)

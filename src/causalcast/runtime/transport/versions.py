@@ -42,7 +42,7 @@ class VersionCheck:
         self.has_accepted_member = False
         """Whether the hello of any member has passed."""
         self.is_bus = False
-        self._group = me.group
+        self.group = me.group
         self._deployment = me.deployment
 
     def __call__(self, hello: Hello) -> None:
@@ -52,7 +52,7 @@ class VersionCheck:
             return
         advice = _BEFORE_OLDEST if hello.version < OLDEST_WIRE_VERSION else _BEFORE_ENVELOPES
         refusal = LinkError(f"{hello.sender!r} runs causalcast {advice}", REFUSED)
-        is_of_this_group = hello.group == self._group and not self._deployment.is_foreign_to(hello.deployment)
+        is_of_this_group = hello.group == self.group and not self._deployment.is_foreign_to(hello.deployment)
         if is_of_this_group and not hello.client and self.on_old_member is not None:
             self.on_old_member(refusal)
         raise refusal
