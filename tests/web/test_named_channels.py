@@ -160,3 +160,45 @@ def test_a_channel_for_each_reply_costs_no_more_as_they_accumulate():
         sizes.append(sum(len(payload) for payload, _ in log[before:]))
         assert [other.named.count_receivers(each, 0) for each in ("mail", f"reply-{number}")] == [2, 1]
     assert len(set(sizes)) == 1
+
+
+@pytest.mark.parametrize("number", range(5))
+@pytest.mark.parametrize("now", [LEASE_S / 2, 3 * LEASE_S])
+@pytest.mark.parametrize("replaced", ["killed", "withdrawn", "still running"])
+def test_a_sender_that_has_not_yet_learned_of_a_deploy_loses_no_job(replaced, now, number):
+    chance = random.Random(f"{SEED} {number}")
+    log = []
+    old = [start(log, f"old {each}", receives=True) for each in range(2)]
+    sender = start(log, "sender", receives=False)
+    settle([*old, sender], chance)
+    running = [] if replaced == "killed" else old
+    for each in range(2):
+        running = [*running, start(log, f"new {each}", receives=True, now=now)]
+        settle(running, chance, now)
+    for each in old if replaced == "withdrawn" else ():
+        each.named.withdraw("mail", [], now)
+        each.flush(now)
+        settle(running, chance, now)
+    sender.named.note_links((), sees_all=True)
+    for each in range(20):
+        if each == 10:
+            settle([*running, sender], chance, now)
+        assert sender.named.send("mail", job(each), now)
+        sender.flush(now)
+    settle([*running, sender], chance, now)
+    assert sorted(msgspec.msgpack.decode(content) for each in running for content in each.unread) == [*range(20)]
+
+
+def test_a_busy_receiver_that_has_withdrawn_takes_the_jobs_of_its_killed_heirs():
+    chance = random.Random(SEED)
+    log = []
+    processes = [start(log, name, receives=name != "sender") for name in ("busy", "sender", "one", "two")]
+    busy, sender = processes[:2]
+    settle(processes, chance)
+    busy.named.withdraw("mail", [], 0)
+    busy.flush()
+    settle(processes, chance)
+    assert sender.named.send("mail", job(0), LEASE_S)
+    sender.flush(LEASE_S)
+    settle([busy], chance, LEASE_S)
+    assert len(busy.unread) == 1

@@ -9,7 +9,8 @@ and all later ones. So no job that was under way is lost or taken twice, and nob
 
 A message without an address, as from a group or from a sender that knows no receiver, is taken by the oldest receiver.
 Receivers that do not know each other would both take it. So a sender that has lost several receivers, as in a network
-outage, keeps addressing them.
+outage, keeps addressing them. They may also have been killed and replaced, so the oldest receiver takes a job for
+doubted receivers too, if the sender did not know it yet.
 
 The class has no input or output. Its owner files each payload that it finds in `outgoing`, here and on the bus.
 """
@@ -55,6 +56,8 @@ class _Job(msgspec.Struct, frozen=True, array_like=True):
     sender: int
     number: int
     content: msgspec.Raw
+    known_until: int = 0
+    """If the sender doubts all receivers that it knows: since when the newest of them receives, in nanoseconds."""
 
 
 class _Presence(msgspec.Struct, frozen=True, array_like=True):
@@ -104,7 +107,7 @@ def _new_id() -> int:
 
 def largest_job(channel: str, content: msgspec.Raw) -> bytes:
     """Return a payload that is as large as any job with this content."""
-    return msgspec.msgpack.encode((JOB, channel, _Job(2**62, 2**62, 2**62, content)))
+    return msgspec.msgpack.encode((JOB, channel, _Job(2**62, 2**62, 2**62, content, 2**62)))
 
 
 class NamedChannels:
@@ -147,19 +150,23 @@ class NamedChannels:
 
     def send(self, channel: str, content: msgspec.Raw, now: float) -> bool:
         """Address a job to the receivers in turn, and return whether there is one."""
-        addresses = [each.channels[channel][1] for each in self._preferred(channel, now).values()]
+        preferred = self._preferred(channel, now).values()
+        addresses = [each.channels[channel][1] for each in preferred]
+        known_until = 0
         if offer := self._offer(channel):
             addresses.append(offer[1])
-        if not addresses:
-            addresses = [each.channels[channel][1] for each in self._others.values() if channel in each.channels]
-            if len(addresses) < 2:
+        elif all(each.is_doubted for each in preferred):
+            offers = [each.channels[channel] for each in self._others.values() if channel in each.channels]
+            if not addresses and len(offers) < 2:
                 return False
+            addresses = addresses or [address for _, address in offers]
+            known_until = max(offers)[0]
         # Each job of a task queue is a new sender, so the first turn is random.
         turn = self._turns.pop(channel, self._id) + 1
         self._turns[channel] = turn
         if len(self._turns) > NAMED_CHANNELS:
             del self._turns[next(iter(self._turns))]
-        self._send_to(sorted(addresses)[turn % len(addresses)], channel, content)
+        self._send_to(sorted(addresses)[turn % len(addresses)], channel, content, known_until)
         return True
 
     # ------------------------------------------------------------------ receiving
@@ -247,9 +254,9 @@ class NamedChannels:
     def _put(self, kind: int, name: str, content: object) -> None:
         self.outgoing.append(msgspec.msgpack.encode((kind, name, content)))
 
-    def _send_to(self, address: int, channel: str, content: msgspec.Raw) -> None:
+    def _send_to(self, address: int, channel: str, content: msgspec.Raw, known_until: int = 0) -> None:
         self._sent += 1
-        self._put(JOB, channel, _Job(address, self._id, self._sent, content))
+        self._put(JOB, channel, _Job(address, self._id, self._sent, content, known_until))
 
     def _announce(self, *, asks: bool) -> None:
         channels = {channel: each.offer for channel, each in self._own.items() if each.offer}
@@ -280,6 +287,9 @@ class NamedChannels:
             del self._seen[next(iter(self._seen))]
         reception = self._own[channel]
         if (reception.offer and job.address == reception.offer[1]) or job.address in reception.addresses:
+            return [job.content]
+        is_unknown = job.known_until and (reception.offer is None or reception.offer[0] > job.known_until)
+        if is_unknown and self.takes_unaddressed(channel, now):
             return [job.content]
         self._recent.append((now, job))
         self._recent_bytes += len(job.content)
