@@ -2,6 +2,7 @@
 
 import subprocess
 import sys
+import threading
 from concurrent.futures import ThreadPoolExecutor
 from itertools import count, islice
 
@@ -10,6 +11,7 @@ import pytest
 import causalcast
 from causalcast import Bus, SyncBus
 from causalcast.runtime.api.burst_calls import WRITTEN_CALLS, Burst
+from causalcast.runtime.bus.outbox import Outbox
 from harness.ports import free_address
 
 JOB = """
@@ -121,3 +123,67 @@ def test_close_sends_what_backpressure_has_kept_in_the_outbox(stack, monkeypatch
             sender.publish("t", b"%d" % number)
         sender.close()
         assert numbers(messages, 100) == [*range(100)]
+
+
+INTERRUPTED = """
+import faulthandler, itertools, sys
+import causalcast
+from causalcast.runtime.api.burst_calls import Burst
+
+faulthandler.dump_traceback_later(60, exit=True)
+for line in itertools.count():
+    bus = causalcast.SyncBus(causalcast.Bus("a", listen="127.0.0.1:0")).start()
+    bus.publish("t", b"a topic's first message is never queued")
+    Burst.includes_next = lambda _: True
+    lines = itertools.count()
+
+    def interrupt(frame, event, _):  # like a signal handler, it runs between two lines
+        if event == "line" and next(lines) == line:
+            getattr(bus, sys.argv[1])()
+        return interrupt if frame.f_code.co_name in ("publish", "put") else None
+
+    sys.settrace(interrupt)
+    try:
+        bus.publish("t", b"x")
+    except causalcast.GroupClosedError:
+        is_accepted = False
+    else:
+        is_accepted = True
+    sys.settrace(None)
+    bus.close()
+    assert bus._bus.status().broadcasts >= 1 + is_accepted, line
+    if next(lines) <= line:
+        break
+assert line > 10
+"""
+
+
+@pytest.mark.parametrize("call", ["close", "flush", "status"])
+def test_a_signal_handler_can_use_the_bus_at_any_line_of_a_burst(call):
+    subprocess.run([sys.executable, "-c", INTERRUPTED, call], check=True)
+
+
+def test_a_publication_that_comes_too_late_for_close_raises(monkeypatch):
+    put = Outbox.put
+    close = Bus.close
+    is_closing, was_put = threading.Event(), threading.Event()
+
+    async def slow_close(self, timeout):
+        is_closing.set()
+        was_put.wait(30)
+        await close(self, timeout)
+
+    def late_put(self, topic, payload):
+        pool.submit(bus.close)
+        is_closing.wait(30)
+        put(self, topic, payload)
+        was_put.set()
+
+    monkeypatch.setattr(Burst, "includes_next", lambda _: True)
+    monkeypatch.setattr(Bus, "close", slow_close)
+    monkeypatch.setattr(Outbox, "put", late_put)
+    bus = SyncBus(Bus("a", listen="127.0.0.1:0"))
+    with bus, ThreadPoolExecutor(1) as pool:
+        bus.publish("t", b"a topic's first message is never queued")
+        with pytest.raises(causalcast.GroupClosedError):
+            bus.publish("t", b"x")

@@ -13,6 +13,7 @@ import asyncio
 import logging
 import threading
 from collections import deque
+from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
 from causalcast.model import CausalcastError, GroupClosedError, NoRoomError
@@ -35,7 +36,11 @@ class Outbox:
         self._bus = bus
         self._loop = asyncio.get_running_loop()
         self._lock = threading.RLock()
-        """Taken by the senders, and to stop. It is reentrant because a signal handler may publish."""
+        """Taken only by `put`, because a signal handler that interrupts it may wait for the bus's thread.
+
+        It is reentrant because that handler may publish. A sender appends and then reads `_is_asleep` and `_error`, and
+        the bus's thread sets either and then reads the queue, so no publication goes unnoticed.
+        """
         self._waiting: deque[tuple[str, bytes]] = deque()
         """A publication stays in here until the bus has taken it."""
         self._put_bytes = 0
@@ -66,11 +71,14 @@ class Outbox:
             self._put_bytes += len(payload)
             if self._is_asleep:
                 self._is_asleep = False
-                self._loop.call_soon_threadsafe(self._has_work.set)
+                with suppress(RuntimeError):  # the loop has closed, after `stop`
+                    self._loop.call_soon_threadsafe(self._has_work.set)
+            if self._error is not None and self._is_stopped and self._waiting:  # `stop` has not counted this one
+                self._raise_error()
 
     async def emptied(self) -> None:
         """Wait until the bus has taken all that was put so far. Raises as `put` does."""
-        due = self._taken + len(self._waiting)
+        due = self._wake()
         while self._error is None and self._taken < due:
             self._has_moved.clear()
             await self._has_moved.wait()
@@ -78,8 +86,8 @@ class Outbox:
 
     async def settled(self) -> None:
         """Wait as `emptied` does, but only while the bus has room. This raises nothing."""
-        due = self._taken + len(self._waiting)
-        while self._taken < due and self._waiting and self._bus.has_room:
+        due = self._wake()
+        while self._taken < due and not self._is_stopped and self._bus.has_room:
             await asyncio.sleep(0)
 
     def hand_over(self) -> None:
@@ -87,7 +95,7 @@ class Outbox:
 
         The senders have returned, so one slow member must not cost all others these publications.
         """
-        if not self._waiting:
+        if not self._waiting or self._is_stopped:
             return
         self._publishing.cancel()  # a `publish` that is cancelled sends nothing
         self._publishing = self._start()
@@ -102,16 +110,25 @@ class Outbox:
     def stop(self, reason: str) -> int:
         """Refuse all further publications, drop those that wait, and return their number."""
         self._publishing.cancel()
-        with self._lock:
-            if not isinstance(self._error, GroupClosedError):
-                self._error = GroupClosedError(f"{self._bus.name} cannot send: {reason}")
-            lost = len(self._waiting)
-            self._waiting.clear()
-            self._taken_bytes = self._put_bytes
+        if not self._is_stopped:
+            self._error = GroupClosedError(f"{self._bus.name} cannot send: {reason}")
+        lost = len(self._waiting)
+        self._waiting.clear()
+        self._taken_bytes = self._put_bytes
         self._has_moved.set()
         if lost:
             logger.error("%s could not send its last %d messages: %s", self._bus.name, lost, reason)
         return lost
+
+    @property
+    def _is_stopped(self) -> bool:
+        return isinstance(self._error, GroupClosedError)
+
+    def _wake(self) -> int:
+        """Return what `_taken` will be after all that waits. A signal may have kept a sender from waking the task."""
+        if count := len(self._waiting):
+            self._has_work.set()
+        return self._taken + count
 
     def _start(self) -> asyncio.Task[None]:
         return asyncio.create_task(self._publish_all(), name="causalcast empties the outbox")
@@ -143,7 +160,8 @@ class Outbox:
     async def _publish_waiting(self) -> None:
         waiting = self._waiting
         publish = self._bus.publish
-        while not self._is_asleep:
+        while waiting or not self._is_asleep:
+            self._is_asleep = False
             while waiting:
                 topic, payload = waiting[0]
                 try:
@@ -154,8 +172,7 @@ class Outbox:
                     if await self._keeps_after(error):
                         continue
                 self._remove_first()
-            with self._lock:
-                self._is_asleep = not waiting
+            self._is_asleep = True
 
     async def _keeps_after(self, error: CausalcastError) -> bool:
         """Take note that the first publication has failed, and return whether it is to be tried again."""

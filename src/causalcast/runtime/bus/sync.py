@@ -96,6 +96,8 @@ class SyncBus:
         is_queued = is_in_burst and outbox is not None and not outbox.is_full and self._thread.is_in_this_process
         if is_queued and outbox is not None and self._internals.accepts(topic, payload):
             outbox.put(topic, payload)
+            if self._is_ending:  # the last draining has begun meanwhile, and may have missed this publication
+                self._thread.wait(outbox.emptied)
         else:
             self._thread.wait(lambda: self._publish(topic, payload, is_written=not is_in_burst), timeout)
         burst.ends_at = time.monotonic() + COALESCE_S
