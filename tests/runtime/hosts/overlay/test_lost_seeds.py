@@ -6,8 +6,11 @@ import pytest
 
 from causalcast.protocols.overlay.membership.arcs import Introduce
 from causalcast.protocols.overlay.membership.hyparview_messages import ForwardJoin
+from causalcast.runtime.api.internals import GroupInternals
 from causalcast.runtime.hosts.overlay.host import OverlayHost
 from causalcast.runtime.hosts.overlay.rendezvous import MIXING_S, Rendezvous
+from causalcast.runtime.hosts.overlay.sessions import Sessions
+from causalcast.runtime.limits import SEEK_S
 from causalcast.runtime.transport.dialling import NEXT_ADDRESS_S
 from tests.runtime.hosts.overlay.fleet import play
 
@@ -72,5 +75,21 @@ def test_a_seed_names_its_earliest_recent_callers_that_have_not_left():
             await sleep(0.4 * MIXING_S)
         seed.left("job")
         assert seed.answer("second") == seed.answer("first") == ["first", "second"]
+
+    play(story, "pc")
+
+
+def test_a_lone_seed_that_searches_rapidly_calls_itself_only_now_and_then(monkeypatch):
+    calls = []
+    rpc = Sessions.rpc
+
+    async def story(fleet):
+        seed = await fleet.start("a", ("a",))
+        await sleep(5 * SEEK_S)
+        monkeypatch.setattr(Sessions, "rpc", lambda *arguments: calls.append(arguments) or rpc(*arguments))
+        for _ in range(30):
+            assert not await seed.do(GroupInternals(seed.group).host.detector.find_member(1))
+            await sleep(SEEK_S / 10)
+        assert 2 <= len(calls) <= 5
 
     play(story, "pc")
