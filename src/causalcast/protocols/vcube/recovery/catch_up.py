@@ -130,6 +130,7 @@ class CatchUp:
         lost = tuple(each for entry in cut.items() for each in entry)
         further = (entry for entry in sorted(topic.last.items()) if entry[1] > after.get(entry[0], 0))
         ahead = tuple(each for entry in further for each in entry) if self._pubsub.repairer.is_on else ()
+        self._pubsub.reuse.makes_known(topic, topic.last[self._pubsub.column])  # `peer` may skip that far
         return lost, ahead
 
     def receive_aware(self, aware: Aware, peer: int) -> None:

@@ -45,6 +45,8 @@ class ReuseWatch:
         self, topic: PubSubTopic, wave: Publication, column: int
     ) -> dict[tuple[int, int], Publication] | None:
         """Return the `Wave.waiting` of a subscriber that has the number of `wave` already; `None` for a duplicate."""
+        if column == self._pubsub.column:  # an own wave can come back, and the own count includes what is queued
+            return None
         last = topic.last[column]
         kept = topic.kept.get(column, wave)
         differs = kept.counter == wave.counter and (kept.payload, kept.past) != (wave.payload, wave.past)
