@@ -116,7 +116,7 @@ def test_all_listeners_share_the_limits_of_connections_and_of_a_client_that_does
 
 @pytest.mark.parametrize("allows_anonymous", [False, True])
 def test_without_logins_only_pages_of_this_machine_connect(tmp_path, allows_anonymous):
-    local = [None, "http://localhost:8000", "http://127.0.0.1", "http://[::1]:3000", "https://app.localhost", "file://"]
+    local = [None, "http://localhost:8000", "http://127.0.0.1", "http://[::1]:3000", "https://app.localhost"]
     foreign = ["https://news.example", "null", "http://localhost.news.example", "http://127.0.0.1.example", "http://["]
 
     async def connects(node, origin):

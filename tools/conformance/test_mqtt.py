@@ -6,6 +6,9 @@ import asyncio
 import shutil
 import signal
 import subprocess
+import threading
+from functools import partial
+from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
 from typing import TYPE_CHECKING
 
 import aiomqtt
@@ -184,15 +187,22 @@ const [urls, protocolVersion, done] = arguments;
 def test_mqtt_js_in_chromium_over_websocket(tmp_path: Path, version: int) -> None:
     root, child = (f"{HOST}:{free_port()}" for _ in range(2))
     urls = [f"ws://{HOST}:{free_port()}" for _ in range(2)]
-    page = tmp_path / "page.html"
-    library = ROOT / "build/node/node_modules/mqtt/dist/mqtt.min.js"
-    page.write_text(f'<meta charset="utf-8"><script src="{library.as_uri()}"></script>')
+    site = tmp_path / "site"
+    site.mkdir()
+    shutil.copy(ROOT / "build/node/node_modules/mqtt/dist/mqtt.min.js", site)
+    (site / "index.html").write_text('<meta charset="utf-8"><script src="mqtt.min.js"></script>')
 
     def browse() -> object:
-        with chromium() as browser:
-            browser.set_script_timeout(60)
-            browser.get(page.as_uri())
-            return browser.execute_async_script(IN_THE_BROWSER, urls, version)
+        # A listener without logins refuses a page that was opened as a file.
+        with ThreadingHTTPServer((HOST, 0), partial(SimpleHTTPRequestHandler, directory=site)) as server:
+            threading.Thread(target=server.serve_forever, daemon=True).start()
+            try:
+                with chromium() as browser:
+                    browser.set_script_timeout(60)
+                    browser.get(f"http://{HOST}:{server.server_port}/")
+                    return browser.execute_async_script(IN_THE_BROWSER, urls, version)
+            finally:
+                server.shutdown()
 
     async def main() -> object:
         async with (

@@ -28,10 +28,8 @@ _FOREIGN_PAGE: Final = "A page of another machine needs --mqtt-password-file, or
 def _is_local(origin: str) -> bool:
     """Return whether a browser has loaded a page from this machine. It lets any page connect to loopback.
 
-    Chromium names a local file as such. The origin `null` is not local, because any site can give it to a frame.
+    A page from a local file has the origin `null`. That is not local, because any site can give it to a frame.
     """
-    if origin == "file://":
-        return True
     try:
         host = urlsplit(origin).hostname or ""
         return host.rpartition(".")[2] == "localhost" or ipaddress.ip_address(host).is_loopback
