@@ -27,6 +27,7 @@ from causalcast.lab.sockets.relay import LOOPBACK
 from causalcast.lab.sockets.replay import replay
 from causalcast.lab.sweeps import grid, task
 from causalcast.lab.sweeps.summary import Summary, SummaryCell, this_machine
+from tests.cli import command
 from tests.cli.command import assert_one_line
 from tests.cli.in_process import invoke
 from tests.lab.scenes import REGIONS, saved
@@ -87,11 +88,13 @@ def test_real_processes_give_the_same_counts_no_shorter_delays_and_events(spark,
     assert (redundancy["count"], redundancy["max"]) == (2, 0)
 
 
-@pytest.mark.usefixtures("spark")
+@pytest.mark.spark
 def test_a_recorded_workload_meets_regions_a_partition_and_a_pause(tmp_path):
     rows = (f"{number / 4},p{number % 3},50" for number in range(24))
     (tmp_path / "messages.csv").write_text("\n".join(["time,sender,bytes", *rows]))
-    done = invoke("lab", "run", saved(tmp_path, FAULTY), "--sockets", "--json", "--out", str(tmp_path))
+    # The shared session has one slot, and so would not show a fault in a barrier stage of several tasks.
+    options = ("--sockets", "--master", "local[2]", "--json", "--out", str(tmp_path))
+    done = command.run("lab", "run", saved(tmp_path, FAULTY), *options, timeout=240)
     assert done.returncode == 0, done
     said = {(row["metric"], row["statistic"]): row for row in json.loads(done.stdout)["beside"]}
     assert said["deliveries", "value"]["sockets"] == said["deliveries", "value"]["simulator"] == 48

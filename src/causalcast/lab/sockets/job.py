@@ -68,10 +68,10 @@ class OnSockets:
         inputs = spark.range(tasks, numPartitions=tasks)
         if recordings is not None:
             inputs = inputs.crossJoin(recordings.hint("broadcast"))
-        told = inputs.mapInArrow(partial(_host, order), "told binary", barrier=True)
-        # The verdict needs the recording too.
-        logs = told if recordings is None else told.unionByName(recordings, allowMissingColumns=True)
-        return logs.repartition(1).mapInArrow(partial(_judge, order), records.COLUMNS)
+        told = inputs.mapInArrow(partial(_host, order), "told binary", barrier=True).repartition(1)
+        # The verdict needs the recording too. Before the shuffle, it would add a task to the barrier stage.
+        logs = told if recordings is None else told.unionByName(recordings, allowMissingColumns=True).coalesce(1)
+        return logs.mapInArrow(partial(_judge, order), records.COLUMNS)
 
 
 def _slots(spark: SparkSession) -> int:
