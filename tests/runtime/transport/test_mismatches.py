@@ -5,6 +5,8 @@ import asyncio
 import pytest
 
 from causalcast import Bus, JoinError
+from causalcast.runtime.transport.dialling import candidate_of
+from causalcast.runtime.transport.mismatches import is_member_without_tls
 from harness.ports import free_address
 from tests.runtime.certificates import Files
 from tests.runtime.cluster import run
@@ -76,5 +78,21 @@ def test_a_bus_starts_although_a_listed_address_belongs_to_another_service_or_gr
     async def main():
         secrets = [("x" * 16, "y" * 16), ("x" * 16, "none"), ("none", "y" * 16)] * (stack == "tcb-dynamic")
         await asyncio.gather(beside_a_service(), *(beside_a_group(*each) for each in secrets))
+
+    run(main())
+
+
+def test_a_service_that_reads_whole_lines_can_answer_the_question_whether_it_is_a_member():
+    requests = []
+
+    async def line_server(reader, writer):
+        requests.append(await reader.readline())
+        writer.write(b"HTTP/1.1 400 Bad Request\r\n\r\n")
+        writer.close()
+
+    async def main():
+        async with await asyncio.start_server(line_server, "127.0.0.1", 0) as server:
+            assert not await is_member_without_tls(candidate_of(*server.sockets[0].getsockname()))
+            assert [request[-1:] for request in requests] == [b"\n"]
 
     run(main())

@@ -50,7 +50,8 @@ async def is_member_without_tls(candidate: Candidate) -> bool:
         async with asyncio.timeout(HANDSHAKE_S):
             reader, writer = await asyncio.open_connection(sock=await connect([candidate], HANDSHAKE_S))
             try:
-                writer.write(TLS_HANDSHAKE.ljust(HEADER.size, b"\0"))
+                # A service such as a web server answers only a whole line, and would delay the start until the timeout.
+                writer.write(TLS_HANDSHAKE.ljust(HEADER.size, b"\n"))
                 _, kind, code = HEADER.unpack(await reader.readexactly(HEADER.size))
             finally:
                 writer.transport.abort()
