@@ -33,7 +33,7 @@ def steps(members, old):
 
 @with_and_without_journals
 def test_a_store_loses_no_acknowledged_write(tmp_path, monkeypatch, last_release, has_journal):
-    monkeypatch.setattr(SiteProcess, "_without_journal", lambda _: [])
+    monkeypatch.setattr(SiteProcess, "journal_options", lambda _: [])
 
     def restart(site, environment):
         site.end()

@@ -132,7 +132,7 @@ class SiteProcess:
         with self.log.open("ab") as log:
             before = log.tell()
             self.process = SyncChild(
-                [*self.line, *self._without_journal()], stderr=log, cwd=self.folder, env=self.environment
+                [*self.line, *self.journal_options()], stderr=log, cwd=self.folder, env=self.environment
             )
         try:
             until(lambda: b"is ready" in self.log.read_bytes()[before:] or self.process.poll() is not None, self.name)
@@ -142,7 +142,7 @@ class SiteProcess:
         if self.process.poll() is not None:
             raise RunError(f"{self.name} ended with status {self.process.returncode}: {self.log.read_text()}")
 
-    def _without_journal(self) -> list[str]:
+    def journal_options(self) -> list[str]:
         """Return the flag for a site that was given no journal. Releases up to 0.10.0 keep none by default."""
         is_earlier_release = "PYTHONPATH" in dict((self.environment or {}).items() - os.environ.items())
         has_choice = any(word.startswith(("--journal", "--config", "--no-journal")) for word in self.line)
