@@ -9,11 +9,14 @@ from __future__ import annotations
 import copy
 import dataclasses
 import marshal
+from datetime import date, datetime, time, timedelta
+from decimal import Decimal
 from typing import Any, Final
+from uuid import UUID
 
 import msgspec
 
-_SCALARS: Final = frozenset({str, int, float, bool, bytes, type(None)})
+_SCALARS: Final = frozenset({str, int, float, bool, bytes, type(None), date, datetime, time, timedelta, Decimal, UUID})
 
 
 def plain_containers(value: Any) -> Any:
