@@ -66,6 +66,16 @@ def count_receivers(layer, channel):
     return layer._inboxes[os.getpid()].named.count_receivers(channel, time.monotonic())
 
 
+def has_all_acknowledged(layer):
+    """Whether another process is known to have all that a layer has sent."""
+
+    async def look():
+        return not member.outbox and member.bus._is_all_acknowledged
+
+    member = member_of(layer)
+    return member.wait(look)
+
+
 def silence_receivers(monkeypatch):
     """Let no layer announce itself or ask any more."""
     monkeypatch.setattr("causalcast.web.named_channels.NamedChannels._announce", lambda *_, **__: None)

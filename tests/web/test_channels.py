@@ -32,6 +32,7 @@ from tests.web.internals import (
     close_manager,
     count_receivers,
     finish_job,
+    has_all_acknowledged,
     is_receiving,
     member_of,
     silence_receivers,
@@ -527,3 +528,49 @@ def test_jobs_go_to_the_other_worker_once_a_workers_process_has_ended(layer, con
     line = [sys.executable, "-c", WORKER, config["folder"], config["listen"]]
     with running(line, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as child:
         asyncio.run(main(layer(), layer(), child))
+
+
+PEER = """
+import asyncio, sys
+from causalcast.web.channels import BusChannelLayer
+
+folder, listen, join, channel, stack = sys.argv[1:]
+asyncio.run(BusChannelLayer(folder, listen=listen, join=join, secret="s" * 32, stack=stack).receive(channel))
+"""
+
+
+@pytest.mark.parametrize(
+    ("stack", "last", "waits"),
+    [
+        ("tcb-dynamic", "announcement", False),
+        ("pc", "announcement", False),
+        ("tcb-dynamic", "acknowledged message", False),
+        ("tcb-dynamic", "message", True),
+        ("pc", "message", True),
+        ("tcb-dynamic", "withdrawal to an heir", True),
+    ],
+)
+def test_a_worker_whose_peer_has_crashed_waits_only_for_what_may_be_lost(layer, config, stack, last, waits, caplog):
+    channel = "mail" if last == "withdrawal to an heir" else "other"
+
+    async def main(worker):
+        task = await start_worker(worker, [])
+        # With a folder of its own, the peer has no slot whose lock would prove its end.
+        folder, listen = f"{config['folder']}/peer", f"{HOST}:{free_range(1)[0]}"
+        with running([sys.executable, "-c", PEER, folder, listen, config["listen"], channel, stack]) as peer:
+            await until(lambda: count_receivers(worker, channel) == 1 + (channel == "mail"))
+            if last == "acknowledged message":
+                await worker.group_send("room", {"n": 0})
+                await until(lambda: has_all_acknowledged(worker))
+            peer.kill()
+            await asyncio.to_thread(peer.wait)
+        await until(lambda: all(each.state != "up" for each in worker.status().peers.values()))
+        if last == "message":
+            await worker.group_send("room", {"n": 0})
+        task.cancel()
+        caplog.clear()
+        await worker.close()
+
+    asyncio.run(main(layer(stack=stack, join=config["listen"], secret="s" * 32)))
+    assert ("no other member has acknowledged the last messages" in caplog.text) == waits
+    assert ("could forward its messages" in caplog.text) == (last == "acknowledged message")

@@ -6,6 +6,7 @@ extra of its name. Both stand on `process_bus`.
 | Module | Its job |
 |---|---|
 | `process_bus` | gives a process one member for each folder |
+| `announcing_bus` | is that member's bus, which closes without waiting for mere announcements |
 | `post_office` | files a member's messages for all channel layers, in causal order |
 | `inboxes` | has one layer's channels and groups |
 | `green_threads` | adapts to gevent and eventlet, and refuses the use of them that cannot work |

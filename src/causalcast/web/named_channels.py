@@ -98,6 +98,7 @@ class _Reception:
     """The addresses that it has inherited."""
 
 
+_decode_message: Final = msgspec.msgpack.Decoder(tuple[int, str, msgspec.Raw]).decode
 _decode_job: Final = msgspec.msgpack.Decoder(_Job).decode
 
 
@@ -108,6 +109,17 @@ def _new_id() -> int:
 def largest_job(channel: str, content: msgspec.Raw) -> bytes:
     """Return a payload that is as large as any job with this content."""
     return msgspec.msgpack.encode((JOB, channel, _Job(2**62, 2**62, 2**62, content, 2**62)))
+
+
+def is_announcement(payload: bytes) -> bool:
+    """Return whether `payload` is a presence or a withdrawal, and so has no message of the application."""
+    return _decode_message(payload)[0] in (PRESENCE, WITHDRAWAL)
+
+
+def names_an_heir(payload: bytes) -> bool:
+    """Return whether `payload` is a withdrawal that leaves the jobs under way to another receiver."""
+    kind, _, content = _decode_message(payload)
+    return kind == WITHDRAWAL and msgspec.msgpack.decode(content, type=_Withdrawal).heir != 0
 
 
 class NamedChannels:

@@ -26,8 +26,9 @@ from causalcast.runtime.hosts.peers import REACHABLE
 from causalcast.runtime.limits import QUICK_EVENTS_AT_ONCE
 from causalcast.runtime.transport.identity import member_name
 from causalcast.support.waiting import QUICK_POLL_S, poll_until
+from causalcast.web.announcing_bus import ANNOUNCEMENTS
 from causalcast.web.inboxes import TO_CHANNEL
-from causalcast.web.named_channels import ANSWER_S, BEAT_S, largest_job
+from causalcast.web.named_channels import ANSWER_S, BEAT_S, is_announcement, largest_job
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -62,7 +63,7 @@ class PostOffice:
         """Fill `inboxes` from now on. This runs in the bus's thread, and raises as entering a subscription does."""
         async with self._subscribing:
             if not self._is_subscribed:
-                messages = await self.member.bus.subscribe(TOPIC).__aenter__()
+                messages = await self.member.bus.subscribe(TOPIC, ANNOUNCEMENTS).__aenter__()
                 self._is_subscribed = True
                 self._keep(asyncio.create_task(self._read(messages)))
         served = weakref.ref(inboxes)
@@ -145,7 +146,7 @@ class PostOffice:
         """Send and file what the named channels have to say, and then their answers to that."""
         while payloads := self._take_outgoing():
             for payload in payloads:
-                self.member.outbox.put(TOPIC, payload)
+                self.member.outbox.put(ANNOUNCEMENTS if is_announcement(payload) else TOPIC, payload)
             self._file(payloads)
 
     def _take_outgoing(self) -> list[bytes]:
