@@ -76,6 +76,16 @@ def has_all_acknowledged(layer):
     return member.wait(look)
 
 
+def links_seen_by(layer):
+    """The members that were up when a layer last looked at its links."""
+    return layer._inboxes[os.getpid()].named._up
+
+
+def note_link(layer, member):
+    """Let a layer remember that its link to `member` was up."""
+    layer._inboxes[os.getpid()].named.note_links({member}, sees_all=False)
+
+
 def silence_receivers(monkeypatch):
     """Let no layer announce itself or ask any more."""
     monkeypatch.setattr("causalcast.web.named_channels.NamedChannels._announce", lambda *_, **__: None)

@@ -34,7 +34,9 @@ from tests.web.internals import (
     finish_job,
     has_all_acknowledged,
     is_receiving,
+    links_seen_by,
     member_of,
+    note_link,
     silence_receivers,
     stand_for_a_process,
 )
@@ -528,6 +530,18 @@ def test_jobs_go_to_the_other_worker_once_a_workers_process_has_ended(layer, con
     line = [sys.executable, "-c", WORKER, config["folder"], config["listen"]]
     with running(line, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as child:
         asyncio.run(main(layer(), layer(), child))
+
+
+def test_a_sender_does_not_hold_the_broken_link_of_a_predecessor_against_a_new_receiver(layer):
+    async def main(sender, worker):
+        await sender.new_channel()
+        note_link(sender, "predecessor")
+        task = await start_worker(worker, [])
+        await until(lambda: count_receivers(sender, "mail") == 1)
+        assert "predecessor" not in links_seen_by(sender)
+        task.cancel()
+
+    asyncio.run(main(layer(stack="pc"), layer(stack="pc")))
 
 
 PEER = """

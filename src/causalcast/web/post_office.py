@@ -192,6 +192,11 @@ class PostOffice:
             except StopAsyncIteration:
                 return
             else:
+                # Only a link that breaks after an announcement is a reason for doubt, and not that of a predecessor.
+                is_due = time.monotonic() - self._looked_at > REACHABLE_FOR_S
+                if is_due and any(message.topic == ANNOUNCEMENTS for message in batch):
+                    with suppress(GroupClosedError):
+                        await self._look_at_links()
                 if foreign := [message.payload for message in batch if member_name(message.tag.origin) != name]:
                     with suppress(CausalcastError):  # the outbox cannot send the answers
                         self.act(partial(self._file, foreign))
