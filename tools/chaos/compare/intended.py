@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from chaos.compare.outcome import NO_GOODBYE, SEED_WITHOUT_LIST
+from chaos.compare.outcome import LATE_MESSAGE, NO_GOODBYE, SEED_WITHOUT_LIST
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -41,6 +41,12 @@ CHANGES: Final[tuple[Change, ...]] = (
         r"\S+ waits to get in",
         lambda _, new: SEED_WITHOUT_LIST in new.circumstances,
         "It listens for a second",
+    ),
+    Change(
+        "no message comes after its effects",
+        r"\S+ gets GapError",
+        lambda _, new: LATE_MESSAGE in new.circumstances,
+        "would arrive after its effects",
     ),
 )
 

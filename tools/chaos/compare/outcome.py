@@ -19,6 +19,7 @@ NO_RESULT: Final = "no result"
 """The failure of a trial that has crashed or hung."""
 NO_GOODBYE: Final = "a member was cut off, or has ended without a goodbye"
 SEED_WITHOUT_LIST: Final = "the seed of an overlay of buses has no list"
+LATE_MESSAGE: Final = "a bus has dropped a message that came after its effects"
 
 Kind: TypeAlias = Literal["groups", "buses", "web", "programs"]
 

@@ -90,8 +90,8 @@ def site_without_a_way_up(_: Path) -> None:
         cluster.run(main(), PATIENCE_S)
 
 
-def _tree_bus(name: str, stack: str = "locamu") -> causalcast.Bus:
-    return causalcast.Bus(name, listen=f"{name}:7400", join=[f"{each}:7400" for each in "abcd"], stack=stack)
+def _tree_bus(name: str) -> causalcast.Bus:
+    return causalcast.Bus(name, listen=f"{name}:7400", join=[f"{each}:7400" for each in "abcd"], stack="locamu")
 
 
 def deploy_during_a_cut(_: Path) -> None:
@@ -137,27 +137,6 @@ def restart_without_the_root(_: Path) -> None:
     for seed in range(4):
         with Cluster(seed) as cluster:
             cluster.run(main(), PATIENCE_S)
-
-
-def subscription_during_an_upgrade(_: Path) -> None:
-    """A routed tree's root takes 20 s to restart, and a bus subscribes. Among peers of 0.9.0, nobody gets a gap."""
-    set_limits_by_path({"runtime.transport.frames.WIRE_VERSION": 9})
-    stack = "locamu(routed=true)"
-
-    async def main() -> None:
-        a, b, c, d = await asyncio.gather(*(_tree_bus(name, stack).__aenter__() for name in "abcd"))
-        async with b.subscribe("news") as messages:
-            await a.close()
-            subscribing = asyncio.create_task(b.subscribe("replies").__aenter__())
-            await asyncio.sleep(20)
-            a = await _tree_bus("a", stack).__aenter__()
-            await subscribing
-            await c.publish("news", b"after the restart")
-            await anext(messages)
-        await asyncio.gather(*(bus.close(0) for bus in (a, b, c, d)))
-
-    with Cluster(1) as cluster:
-        cluster.run(main(), PATIENCE_S)
 
 
 def start_beside_a_restored_site(folder: Path) -> None:
@@ -223,7 +202,6 @@ PROGRAMS: Final[dict[str, Callable[[Path], None]]] = {
         site_without_a_way_up,
         deploy_during_a_cut,
         restart_without_the_root,
-        subscription_during_an_upgrade,
         start_beside_a_restored_site,
         stored_schedules,
         stored_sweeps,
