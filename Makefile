@@ -8,7 +8,7 @@ ifndef PARALLEL
 .NOTPARALLEL:
 endif
 TOGETHER := --no-print-directory --jobs=4 PARALLEL=1
-.PHONY: help compile test-pure demo demo-gossip demo-pubsub demo-store conformance chaos fleets networks pods windows simulate compare-releases fuzz test test-full test-selection test-all test-thorough test-quick test-beside test-outside test-oldest test-newest test-spark pins lint bench bench-audit docs dist java browser clean
+.PHONY: help compile test-pure demo demo-gossip demo-pubsub demo-store conformance chaos fleets networks pods windows simulate compare-releases fuzz test test-full test-selection test-all test-thorough test-quick test-beside test-outside test-newest test-spark pins lint bench bench-audit docs dist java browser clean
 
 VENV := .venv
 BIN := $(VENV)/bin
@@ -69,25 +69,15 @@ test-beside:
 	@$(MAKE) --no-print-directory lint
 	CAUSALCAST_PURE=1 $(BIN)/pytest -p no:cacheprovider $(TWINS)
 
-test-thorough: ## The full gate with all examples and large cases, chaos and fuzzing; the oldest libraries; the store as plain Python
+test-thorough: ## The full gate with all examples and large cases, chaos and fuzzing, and the store as plain Python
 	CAUSALCAST_THOROUGH=1 PYTEST_TIMEOUT=3600 $(MAKE) --no-print-directory test-full MEASURED=build/thorough-times.jsonl
-	@$(MAKE) --no-print-directory test-oldest test-pure
+	@$(MAKE) --no-print-directory test-pure
 
 test-pure: $(VENV)/.has-dev $(VENV)/.has-programs ## The store's tests with its core as plain Python
 	CAUSALCAST_PURE=1 $(BIN)/pytest -p no:cacheprovider tests/store
 
-# A few tests for each library that users install.
-OLDEST_TESTS := tests/audit/engine/test_engines.py::test_a_violation_is_shown_with_status_1_and_a_report \
-	tests/audit/mapping/test_shapes.py::test_a_dataframe_is_mapped_in_the_order_of_its_rows \
-	tests/audit/queues/test_database.py tests/trace/test_files.py tests/cli/test_commands.py tests/audit/mapping/test_blocks.py tests/audit/mapping/test_patterns.py \
-	tests/web tests/mqtt/test_websocket.py tests/audit/reading/test_writers.py::test_libraries tests/audit/reading/test_writers.py::test_columns_of_parquets_type_json \
-	tests/cli/members/test_status.py::test_prometheus_gets_counters_tables_and_links \
-	tests/audit/queues/test_rules.py::test_a_consumer_alone_is_judged_by_its_offsets tests/audit/broadcasts/test_verdicts.py tests/lab/verdicts/test_compare.py
-test-oldest: $(VENV)/.has-dev $(VENV)/.has-java $(VENV)/.has-oldest ## A quick part of the tests on the oldest libraries that pyproject.toml allows
-	$(BIN)/python tools/scripts/oldest.py -p no:cacheprovider $(OLDEST_TESTS)
-
 # Each is asked for its path, since pyenv has a command also for a version that it will not run.
-NEWEST_PYTHON = $(firstword $(foreach minor,19 18 17 16 15 14 13 12 11,$(shell python3.$(minor) -c 'import sys; print(sys.executable)' 2>/dev/null)))
+NEWEST_PYTHON = $(firstword $(foreach minor,19 18 17 16 15 14,$(shell python3.$(minor) -c 'import sys; print(sys.executable)' 2>/dev/null)))
 # A member that a test kills within its own process leaves files open, so ResourceWarning is no error.
 # Nor is the exception that asyncio raises when it collects such a connection of a server that has closed.
 # Its wording depends on the version, so the filters go into `filterwarnings`, which takes patterns where -W does not.
@@ -98,13 +88,12 @@ OF_HYPOTHESIS := 'ignore:It looks like `register_random` was passed'
 OF_FRACTIONS := 'ignore:.*ping_matrix.properties.* drops all fractions'
 test-newest: ## The tests without child processes on the newest Python on the PATH and the newest libraries, with warnings as errors
 	$(NEWEST_PYTHON) -m venv --clear build/newest
-	@LUPA_WITH_LUA_DLOPEN=true build/newest/bin/python -m pip install --quiet --disable-pip-version-check -e '.[dev,speed]'
+	@build/newest/bin/python -m pip install --quiet --disable-pip-version-check -e '.[dev,speed]'
 	build/newest/bin/python -m pytest --quick -n auto --dist worksteal $(TESTS) \
 		-o "filterwarnings=$$(printf '%s\n' error $(UNCLOSED) $(OF_HYPOTHESIS) $(OF_FRACTIONS))"
 
-test-spark: $(VENV)/.has-dev $(VENV)/.has-java ## All tests that start Spark: on a Connect server, on PySpark 3.5 (Java 17), and on a cluster with a bucket (unshare, micromamba, Maven)
+test-spark: $(VENV)/.has-dev $(VENV)/.has-java ## All tests that start Spark: on a Connect server, and on a cluster with a bucket (unshare, micromamba, Maven)
 	CAUSALCAST_TEST_SPARK=connect $(BIN)/pytest -m spark --deselect tests/audit/engine/test_cluster.py tests/audit tests/lab
-	$(BIN)/python tools/scripts/oldest.py -m spark tests/audit tests/lab
 	@$(BIN)/python tools/scripts/s3_programs.py
 	$(BIN)/pytest tests/lab/on_a_cluster.py
 
@@ -151,7 +140,7 @@ chaos: $(VENV)/.has-dev $(VENV)/.has-redis $(VENV)/.has-java compile ## Members 
 networks: $(VENV)/.has-dev ## The five systems on real kernel networks: DNS, NAT, sidecars, power (Linux, root, iproute2, nftables, conntrack)
 	@$(BIN)/python -m chaos.networks
 
-pods: $(VENV)/.has-dev $(VENV)/.has-clients ## Build the image with buildah, and run deploy/ on it as Compose and Kubernetes would (Linux, root, buildah, mmdebstrap, bubblewrap, iproute2, mosquitto-clients)
+pods: $(VENV)/.has-dev $(VENV)/.has-clients ## Build the image with buildah, and run deploy/ on it as Compose and Kubernetes would (Linux, root, buildah, mmdebstrap, micromamba, bubblewrap, iproute2, mosquitto-clients)
 	@$(BIN)/python -m chaos.pods
 
 fuzz: $(VENV)/.has-dev ## Coverage-guided fuzzing of what members read from the network and of RDB files, SECONDS=60 for each of seven targets
@@ -172,7 +161,7 @@ bench-audit: $(VENV)/.has-dev $(VENV)/.has-java ## The audit's benchmark alone, 
 test-selection: $(VENV)/.has-dev ## Renew the list of tests that the short run leaves out, from the times of the last test-full or TIMES=FILE
 	@$(BIN)/python -m tests.selection.renew $(TIMES)
 
-pins: $(VENV)/.has-dev ## Renew constraints.txt and constraints-oldest.txt, the versions that these targets install
+pins: $(VENV)/.has-dev ## Renew constraints.txt, the versions that these targets install
 	$(BIN)/python tools/scripts/pins.py
 
 dist: $(VENV)/.has-dev $(VENV)/.has-redis $(VENV)/.has-java ## Build the sdist and a compiled, repaired wheel in dist/; try the manual's first examples and the demonstration outside the clone
@@ -195,16 +184,12 @@ clean: ## Remove what the targets made, except .venv
 help: ## Show this help
 	@awk -F ':.*## ' '/^##@ / { printf "\n%s\n", substr($$0, 5) } /^[a-z-]+:.*## / { printf "  make %-18s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
-$(VENV)/.has-python:
+$(VENV)/.has-python: .python-version
 	@python=$$(tools/scripts/find_python $(PYTHON)) && echo "Making $(VENV) with $$python ..." && "$$python" -m venv --clear $(VENV)
 	@touch $@
 
 $(VENV)/.has-tools: $(VENV)/.has-python constraints.txt
 	@$(BIN)/python tools/scripts/install.py
-	@touch $@
-
-$(VENV)/.has-oldest: $(VENV)/.has-tools constraints-oldest.txt
-	@$(BIN)/python tools/scripts/oldest.py
 	@touch $@
 
 $(VENV)/.has-audit: $(VENV)/.has-tools pyproject.toml tools/scripts/package_metadata.py

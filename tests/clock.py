@@ -173,7 +173,7 @@ class _Clock(selectors.DefaultSelector):
 def _unsent(descriptor):
     try:
         return any(fcntl.ioctl(descriptor, SIOCOUTQNSD, bytes(4)))
-    except (OSError, ValueError):  # it is closed, or no TCP
+    except OSError, ValueError:  # it is closed, or no TCP
         return False
 
 

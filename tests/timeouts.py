@@ -5,7 +5,6 @@ simulator. If it comes while a shared fixture starts, pytest would raise it agai
 """
 
 import contextlib
-import gc
 import signal
 
 import pytest
@@ -38,22 +37,6 @@ def pytest_timeout_set_timer(item):
     if callable(fail):
         signal.signal(signal.SIGALRM, fail_and_kill)
     return result
-
-
-@pytest.hookimpl(wrapper=True)
-def pytest_runtest_makereport(call):
-    """Collect no garbage while pytest parses the sources of a failure, or the whole run may end with a `SystemError`.
-
-    In Python 3.11.2, `ast.parse` is not re-entrant. A finalizer lets other threads run in the middle of it, and
-    those of a killed Spark are printing tracebacks, for which they call it too.
-    """
-    if call.excinfo is None or not gc.isenabled():
-        return (yield)
-    gc.disable()
-    try:
-        return (yield)
-    finally:
-        gc.enable()
 
 
 @pytest.hookimpl(wrapper=True, trylast=True)

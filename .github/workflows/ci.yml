@@ -18,8 +18,7 @@ jobs:
       fail-fast: false
       matrix:
         os: [ubuntu-latest, macos-latest]
-        # The oldest Python, and the newest for which the libraries in constraints.txt have wheels.
-        python: ["3.11", "3.14"]
+        python: ["3.14", "3.15"]
     runs-on: ${{ matrix.os }}
     timeout-minutes: 20
     steps:
@@ -37,7 +36,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        python: ["3.11", "3.14"]
+        python: ["3.14", "3.15"]
     runs-on: windows-latest
     timeout-minutes: 20
     steps:
@@ -60,7 +59,7 @@ jobs:
       - uses: actions/setup-python@v6
         id: python
         with:
-          python-version: "3.11"
+          python-version-file: .python-version
       - run: .ci/run
         env:
           PYTHON: ${{ steps.python.outputs.python-path }}
@@ -76,7 +75,7 @@ jobs:
       - uses: actions/setup-python@v6
         id: python
         with:
-          python-version: "3.11"
+          python-version-file: .python-version
       - run: make simulate CAUSALCAST_APT=1 PYTHON="${{ steps.python.outputs.python-path }}"
       - uses: actions/upload-artifact@v5
         if: failure()

@@ -22,7 +22,7 @@ def causal_cluster() -> Iterator[Cluster]:
 
 
 @pytest.hookimpl(hookwrapper=True)  # the newer form would break every run of an older pytest
-def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, Any, None]:
+def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, Any]:
     """Add the seed and the schedule to the report of a failure."""
     report = (yield).get_result()
     cluster = (getattr(item, "funcargs", None) or {}).get("causal_cluster")

@@ -17,7 +17,6 @@ import pytest
 
 from benchmarks.spark_cluster import ON_LOOPBACK, connect_server
 from causalcast.audit.broadcasts.live import watcher
-from causalcast.spark.javas import release
 from causalcast.spark.session import is_connect, spark_session
 from tests.audit import internals
 from tests.audit.foreign_traces import write_jsonl
@@ -60,7 +59,7 @@ def spark(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SparkSession]:
 def afar(spark: SparkSession, request: pytest.FixtureRequest) -> Iterator[SparkSession]:
     """A session of Spark Connect for the audits of one test. Its server is the shared JVM, which saves a start."""
     with contextlib.ExitStack() as stack:
-        if not is_connect(spark) and release() >= (4, 0):  # PySpark 3.5 comes without the server
+        if not is_connect(spark):
             port = internals.start_connect_server(spark)
             stack.enter_context(mock.patch.dict(os.environ))
             spark = stack.enter_context(internals.connected(f"sc://127.0.0.1:{port}"))

@@ -9,7 +9,6 @@ import pytest
 
 from harness.ports import free_port
 from harness.processes import running
-from harness.releases import unpack
 from tests.compat.conftest import PROMISED
 
 PYTEST = "-m pytest -p no:cacheprovider -c /dev/null --rootdir=."
@@ -19,7 +18,7 @@ PYTEST = "-m pytest -p no:cacheprovider -c /dev/null --rootdir=."
 def examples(tmp_path):
     """The folder of the examples, with free ports: today's copy of one may be running on the fixed ones."""
     with tarfile.open(PROMISED / "examples.tar.xz") as files:
-        unpack(files, tmp_path)
+        files.extractall(tmp_path)
     ports = {}
     for file in tmp_path.glob("examples/**/*.py"):
         file.write_text(re.sub(r"(?<=:)74\d\d\b", lambda m: ports.setdefault(m[0], str(free_port())), file.read_text()))

@@ -21,7 +21,7 @@ from packaging.version import Version
 
 import causalcast
 from causalcast.store import compiled
-from harness.releases import COMMITS, unpack
+from harness.releases import COMMITS
 from scripts.compile_store import obstacle
 from scripts.package_metadata import REPOSITORY_VARIABLE, VERSION, repository, version
 from tests.compat.distribution import EXTRAS, first_example, install_command
@@ -96,7 +96,7 @@ def test_a_wheel_built_from_the_source_distribution_is_complete(clone, tmp_path)
     build = (sys.executable, "-m", "hatchling", "build", "-d", tmp_path, "-t")
     call(clone, *build, "sdist")
     with tarfile.open(next(tmp_path.glob("*.tar.gz"))) as archive:
-        unpack(archive, tmp_path / "source")
+        archive.extractall(tmp_path / "source")
     source = next((tmp_path / "source").iterdir())
     call(source, *build, "wheel", **BY_DEFAULT)
     site = tmp_path / "site"
@@ -208,15 +208,14 @@ def test_pytest_finds_the_plug_in():
     assert entry.load().causal_cluster
 
 
-@pytest.mark.parametrize(("file", "left_out"), [("constraints.txt", ()), ("constraints-oldest.txt", ("dev", "docs"))])
-def test_every_requirement_is_pinned_within_its_range(file, left_out):
-    lines = [Requirement(line) for line in (ROOT / file).read_text().splitlines() if not line.startswith("#")]
+def test_every_requirement_is_pinned_within_its_range():
+    lines = [
+        Requirement(line) for line in (ROOT / "constraints.txt").read_text().splitlines() if not line.startswith("#")
+    ]
     assert not any(line.url for line in lines)
     pins = {line.name: str(line.specifier).removeprefix("==") for line in reversed(lines)}
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
-    extras = [
-        each for name, extra in project["optional-dependencies"].items() if name not in left_out for each in extra
-    ]
+    extras = [each for extra in project["optional-dependencies"].values() for each in extra]
     for wanted in map(Requirement, [*project["dependencies"], *extras]):
         if wanted.name != "causalcast":
             assert wanted.name in pins, "run tools/scripts/pins.py --keep"

@@ -5,7 +5,6 @@ import tarfile
 
 import pytest
 
-from harness.releases import unpack
 from tests.compat.conftest import STORED
 from tests.compat.pairs import pair, until_equal, write_together
 
@@ -18,7 +17,7 @@ def test_two_that_wrote_apart_come_back_as_they_were_and_merge_as_they_did(archi
     scene = archive.name.removesuffix(".tar.xz")
     expected = json.loads(archive.with_name(f"{scene}.json").read_bytes())
     with tarfile.open(archive) as files:
-        unpack(files, tmp_path)
+        files.extractall(tmp_path)
     with pair(scene, tmp_path) as members:
         paris, tokyo = members
         paris.start()

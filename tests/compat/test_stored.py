@@ -13,7 +13,6 @@ import causalcast
 from causalcast.simulation import schedule
 from causalcast.trace import read_jsonl, read_parquet
 from harness.ports import reserved
-from harness.releases import unpack
 from tests.cli.command import run
 
 ADDRESSES = {"paris": "127.0.0.1:27401", "london": "127.0.0.1:27402", "tokyo": "127.0.0.1:27403"}
@@ -45,7 +44,7 @@ def printed(command):
 def test_killed_members_come_back_and_get_every_message_once(expected, stored_ports, folder, stack):
     """The journals of format 3 were written in the same scene as those of the release."""
     with tarfile.open(folder / f"{stack}.tar.gz") as archive:
-        unpack(archive, stack)
+        archive.extractall(stack)
     sent = expected["journals"][stack]["sent"]
 
     async def resume(name, finished):

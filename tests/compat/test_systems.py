@@ -5,7 +5,7 @@ import tarfile
 
 import pytest
 
-from harness.releases import COMMITS, unpack
+from harness.releases import COMMITS
 from tests.compat.conftest import STORED
 from tests.compat.systems import play, scenes_of
 
@@ -16,5 +16,5 @@ def test_members_that_were_all_stopped_start_on_this_code_and_have_everything_on
     folder = STORED / release / "systems"
     stored = json.loads((folder / f"{scene}.json").read_bytes())
     with tarfile.open(folder / f"{scene}.tar.xz") as files:
-        unpack(files, tmp_path)
+        files.extractall(tmp_path)
     play(scene, tmp_path, lambda members: members.check(stored))

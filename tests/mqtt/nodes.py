@@ -71,7 +71,7 @@ class RawClient:
                     if byte < 128:
                         break
                 return first, await self.reader.readexactly(size)
-        except (asyncio.IncompleteReadError, ConnectionError):
+        except asyncio.IncompleteReadError, ConnectionError:
             self.writer.close()
             await asyncio.sleep(0.01)
             return None

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import random
+import re
 import shutil
 import subprocess
 import sys
@@ -96,3 +97,14 @@ if __name__ == "__main__":
     for seed in range(RUNS):
         for step in transcript(seed):
             print(seed, repr(step)[:200], zlib.crc32(repr(step).encode()))
+
+
+def test_the_core_puts_the_types_of_an_except_clause_in_parentheses():
+    # Cython reads `except A, B:` as `except A as B:`, so the compiled core would not catch B.
+    bare = [
+        f"{name}: {line.strip()}"
+        for name, source in compiled.modules().items()
+        for line in source.read_text(encoding="utf-8").splitlines()
+        if re.match(r"\s*except [\w.]+,", line)
+    ]
+    assert bare == [], "write `except (A, B):  # fmt: skip`"

@@ -110,7 +110,7 @@ def measure(messages: int, folder: str | None) -> Case:
             "catching_up_cpu_s": cpu,
             "peak_memory_mib": max(control.recv() for control in controls),
         }
-    except (EOFError, ConnectionError):
+    except EOFError, ConnectionError:
         for process in processes:
             process.join(1)
         codes = {name: process.exitcode for name, process in zip(NAMES, processes, strict=False)}

@@ -48,7 +48,7 @@ def _attempt(
                     unsent = unsent[link.send(unsent) :]  # which makes the handshake of TLS first
                 answer = link.recv(4)
                 break
-            except (BlockingIOError, ssl.SSLWantReadError):
+            except BlockingIOError, ssl.SSLWantReadError:
                 yield link, selectors.EVENT_READ, PATIENCE_S
         if answer[3:] != b"\0":
             raise ConnectionRefusedError

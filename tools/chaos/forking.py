@@ -17,14 +17,12 @@ import tempfile
 import traceback
 from multiprocessing.connection import wait
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, NoReturn, TypeVar
+from typing import TYPE_CHECKING, Any, Final, NoReturn
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator, Iterable
     from multiprocessing.connection import Connection
 
-P = TypeVar("P")
-R = TypeVar("R")
 
 CPU_S: Final = 240
 """A run that has taken so much of the processor's time has failed. That ends a member that loops for ever."""
@@ -40,9 +38,9 @@ def fix_hash_seed(module: str) -> None:
         os.execve(sys.executable, line, os.environ | {"PYTHONHASHSEED": "0"})
 
 
-def run_forked(
+def run_forked[P, R](
     plans: Iterable[P], how: Callable[[P], R], workers: int, crashed: Callable[[P, str], R], cpu_s: float = CPU_S
-) -> Generator[R, None, None]:
+) -> Generator[R]:
     """Run plans in child processes, `workers` at a time, and yield their results as they come.
 
     `crashed` makes the result of a run that has given none, from its plan and an explanation.
@@ -72,7 +70,7 @@ def run_forked(
             child.join()
 
 
-def _run_in_child(how: Callable[[P], object], plan: P, sender: Connection, cpu_s: float) -> None:
+def _run_in_child[P](how: Callable[[P], object], plan: P, sender: Connection, cpu_s: float) -> None:
     os.setpgid(0, 0)  # see `_collect`
     gc.set_threshold(GC_THRESHOLD)
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))  # so that the temporary files go
@@ -86,7 +84,7 @@ def _abort(*_: object) -> NoReturn:
     os._exit(1)
 
 
-def _collect(receiver: Any, plan: P, child: Any, crashed: Callable[[P, str], R], cpu_s: float) -> R:
+def _collect[P, R](receiver: Any, plan: P, child: Any, crashed: Callable[[P, str], R], cpu_s: float) -> R:
     try:
         result: R = receiver.recv()
     except EOFError:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import shutil
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final
 
 import coverage
 
@@ -14,8 +14,6 @@ import causalcast
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
 
-P = TypeVar("P")
-R = TypeVar("R")
 
 FOLDER: Final = Path("build/simulate")
 
@@ -41,7 +39,7 @@ class Lines:
             yield
         measurement.save()
 
-    def recorded(self, how: Callable[[P], R]) -> Callable[[P], R]:
+    def recorded[R, P](self, how: Callable[[P], R]) -> Callable[[P], R]:
         """Return a function that runs a plan as `how` does, and adds its lines."""
 
         def run(plan: P) -> R:

@@ -140,7 +140,7 @@ class Application:
             if self._open or (method in ("state", "resync") and self._group.status().conflict):
                 try:
                     writer.write(msgspec.json.encode(await getattr(self, method)(*arguments)))
-                except (EvictedError, GroupClosedError):
+                except EvictedError, GroupClosedError:
                     self._ended.set()
 
 

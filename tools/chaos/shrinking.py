@@ -7,7 +7,7 @@ shrinks less far than one that needs only its faults.
 from __future__ import annotations
 
 import contextlib
-from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Protocol
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
@@ -27,14 +27,11 @@ class Outcome(Protocol):
         """The kinds of its failures."""
 
 
-R = TypeVar("R", bound=Outcome)
-
-
-def shrunk(
+def shrunk[R: Outcome](
     failed: R,
     kind: str,
     simplifications: Sequence[Callable[[Any], Iterable[Any]]],
-    run_each: Callable[[list[Any]], Generator[R, None, None]],
+    run_each: Callable[[list[Any]], Generator[R]],
     max_runs: int = MAX_RUNS,
 ) -> R:
     """Return the result of the smallest plan found that fails with `kind`, after at most `max_runs` runs.
@@ -57,7 +54,7 @@ def shrunk(
     return failed
 
 
-def _first_failure(results: Generator[R, None, None], kind: str) -> tuple[R | None, int]:
+def _first_failure[R: Outcome](results: Generator[R], kind: str) -> tuple[R | None, int]:
     """Return the first of `results` that fails with `kind`, if there is one, and how many plans were run."""
     used = 0
     with contextlib.closing(results):

@@ -1,6 +1,6 @@
 """Runs a Kafka broker and an HDFS on loopback, from the jars that their makers publish on Maven Central.
 
-It needs Java 17 and Maven. The jars are kept in build/conformance/jars.
+It needs Java 25 and Maven 3.10. The jars are kept in build/conformance/jars.
 """
 
 from __future__ import annotations
@@ -24,12 +24,12 @@ START_SECONDS: Final = 240
 _LOGGING: Final = ("org.slf4j:slf4j-api:2.0.20", "org.slf4j:slf4j-simple:2.0.20")
 ARTIFACTS: Final = {
     "kafka": ("org.apache.kafka:kafka_2.13:4.4.0", *_LOGGING),
-    "hdfs": ("org.apache.hadoop:hadoop-client-minicluster:3.5.0", "ch.qos.reload4j:reload4j:1.2.22", *_LOGGING),
-    "spring": ("org.springframework.boot:spring-boot-starter-kafka:4.2.0",),
+    "hdfs": ("org.apache.hadoop:hadoop-client-minicluster:3.5.0", "ch.qos.reload4j:reload4j:1.2.27", *_LOGGING),
+    "spring": ("org.springframework.boot:spring-boot-starter-kafka:4.2.1",),
     "clients": (
         "redis.clients:jedis:8.0.2",
         "io.lettuce:lettuce-core:7.9.0.RELEASE",
-        "org.redisson:redisson:4.8.0",
+        "org.redisson:redisson:4.9.0",
         "org.springframework.session:spring-session-data-redis:4.2.0",
         *_LOGGING,
     ),

@@ -1,6 +1,6 @@
 """The store under the libraries of Java and Go, with their defaults, and with Redis as the control.
 
-It needs Java 17, Maven and Go. In each program three threads contend for one lock, one pushes jobs, and two take them.
+It needs Java 25, Maven and Go. In each program three threads contend for one lock, one pushes jobs, and two take them.
 A program answers each line of its input with its counts. The line `produce` starts the producer; any other stops it.
 """
 

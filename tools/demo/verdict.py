@@ -6,7 +6,7 @@ import os
 import shutil
 import sys
 import time
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final
 
 from rich.console import Console
 
@@ -24,15 +24,13 @@ FINDINGS_SHOWN: Final = 3
 GRACE_SECONDS: Final = 3.0
 """All members share this machine's clock, so what is sent this long after a join and before a leave is owed."""
 
-Outcome = TypeVar("Outcome")
-
 
 def console() -> Console:
     """Where a demonstration prints."""
     return Console(width=None if sys.stdout.isatty() else PIPE_WIDTH)
 
 
-def judge(
+def judge[Outcome](
     run: Callable[[], Outcome],
     traces_of: Callable[[Outcome], tuple[Path, Sequence[str]]],
     meaning: str,

@@ -41,7 +41,7 @@ def _instrumented() -> Any:
     try:
         import atheris  # noqa: PLC0415 - replays, and whoever asks for help, need none
     except ImportError:
-        sys.exit("fuzz: Atheris is not installed: pip install 'atheris>=3.0' (Linux on x86-64, Python 3.11 to 3.13)")
+        sys.exit("fuzz: Atheris is not installed: pip install 'atheris>=3.1' (Linux on x86-64, Python 3.14)")
     files = [file.relative_to(SOURCE.parent) for each in NOT_REACHED for file in (SOURCE / each).rglob("*.py")]
     unused = [".".join(file.with_suffix("").parts) for file in files]
     with (

@@ -68,7 +68,7 @@ def obstacle() -> str:
         Path(folder, "probe.c").write_text("#include <Python.h>\n")
         try:
             subprocess.run([*compiler(), "probe.c", "-o", "probe.so"], cwd=folder, check=True, capture_output=True)
-        except (OSError, subprocess.CalledProcessError):
+        except OSError, subprocess.CalledProcessError:
             return f"{compiler()[0]} or Python's headers are missing (Debian: apt install gcc python3-dev)"
     return ""
 
@@ -160,7 +160,7 @@ def shared_cache() -> Path:
         cache = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache", "causalcast", "compiled")
         cache.mkdir(parents=True, exist_ok=True)
         tempfile.TemporaryFile(dir=cache).close()
-    except (OSError, RuntimeError):  # `Path.home` raises the latter
+    except OSError, RuntimeError:  # `Path.home` raises the latter
         return ROOT / "build" / "compiled"
     for file in cache.iterdir():
         with contextlib.suppress(FileNotFoundError):  # another build has renamed or removed it

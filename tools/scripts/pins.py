@@ -1,7 +1,6 @@
-"""Renew the two lists of versions that the gate installs: `make pins`. With `--keep`, only add what is new.
+"""Renew constraints.txt, the versions that the gate installs: `make pins`. With `--keep`, only add what is new.
 
-constraints.txt has the newest versions that suit every supported Python. constraints-oldest.txt has the oldest
-that pyproject.toml allows of the libraries that users install. Neither names an index.
+The file has the newest versions that suit every supported Python. It names no index.
 """
 
 from __future__ import annotations
@@ -10,36 +9,28 @@ import subprocess
 import sys
 import tomllib
 
-from install import BUILD_TOOLS, JAVA, OLDEST, PINS, ROOT
+from install import BUILD_TOOLS, JAVA, PINS, ROOT
 
-DEVELOPERS_EXTRAS = ("dev", "docs")
 HEADER = "# Written by `make pins`; see RELEASING.md.\n"
 
 
-def requirements(*, for_developers: bool) -> list[str]:
-    """The requirements that pyproject.toml states, of all extras or only of those for users."""
+def requirements() -> list[str]:
+    """The requirements that pyproject.toml states, of all extras."""
     project = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))["project"]
-    found = [*project["dependencies"]]
-    for extra, wanted in project["optional-dependencies"].items():
-        if for_developers or extra not in DEVELOPERS_EXTRAS:
-            found += [each for each in wanted if not each.startswith("causalcast[")]
-    return found
+    extras = [each for extra in project["optional-dependencies"].values() for each in extra]
+    return [*project["dependencies"], *(each for each in extras if not each.startswith("causalcast["))]
 
 
 def main() -> int:
-    """Resolve both lists with uv."""
+    """Resolve the list with uv."""
+    python = (ROOT / ".python-version").read_text(encoding="utf-8").strip()
     command = [sys.executable, "-m", "uv", "pip", "compile", "-", "--quiet", "--no-header", "--no-annotate"]
-    command += ["--python-version=3.11", "--universal", "--fork-strategy=fewest"]
-    everything = [*requirements(for_developers=True), *BUILD_TOOLS, JAVA]
-    for file, wanted, options in (
-        (PINS, everything, [] if "--keep" in sys.argv else ["--upgrade"]),
-        (OLDEST, requirements(for_developers=False), ["--upgrade", "--resolution=lowest-direct"]),
-    ):
-        done = subprocess.run([*command, *options, "-o", file], input="\n".join(wanted), text=True, check=False)
-        if done.returncode:
-            return done.returncode
-        file.write_text(HEADER + file.read_text(encoding="utf-8"), encoding="utf-8")
-    return 0
+    command += [f"--python-version={python}", "--universal", "--fork-strategy=fewest", "-o", str(PINS)]
+    command += [] if "--keep" in sys.argv else ["--upgrade"]
+    done = subprocess.run(command, input="\n".join([*requirements(), *BUILD_TOOLS, JAVA]), text=True, check=False)
+    if not done.returncode:
+        PINS.write_text(HEADER + PINS.read_text(encoding="utf-8"), encoding="utf-8")
+    return done.returncode
 
 
 if __name__ == "__main__":

@@ -18,7 +18,7 @@ from pathlib import Path
 from harness.processes import running
 from install import PINS, PIP, ROOT
 
-PYTHON = "3.12"
+PYTHON = "3.14"
 CONFORMANCE = Path("tools", "conformance")
 
 

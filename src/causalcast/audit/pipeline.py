@@ -24,7 +24,7 @@ from causalcast.audit.broadcasts.findings.file import SCHEMA
 from causalcast.audit.broadcasts.findings.outputs import FINDINGS, write_outputs
 from causalcast.audit.broadcasts.logs.further import check_names
 from causalcast.audit.engine.base import EngineName, LocalEngine, StageEngine
-from causalcast.audit.engine.frames import collected, is_frame
+from causalcast.audit.engine.frames import is_frame
 from causalcast.audit.errors import AuditError, InputUnusable
 from causalcast.audit.kafka import KafkaTopic
 from causalcast.audit.mapping.file import LogMapping, MappingSource, load_mapping
@@ -197,8 +197,7 @@ def audit_in_session(  # noqa: PLR0913 - the options of the command
     - For a queue, give `spark.executor.memoryOverhead` 1 GiB for each core. If an executor is lost, run the audit
       again.
     - For a broadcast, one process's log must fit into an executor's memory, and the driver holds 4 bytes for each
-      message and sender. Choose an `--out` that all executors share; otherwise PySpark 3.5 limits the values of one
-      partition to 2 GiB.
+      message and sender. Choose an `--out` that all executors share.
     - If the executors cannot read a local input file, the driver holds all rows in memory. For large inputs, pass a URI
       or a DataFrame.
 
@@ -361,7 +360,7 @@ class _Audit:
 
         A guess that `lists_groups` reads all lines of a queue's logs, and not only a sample.
         """
-        rows = collected(self.table.limit(MOST_RECORDS)) if is_frame(self.table) else self.table
+        rows = self.table.limit(MOST_RECORDS).toArrow() if is_frame(self.table) else self.table
         guess = guess_for(self.names, out, known) if rows is None else guess_for_rows(rows, known)
         with contextlib.suppress(InputUnusable):  # an audit by the guess reports this
             return self._with_groups(guess, rows, out) if lists_groups else guess

@@ -157,7 +157,7 @@ def _run(arguments: list[str]) -> int:
         context = getattr(error, "ctx", None)
         command = context.command_path if context is not None else "causalcast"
         return complain(f"{error.format_message().rstrip('.')}; see '{command} --help'", EXIT_UNUSABLE)
-    except (KeyboardInterrupt, typer.Abort):
+    except KeyboardInterrupt, typer.Abort:
         return EXIT_INTERRUPTED
     except BrokenPipeError:
         forget_stdout()

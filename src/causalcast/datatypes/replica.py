@@ -6,7 +6,7 @@ import asyncio
 from collections import ChainMap
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Self, TypeVar, Unpack, cast
+from typing import TYPE_CHECKING, Any, Self, Unpack, cast
 
 from causalcast.datatypes.comparing.comparer import COMPARE_S
 from causalcast.datatypes.comparing.digests import path_of
@@ -37,8 +37,6 @@ if TYPE_CHECKING:
     from causalcast.datatypes.recovery.lost import LostBatch
     from causalcast.model import Event
     from causalcast.runtime import Group, Status
-
-_T = TypeVar("_T")
 
 
 def open(  # noqa: PLR0913 - all but the first by name
@@ -265,7 +263,7 @@ class Replica(ReplicaBase):
             finally:
                 awaited.cancel()
 
-    async def migrate(self, function: Callable[[], _T], timeout: float | None = None) -> _T:
+    async def migrate[T](self, function: Callable[[], T], timeout: float | None = None) -> T:
         """Run `function` as one batch that is serialized with all other migrations, and return its result.
 
         Each migration sees all earlier migrations. So a function that moves what it finds, or that checks a version
@@ -293,12 +291,12 @@ class Replica(ReplicaBase):
         advice = f"{', '.join(absent)} must come back or be evicted first" if absent else "try again"
         raise TimeoutError(f"after {timeout} s {self.group.name} has not run the migration; {advice}")
 
-    def submit(self, function: Callable[[], _T]) -> Future[_T]:
+    def submit[T](self, function: Callable[[], T]) -> Future[T]:
         """From another thread: run `function` as one batch on the replica's loop, once backpressure allows."""
         require_plain(function)
         self._host.check_process()
 
-        async def run() -> _T:
+        async def run() -> T:
             await self.wait_for_room()
             with self._document.batch():
                 result = function()
@@ -473,7 +471,7 @@ class Replica(ReplicaBase):
         self._catch_up.stop()
         await self._host.stop(timeout, leave=True, force=force)
 
-    async def _migrate(self, function: Callable[[], _T]) -> _T:
+    async def _migrate[T](self, function: Callable[[], T]) -> T:
         self._host.check_open()
         return await self._host.migrations.run(function)
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections import defaultdict
 from functools import cached_property
-from typing import TYPE_CHECKING, Any, NoReturn, TypeVar
+from typing import TYPE_CHECKING, Any, NoReturn
 
 from causalcast.datatypes.core.errors import BatchError
 from causalcast.datatypes.core.options import require_plain
@@ -24,8 +24,6 @@ if TYPE_CHECKING:
     from causalcast.datatypes.documents.changes import Change
     from causalcast.datatypes.documents.document import Document
     from causalcast.datatypes.hosting.owner import DocumentOwner
-
-_T = TypeVar("_T")
 
 
 class NotEntered:
@@ -60,7 +58,7 @@ class ReplicaBase(SharedMap):
         self._host.sweep_later()
         return entries
 
-    def records(self, name: str, kind: type[_T]) -> Records[_T]:
+    def records[T](self, name: str, kind: type[T]) -> Records[T]:
         """Return a mapping of names to instances of `kind`: a dataclass, a `msgspec.Struct` or a Pydantic model.
 
         From this call on, what an edit leaves of a concurrently deleted record is removed in the background.

@@ -151,7 +151,7 @@ def _version_of(file: formats.File) -> object:
             raise ResultsUnusableError(f"{file.path} is no whole Parquet file ({error}); was it closed?") from error
     try:
         row = msgspec.json.decode(formats.head_of(file.path, file.compression).partition(b"\n")[0])
-    except (msgspec.DecodeError, UnicodeDecodeError):
+    except msgspec.DecodeError, UnicodeDecodeError:
         return None
     return row.get(SCHEMA_FIELD) if isinstance(row, dict) else None
 

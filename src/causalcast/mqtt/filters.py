@@ -3,12 +3,9 @@
 from __future__ import annotations
 
 from itertools import filterfalse
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from causalcast.mqtt.limits import FILTER_LEVELS, TOPIC_BYTES
-
-K = TypeVar("K")
-V = TypeVar("V")
 
 FILTER_RULE: Final = f"a filter has at most {FILTER_LEVELS} levels and {TOPIC_BYTES:,} bytes; + is a level, # the last"
 INDEXED_LEVELS: Final = 8
@@ -28,7 +25,7 @@ def is_filter(pattern: bytes) -> bool:
     )
 
 
-class FilterTree(Generic[K, V]):
+class FilterTree[K, V]:
     """A trie of filters, with a node for each level. A filter has subscribers, each with its options."""
 
     __slots__ = ("_below", "_subscribers")

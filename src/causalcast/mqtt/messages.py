@@ -160,7 +160,7 @@ def decode(payload: bytes) -> NodeMessage | None:
     """Return the message in a broadcast, or `None` if the broadcast is not from an MQTT node."""
     try:
         message: NodeMessage = _decode(payload)
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+    except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
         return None
     return message
 

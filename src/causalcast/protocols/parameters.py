@@ -32,7 +32,7 @@ def split(text: str) -> tuple[str, dict[str, Any]]:
         if not isinstance(call, ast.Call) or call.args:
             raise ValueError
         values = {str(keyword.arg): ast.literal_eval(keyword.value) for keyword in call.keywords}
-    except (SyntaxError, ValueError, TypeError):
+    except SyntaxError, ValueError, TypeError:
         raise LoadError(f"{text!r} does not have the form NAME(key=value, ...), with numbers or words") from None
     if len(values) < len(call.keywords):
         raise LoadError(f"{text!r} gives a parameter twice; leave one out")

@@ -26,7 +26,7 @@ from __future__ import annotations
 
 import functools
 from types import UnionType
-from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple, Protocol, TypeAlias, TypeVar, get_args, get_origin
+from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple, Protocol, TypeAlias, get_args, get_origin
 
 import msgspec
 
@@ -36,7 +36,6 @@ if TYPE_CHECKING:
     from causalcast.model import Event, Message, ProcessId, Roster, Tag
 
 Timer: TypeAlias = "Hashable"
-T = TypeVar("T")
 
 _SCALARS: Final = frozenset({int, str, bytes, bool, float, type(None)})
 _COMPOSITES: Final = frozenset({tuple, list, set, frozenset, dict, UnionType})
@@ -82,7 +81,7 @@ def _may_contain_frames(kind: type) -> bool:
     """Return whether any field of the struct `kind` is declared as more than scalars and collections of scalars."""
     try:
         hints = [field.type for field in msgspec.structs.fields(kind)]
-    except (NameError, AttributeError, TypeError):  # an annotation that only a type checker can resolve
+    except NameError, AttributeError, TypeError:  # an annotation that only a type checker can resolve
         return True
     for hint in hints:
         if get_origin(hint) in _COMPOSITES and get_args(hint):
@@ -118,9 +117,9 @@ class Random(Protocol):
 
     def randrange(self, start: int, stop: int) -> int: ...
 
-    def sample(self, population: Sequence[T], k: int) -> list[T]: ...
+    def sample[T](self, population: Sequence[T], k: int) -> list[T]: ...
 
-    def shuffle(self, x: MutableSequence[T]) -> None: ...
+    def shuffle[T](self, x: MutableSequence[T]) -> None: ...
 
 
 class Port(Protocol):

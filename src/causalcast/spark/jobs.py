@@ -5,11 +5,10 @@ from __future__ import annotations
 import contextlib
 import re
 import uuid
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 from causalcast.spark import internals
 from causalcast.spark.errors import EnvironmentUnusable, JobFailed
-from causalcast.spark.javas import release
 from causalcast.spark.session import is_connect
 from causalcast.support.version import __version__
 
@@ -18,7 +17,6 @@ if TYPE_CHECKING:
 
     from pyspark.sql import SparkSession
 
-_T = TypeVar("_T")
 
 MOST_CORES: Final = 2**16
 _GROUP: Final = "spark.jobGroup.id"
@@ -46,7 +44,7 @@ def slots(session: SparkSession) -> int:
         return max(1, internals.task_slots(session))
 
 
-def tagged(session: SparkSession, tag: str, description: str, work: Callable[[], _T]) -> Callable[[], _T]:
+def tagged[T](session: SparkSession, tag: str, description: str, work: Callable[[], T]) -> Callable[[], T]:
     """Return `work` for one call in another thread. Its jobs get this thread's job group, tags and scheduler pool.
 
     They also get `tag`, for `cancel_tagged`. Spark's pages show the `description`. Connect has only the tags.
@@ -55,7 +53,7 @@ def tagged(session: SparkSession, tag: str, description: str, work: Callable[[],
 
     inherited = set(session.getTags()) if is_connect(session) else set()
 
-    def call() -> _T:
+    def call() -> T:
         with named_failures():
             if is_connect(session):
                 for each in (*inherited, tag):
@@ -67,8 +65,7 @@ def tagged(session: SparkSession, tag: str, description: str, work: Callable[[],
 
     if is_connect(session):
         return call
-    inheriting: Any = inheritable_thread_target(session) if release() >= (4, 0) else inheritable_thread_target
-    wrapped: Callable[[], _T] = inheriting(call)
+    wrapped: Callable[[], T] = inheritable_thread_target(session)(call)
     return wrapped
 
 
@@ -152,8 +149,6 @@ def named_failures() -> Iterator[None]:
             reason += (
                 f": set PYSPARK_PYTHON to a Python that has causalcast[audit-local] {__version__} on every executor"
             )
-        elif "sun.misc.Unsafe or java.nio.DirectByteBuffer" in reason:
-            reason += ": the Arrow of this Spark does not run on its Java; give Spark 3.5 Java 17"
         elif re.search(r"ClassNotFoundException.*FileSystem|No FileSystem for scheme", reason):
             reason += ": give Spark the storage's Hadoop connector, such as --packages in PYSPARK_SUBMIT_ARGS"
         elif "FileNotFoundException: File file:" in reason:

@@ -41,7 +41,7 @@ if TYPE_CHECKING:
 
     from pyspark.sql import SparkSession
 
-OLDEST_SPARK: Final = (3, 5)
+OLDEST_SPARK: Final = (4, 3)
 CONNECT_SECONDS: Final = 15.0
 """The time that a Connect server has to accept the connection. PySpark itself would try for ten minutes."""
 _INTERRUPTED: Final = ("KeyboardInterrupt while sending command", "Exception while sending command")
@@ -88,9 +88,7 @@ def spark_session(
         raise EnvironmentUnusable(f"Spark needs pyspark: use --engine local, or run {install_command('audit')}")
     if release() < OLDEST_SPARK:
         found = ".".join(map(str, release()))
-        raise EnvironmentUnusable(f"PySpark {found} is too old: install 3.5 or newer, or use --engine local")
-    if release() < (4, 0) and importlib.util.find_spec("distutils") is None:
-        raise EnvironmentUnusable("PySpark 3.5 needs distutils, which this Python lacks: run pip install setuptools")
+        raise EnvironmentUnusable(f"PySpark {found} is too old: install 4.3 or newer, or use --engine local")
     with _Own.lock:
         if (session := _Own.session or internals.running_session()) is None:
             remote = _remote(master)

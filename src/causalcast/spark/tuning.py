@@ -137,8 +137,7 @@ def with_connector(settings: dict[str, str], module: str, scratch: Path) -> dict
     """
     if not settings.keys().isdisjoint(("spark.jars", "spark.jars.packages")):
         return settings
-    scala = "2.13" if release() >= (4, 0) else "2.12"
-    package = f"org.apache.spark:{module}_{scala}:{importlib.import_module('pyspark').__version__}"
+    package = f"org.apache.spark:{module}_2.13:{importlib.import_module('pyspark').__version__}"
     named = os.environ.get("DEFAULT_ARTIFACT_REPOSITORY") or settings.get("spark.jars.repositories", "").split(",")[0]
     file = scratch / "ivysettings.xml"
     file.write_text(_IVY_SETTINGS.format(quoteattr(named.strip() or _CENTRAL)), encoding="utf-8")

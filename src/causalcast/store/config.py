@@ -6,7 +6,7 @@ import logging
 import os
 import re
 from dataclasses import dataclass, field, fields
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final
 
 from causalcast.store import compiled
 from causalcast.store.data.keys.keyspace import DATABASES
@@ -18,7 +18,6 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger("causalcast")
 
-T = TypeVar("T")
 
 POLICIES: Final = (
     "noeviction",
@@ -131,7 +130,7 @@ SCRIPT_TIME_LIMITS: Final = {"compiled": 1000, "python": 10_000}
 limit cannot be higher, since a site answers nobody while a script runs, and its links break after about that time."""
 
 
-def _setting(default: T, parse: Callable[[str], T]) -> T:
+def _setting[T](default: T, parse: Callable[[str], T]) -> T:
     """Declare an attribute of `Config` as a setting. `parse` reads the text of CONFIG SET, or raises `ValueError`."""
     return field(default=default, metadata={"parse": parse})
 

@@ -127,7 +127,7 @@ def _read(file: Path) -> list[_Certificate]:
         if not file.is_file():  # a pipe can be read only once
             return []
         return [_parsed(base64.b64decode(block), file) for block in _PEM.findall(file.read_bytes())]
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return []
 
 

@@ -13,7 +13,7 @@ from collections import defaultdict
 from contextlib import ExitStack, nullcontext
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, Self, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Final, Self, cast
 
 from causalcast import datatypes, protocols, runtime
 from causalcast.datatypes import Follower, Replica, SyncReplica, Worker
@@ -41,7 +41,6 @@ if TYPE_CHECKING:
     from causalcast.runtime.transport.endpoint import Endpoint
     from causalcast.testing.network import VirtualNetwork
 
-_T = TypeVar("_T")
 
 SEED_VARIABLE: Final = "CAUSALCAST_SEED"
 PATIENCE_S: Final = 120.0
@@ -466,7 +465,7 @@ class Cluster:
 
     # ------------------------------------------------------------------ time
 
-    def run(self, work: Awaitable[_T], timeout: float = PATIENCE_S) -> _T:
+    def run[T](self, work: Awaitable[T], timeout: float = PATIENCE_S) -> T:
         """Run an awaitable, such as a handler of the application, and return its result. Time passes.
 
         Raises `TimeoutError` after `timeout` virtual seconds, and any exception that a task or callback left uncaught.
@@ -474,7 +473,7 @@ class Cluster:
         self._start_fixed()
         return self._run(work, timeout, with_last_turn=True)
 
-    def _run(self, work: Awaitable[_T], timeout: float, *, with_last_turn: bool) -> _T:
+    def _run[T](self, work: Awaitable[T], timeout: float, *, with_last_turn: bool) -> T:
         if self._exits is None or self._loop.is_running():
             getattr(work, "close", lambda: None)()
             raise RuntimeError(
@@ -484,7 +483,7 @@ class Cluster:
         if (callers_loop := asyncio._get_running_loop()) is not None:
             self._seams.adopt(callers_loop)
 
-        async def limited() -> _T:
+        async def limited() -> T:
             try:
                 async with asyncio.timeout(timeout) as limit:
                     return await work
@@ -799,7 +798,7 @@ class _Runner:
     def begin(self) -> None:
         """Do nothing, since the cluster has opened the replica."""
 
-    def call(self, function: Callable[[], _T], *, until_room: bool = True) -> _T:
+    def call[T](self, function: Callable[[], T], *, until_room: bool = True) -> T:
         try:
             return self._replica._host.stored(function)
         except NoRoomError:
@@ -808,7 +807,7 @@ class _Runner:
         self.wait(self._replica.wait_for_room)
         return self._replica._host.stored(function)
 
-    def wait(self, work: Callable[[], Awaitable[_T]]) -> _T:
+    def wait[T](self, work: Callable[[], Awaitable[T]]) -> T:
         return self._cluster.run(work())
 
     def alone(self) -> AbstractContextManager[None]:

@@ -11,7 +11,7 @@ import threading
 import time
 from contextlib import contextmanager
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 from causalcast.testing.network import VirtualNetwork
 from causalcast.testing.process import CURRENT, VirtualProcess
@@ -21,7 +21,6 @@ if TYPE_CHECKING:
     from collections import deque
     from collections.abc import Callable, Coroutine, Iterator
 
-_T = TypeVar("_T")
 
 TURN_S: Final = 1e-6
 """The clock moves this far in each turn, so that a loop which never rests still reaches its time limits."""
@@ -132,11 +131,11 @@ class VirtualLoop(asyncio.BaseEventLoop):
             if callers_loop is not None and task is not None:
                 asyncio._enter_task(callers_loop, task)
 
-    def run_until_return(self, coroutine: Coroutine[Any, Any, _T]) -> _T:
+    def run_until_return[T](self, coroutine: Coroutine[Any, Any, T]) -> T:
         """As `run_until_complete`, without its further turn: what the last step scheduled waits for the next run."""
         is_running = True
 
-        async def stopping() -> _T:
+        async def stopping() -> T:
             try:
                 return await coroutine
             finally:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import contextvars
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
     import asyncio
@@ -12,7 +12,6 @@ if TYPE_CHECKING:
     from causalcast.runtime.transport.resolver import NameTable
     from causalcast.testing.disk import Disk
 
-_T = TypeVar("_T")
 
 CURRENT: Final[contextvars.ContextVar[VirtualProcess | None]] = contextvars.ContextVar("process", default=None)
 """The process whose code runs now. The test's own code has none, and neither have replicas and groups."""
@@ -61,6 +60,6 @@ class VirtualProcess:
         """Return a new context for a task or callback of this process."""
         return self._context.copy()
 
-    def call(self, function: Callable[[], _T]) -> _T:
+    def call[T](self, function: Callable[[], T]) -> T:
         """Run `function` now, as code of this process."""
         return self.context().run(function)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import random
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from causalcast.testing.disk import Disk
 from causalcast.testing.network import Wire
@@ -16,8 +16,6 @@ if TYPE_CHECKING:
 
     from causalcast.testing.loop import VirtualLoop
 
-_T = TypeVar("_T")
-
 
 class Program:
     """One process on the machine `host`, whose files are in `folder`. What it opens listens at that host."""
@@ -27,7 +25,7 @@ class Program:
         self._process = VirtualProcess(VirtualMachine(host, Disk(folder, random.Random(loop.chance.random()))))
         self._stops = 0
 
-    def run(self, work: Coroutine[Any, Any, _T]) -> asyncio.Task[_T]:
+    def run[T](self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
         """Start a task of this process."""
         return self._loop.create_task(work, context=self._process.context())
 

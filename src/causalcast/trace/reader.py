@@ -101,7 +101,7 @@ def refusal_of(line: bytes) -> str | None:
         return None
     try:
         return other_schema(_VERSION_OF(line).schema)
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+    except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
         return None
 
 

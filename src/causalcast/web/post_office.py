@@ -17,7 +17,7 @@ import time
 import weakref
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final
 
 import msgspec
 
@@ -37,7 +37,6 @@ if TYPE_CHECKING:
     from causalcast.web.inboxes import Inboxes
     from causalcast.web.process_bus import Member
 
-T = TypeVar("T")
 
 TOPIC: Final = "channels"
 REACHABLE_FOR_S: Final = 0.05
@@ -120,7 +119,7 @@ class PostOffice:
                 await self._look_at_links()
                 self.act(partial(inboxes.withdraw, only_idle=False))
 
-    def act(self, work: Callable[[], T]) -> T:
+    def act[T](self, work: Callable[[], T]) -> T:
         """Call `work` while nothing is filed, and send what it has to say. Raises `GroupClosedError`."""
         with self._lock:
             result = work()

@@ -125,7 +125,7 @@ class AsyncBusManager(_OverBus, AsyncPubSubManager):  # type: ignore[misc] # the
     async def _listen(self) -> AsyncIterator[str]:
         try:
             subscription = (await self._subscribed_async())._subscription
-        except (CausalcastError, OSError, RuntimeError):
+        except CausalcastError, OSError, RuntimeError:
             await asyncio.sleep(_RETRY_S)
             raise
 
@@ -182,7 +182,7 @@ class BusManager(_OverBus, PubSubManager):  # type: ignore[misc] # the library h
     def _listen(self) -> Iterator[str]:
         try:
             subscription = self._subscribed()
-        except (CausalcastError, OSError, RuntimeError):
+        except CausalcastError, OSError, RuntimeError:
             time.sleep(_RETRY_S)
             raise
         while True:

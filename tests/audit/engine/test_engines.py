@@ -115,7 +115,7 @@ def test_carried_clocks_say_the_same_however_their_file_is_cut(tmp_path: Path, l
 
 @pytest.mark.spark
 def test_a_violation_is_shown_with_status_1_and_a_report(tmp_path: Path) -> None:
-    """Alone, as `make test-oldest` runs it, the command starts and ends a Spark of its own; else it shares the JVM."""
+    """When this test runs alone, the command starts and ends a Spark of its own; else it shares the JVM."""
     run = invoke if internals.has_own_session() else partial(in_its_own_process, timeout=240)
     run("simulate", "--stack", "unordered", "--nodes", "6", "--messages", "60", "--trace", str(tmp_path))
     done = run("audit", str(tmp_path), "--out", str(tmp_path / "out"))

@@ -87,7 +87,7 @@ _T = TypeVar("_T")
 
 
 @dataclasses.dataclass
-class Box(Generic[_T]):
+class Box(Generic[_T]):  # noqa: UP046 - the records of users have this form too
     content: _T
 
 

@@ -16,7 +16,7 @@ async def rest(messages, seconds=10):
             found.append(int((await asyncio.wait_for(anext(messages), seconds)).payload))
         except GapError:
             found.append(GAP)
-        except (TimeoutError, StopAsyncIteration):
+        except TimeoutError, StopAsyncIteration:
             return found
 
 

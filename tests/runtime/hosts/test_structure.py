@@ -1,7 +1,6 @@
 """The hosts stay small and shallow, every system has the same four roles, and only a part assigns its own fields."""
 
 import ast
-import gc
 import importlib
 import inspect
 from pathlib import Path
@@ -43,7 +42,6 @@ def chain(host):
 
 
 def trees(*folders):
-    gc.collect()  # CPython 3.11's parser fails if a finalizer of an earlier test's garbage parses too
     return {path: ast.parse(path.read_text(encoding="utf-8")) for folder in folders for path in folder.rglob("*.py")}
 
 

@@ -12,7 +12,6 @@ import pytest
 import causalcast
 from causalcast.audit import assert_causal
 from harness.ports import free_address
-from harness.releases import unpack
 from tests.runtime.cluster import Application, run
 
 STORED = Path(__file__).parents[2] / "compat" / "stored" / "0.1.0" / "journals" / "tcb.tar.gz"
@@ -20,7 +19,7 @@ STORED = Path(__file__).parents[2] / "compat" / "stored" / "0.1.0" / "journals" 
 
 def test_the_group_goes_on_and_admits_a_member(tmp_path: Path) -> None:
     with tarfile.open(STORED) as archive:
-        unpack(archive, tmp_path)
+        archive.extractall(tmp_path)
 
     async def main() -> None:
         addresses = {name: free_address() for name in ("london", "paris", "tokyo")}

@@ -20,7 +20,6 @@ from causalcast.runtime.transport.address import Address
 from causalcast.runtime.transport.dialling import candidate_of
 from causalcast.trace import read_jsonl
 from harness.ports import free_ports
-from harness.releases import unpack
 from tests import clock
 from tests.runtime.internals import host_of
 
@@ -116,7 +115,7 @@ def members(request, tmp_path):
 @pytest.mark.parametrize("alone_first", [False, True])
 def test_journals_of_the_first_release_go_on_under_altered_code(members, monkeypatch, alter, alone_first):
     with tarfile.open(STORED / f"{members.stack}.tar.gz") as archive:
-        unpack(archive, members.folder)
+        archive.extractall(members.folder)
     moved = {port: Address.parse(members.addresses[name]) for name, port in STORED_PORTS.items()}
     monkeypatch.setattr(endpoint, "candidate_of", lambda host, port: candidate_of(*moved.get(port, (host, port))))
     alter(monkeypatch)

@@ -9,7 +9,7 @@ import time
 import traceback
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, cast
 
 from msgspec.structs import replace
 
@@ -34,7 +34,6 @@ if TYPE_CHECKING:
     from causalcast import Group
     from causalcast.testing.loop import VirtualLoop
 
-W = TypeVar("W", bound=World)
 
 TIME_OF_DAY: Final = 1_800_000_000
 HEALING_S: Final = 150.0
@@ -100,7 +99,7 @@ def simulate(plan: Plan) -> Result:
     return run_world(plan, World, _play, 10 * (plan.seconds + FORGETTING_S))
 
 
-def run_world(
+def run_world[W: World](
     plan: Plan,
     kind: Callable[[Plan, VirtualLoop, Oracle, Path], W],
     play: Callable[[W], Coroutine[Any, Any, None]],
@@ -320,9 +319,7 @@ async def comes_true(world: World, kind: str, check: Callable[[], str], seconds:
     return True
 
 
-def run_each(
-    plans: Iterable[Plan], workers: int = 1, how: Callable[[Plan], Result] = simulate
-) -> Generator[Result, None, None]:
+def run_each(plans: Iterable[Plan], workers: int = 1, how: Callable[[Plan], Result] = simulate) -> Generator[Result]:
     """Run plans in child processes, `workers` at a time, and yield their results as they come."""
     # This finds the modules of each limit once, and not in every child.
     set_limits_by_path(dict.fromkeys((*LIMITS, *FIXED_LIMITS), 0), assign=lambda *_: None)

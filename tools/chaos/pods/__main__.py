@@ -22,7 +22,7 @@ from chaos.pods.image import Image, build, built_image
 from chaos.pods.trials import TRIALS
 from harness.processes import ROOT, RunError
 
-PROGRAMS: Final = "buildah", "mmdebstrap", "bwrap", "ip", "nsenter", "unshare", "setpriv", "mosquitto_pub"
+PROGRAMS: Final = "buildah", "mmdebstrap", "micromamba", "bwrap", "ip", "nsenter", "unshare", "setpriv", "mosquitto_pub"
 PACKAGES: Final = "buildah mmdebstrap bubblewrap iproute2 mosquitto-clients"
 _ISOLATED: Final = "unshare", "--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc"
 """Runs a program as process 1 of new namespaces. The kernel ends all its descendants with it."""
@@ -54,7 +54,9 @@ def main() -> int:
     parser.add_argument("--isolated", action="store_true", help=argparse.SUPPRESS)
     arguments = parser.parse_args()
     if lacking := [*(["root"] if os.geteuid() else []), *(each for each in PROGRAMS if not shutil.which(each))]:
-        parser.error(f"this needs {', '.join(lacking)}; on Debian, run `apt install {PACKAGES}`")
+        parser.error(
+            f"this needs {', '.join(lacking)}; on Debian, run `apt install {PACKAGES}`, and install micromamba"
+        )
     folder = arguments.folder.resolve()
     try:
         if not arguments.built:

@@ -19,7 +19,6 @@ from harness.processes import ROOT, RunError
 
 DEPLOY: Final = ROOT / "deploy"
 PULL_S: Final = 300
-_STAND_IN_PACKAGES: Final = "python3,python3-venv,libpython3-dev,python-is-python3,ca-certificates"
 
 
 class Image(msgspec.Struct):
@@ -46,7 +45,8 @@ def built_image(folder: Path) -> Image:
 def build(folder: Path, *, on_stand_in: bool) -> None:
     """Build the image from the working tree into `folder`. Raises `RunError`.
 
-    With `on_stand_in`, or if the base cannot be fetched, a minimal Debian 12 with its Python takes the base's name.
+    With `on_stand_in`, or if the base cannot be fetched, a minimal Debian 12 with conda-forge's Python
+    takes the base's name.
     """
     shutil.rmtree(folder, ignore_errors=True)
     folder.mkdir(parents=True)
@@ -78,12 +78,17 @@ class _Builder:
 
     def make_stand_in(self, name: str) -> None:
         archive = self._folder / "base.tar"
-        self._run("mmdebstrap", "--variant=minbase", f"--include={_STAND_IN_PACKAGES}", "bookworm", str(archive))
+        self._run("mmdebstrap", "--variant=minbase", "--include=ca-certificates", "bookworm", str(archive))
         container = self._run(*self._buildah, "from", "scratch")
         self._run(*self._buildah, "add", container, str(archive), "/")
+        python = self._folder / "python"
+        source = ["--override-channels", "--channel=conda-forge", f"python={re.findall(r'python:([\d.]+)', name)[0]}"]
+        self._run("micromamba", "create", "--yes", f"--prefix={python}", "--relocate-prefix=/usr/local", *source)
+        self._run(*self._buildah, "add", container, str(python), "/usr/local")
         self._run(*self._buildah, "config", "--env=PATH=/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", container)
         self._run(*self._buildah, "commit", "--rm", container, name)
         archive.unlink()
+        shutil.rmtree(python)
 
     def build(self, base: str) -> Image:
         # Only Docker's format has a health check.

@@ -45,7 +45,7 @@ def compare(name: str, left: Any, right: Any, original: Callable[..., Any], muta
     result = original(left, right)
     try:
         is_same = mutated(left, right) == result
-    except (TypeError, ArithmeticError):
+    except TypeError, ArithmeticError:
         is_same = False
     if not is_same:
         reach(name)

@@ -88,9 +88,7 @@ def run_for_real(plan: Plan) -> Result:
         return asyncio.run(main())
 
 
-def run_each(
-    plans: Iterable[Plan], how: Callable[[Plan], Result] = simulate, workers: int = 1
-) -> Generator[Result, None, None]:
+def run_each(plans: Iterable[Plan], how: Callable[[Plan], Result] = simulate, workers: int = 1) -> Generator[Result]:
     """Run plans in child processes, `workers` at a time, and yield their results as they come."""
     # Once, and not in every child.
     import_store()

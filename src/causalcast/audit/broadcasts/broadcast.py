@@ -29,7 +29,7 @@ from causalcast.audit.broadcasts.mapped.intake import read_logs, read_rows
 from causalcast.audit.broadcasts.measures.entitlements import uncompared
 from causalcast.audit.broadcasts.stages import judge
 from causalcast.audit.engine.base import LocalEngine, StageEngine
-from causalcast.audit.engine.frames import collected, is_frame
+from causalcast.audit.engine.frames import is_frame
 from causalcast.audit.errors import FolderNotShared, InputUnusable
 from causalcast.audit.mapping.extraction import Extractor
 from causalcast.audit.mapping.frames import log_rows
@@ -126,7 +126,7 @@ class BroadcastAudit:
         if self.mapping is not None:
             table = log_rows(table, self.mapping)
         if isinstance(engine, LocalEngine):
-            return read(engine, [collected(table)], self.names[0])
+            return read(engine, [table.toArrow()], self.names[0])
         partitions = table.sparkSession.conf.get("spark.sql.shuffle.partitions") or ""
         return read(engine, table, self.names[0], int(partitions) if partitions.isdecimal() else 0)
 
@@ -139,7 +139,7 @@ class BroadcastAudit:
 
     def _tables(self) -> Iterator[pa.Table]:
         """Yield all usable rows of a trace, read again in this process."""
-        table = collected(self.table) if is_frame(self.table) else self.table
+        table = self.table.toArrow() if is_frame(self.table) else self.table
         name = self.names[0]
         if table is None:
             yield from (

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import zlib
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Generic, Literal, Protocol, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Any, Literal, Protocol, TypeAlias
 
 from causalcast.spark.progress import step
 
@@ -19,7 +19,6 @@ if TYPE_CHECKING:
     import pyarrow as pa
     from pyspark.sql import DataFrame
 
-T = TypeVar("T")
 
 EngineName: TypeAlias = Literal["spark", "local"]
 Tasks: TypeAlias = Any
@@ -54,7 +53,7 @@ class Keep:
 
 
 @dataclass(frozen=True)
-class Output(Generic[T]):
+class Output[T]:
     """What a stage yielded: `results` for the driver, and `kept` tasks. Their order does not depend on the engine."""
 
     results: list[T]
@@ -73,7 +72,7 @@ class StageEngine(Protocol):
     def shared(self) -> bool:
         """Whether stages see the driver's files."""
 
-    def run(self, name: str, stage: Callable[[Any], Iterable[T | Keep]], tasks: Tasks) -> Output[T]:
+    def run[T](self, name: str, stage: Callable[[Any], Iterable[T | Keep]], tasks: Tasks) -> Output[T]:
         """Run a stage on each task; `name` is shown as progress."""
 
     def fetch(self, kept: Tasks) -> Iterator[list[Any]]:
@@ -92,7 +91,7 @@ class LocalEngine:
     cores: int = 1
     shared: bool = True
 
-    def run(self, name: str, stage: Callable[[Any], Iterable[T | Keep]], tasks: Tasks) -> Output[T]:
+    def run[T](self, name: str, stage: Callable[[Any], Iterable[T | Keep]], tasks: Tasks) -> Output[T]:
         done: list[list[T | Keep]] = []
         with step(self.say if tasks else None, name, lambda: f"{len(done)} of {len(tasks)} tasks"):
             for task in tasks:
@@ -106,7 +105,7 @@ class LocalEngine:
         pass
 
 
-def routed(values: Iterable[T | Keep]) -> Output[T]:
+def routed[T](values: Iterable[T | Keep]) -> Output[T]:
     """Separate results from kept values, and group these by key."""
     results: list[T] = []
     kept: dict[int | str, list[Any]] = {}

@@ -10,14 +10,13 @@ from __future__ import annotations
 import pickle
 import uuid
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final, Generic, TypeVar, cast
+from typing import TYPE_CHECKING, Final, cast
 
 import pyarrow as pa
 
 if TYPE_CHECKING:
     from pathlib import Path
 
-T = TypeVar("T")
 
 _ALIGNMENT: Final = 64
 SMALL: Final = 4096
@@ -25,7 +24,7 @@ SMALL: Final = 4096
 
 
 @dataclass(frozen=True)
-class Stored(Generic[T]):
+class Stored[T]:
     """A value in memory, or the file that contains the value, with the offset and size of each of its buffers."""
 
     value: T | None
@@ -42,7 +41,7 @@ class Stored(Generic[T]):
         return cast("T", pickle.loads(head, buffers=rest))
 
 
-def store(value: T, folder: Path | None) -> Stored[T]:
+def store[T](value: T, folder: Path | None) -> Stored[T]:
     """Write a value to a new file in `folder`; without one, keep it in memory."""
     if folder is None:
         return Stored(value)

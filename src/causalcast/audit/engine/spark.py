@@ -19,7 +19,7 @@ from dataclasses import dataclass
 from functools import partial
 from operator import itemgetter
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 import numpy as np
 import pyarrow as pa
@@ -30,7 +30,6 @@ from causalcast.audit.engine.base import FrameTasks, Keep, Numbered, Order, Outp
 from causalcast.audit.engine.depot import Stored, store
 from causalcast.audit.errors import AuditError, EnvironmentUnusable, FolderNotShared
 from causalcast.spark import jobs
-from causalcast.spark.javas import release
 from causalcast.spark.progress import step
 from causalcast.spark.session import is_connect, on_this_machine
 from causalcast.support.version import __version__
@@ -40,7 +39,6 @@ if TYPE_CHECKING:
 
     from pyspark.sql import DataFrame, SparkSession
 
-T = TypeVar("T")
 
 TASKS_PER_CORE: Final = 8
 """The most Spark tasks of a stage for each core. Beyond that, one Spark task runs several of the stage's tasks."""
@@ -102,7 +100,7 @@ class SparkEngine:
             with contextlib.suppress(EnvironmentUnusable), jobs.named_failures():
                 self._persisted.pop().unpersist()
 
-    def run(self, name: str, stage: Callable[[Any], Iterable[T | Keep]], tasks: Tasks) -> Output[T]:
+    def run[T](self, name: str, stage: Callable[[Any], Iterable[T | Keep]], tasks: Tasks) -> Output[T]:
         """Run a stage on each task.
 
         `tasks` may also be `FrameTasks`, `Numbered`, or a DataFrame, whose rows the stage gets as Arrow tables.
@@ -142,14 +140,10 @@ class SparkEngine:
         """Return the tables that a stage makes of kept tasks. The rows stay on the executors, and outlast `close`."""
         from pyspark.sql.pandas.types import from_arrow_schema  # noqa: PLC0415 - imports pandas
 
-        on_disk: dict[str, Any] = {"storageLevel": StorageLevel.DISK_ONLY} if release() >= (4, 0) else {}
         with jobs.named_failures():
             (rows,) = self._rows(kept)
             frame = rows.frame.mapInArrow(partial(_as_rows, stage, rows.unpack), from_arrow_schema(schema))
-            if is_connect(self.session) and release() < (4, 0):  # it has no checkpoints
-                frame.persist(StorageLevel.DISK_ONLY).count()
-                return frame
-            return frame.localCheckpoint(**on_disk)
+            return frame.localCheckpoint(storageLevel=StorageLevel.DISK_ONLY)
 
     def _figures(self) -> str | None:
         counts = self.counted()
@@ -202,23 +196,15 @@ def running(
         yield engine
 
 
-def as_table(frame: DataFrame) -> pa.Table:
-    """Return the rows of a DataFrame; Spark 3.5 has no `toArrow`."""
-    if release() >= (4, 0):
-        return frame.toArrow()
-    with running(frame.sparkSession) as engine:
-        tables: list[pa.Table] = engine.run("", lambda table: [table], frame).results
-    return pa.concat_tables(tables) if tables else pa.table({name: [] for name in frame.columns})
-
-
 def as_frame(session: SparkSession, table: pa.Table) -> DataFrame:
-    """Return a table as a DataFrame; Spark 3.5 takes no Arrow table, and Connect no empty one."""
+    """Return a table as a DataFrame. Connect takes no empty Arrow table."""
     from pyspark.sql.pandas.types import from_arrow_schema  # noqa: PLC0415 - imports pandas
 
-    if table.num_rows and release() >= (4, 0):
-        return session.createDataFrame(table)
-    rows = zip(*(column.to_pylist() for column in table.columns), strict=True)
-    return session.createDataFrame(list(rows), from_arrow_schema(table.schema))
+    return (
+        session.createDataFrame(table)
+        if table.num_rows
+        else session.createDataFrame([], from_arrow_schema(table.schema))
+    )
 
 
 def _by_key(frame: DataFrame, partitions: int) -> DataFrame:

@@ -191,7 +191,7 @@ def _decoded(data: bytes, paths: tuple[str, ...], forbidden: frozenset[str]) -> 
         return None
     try:
         return _decoder(paths, forbidden).decode_lines(data)
-    except (msgspec.MsgspecError, ValueError, RecursionError):
+    except msgspec.MsgspecError, ValueError, RecursionError:
         return None
 
 
@@ -256,7 +256,7 @@ def _columns_at(found: dict[tuple[str, ...], list[Any]], path: str) -> Iterator[
         try:
             if (first := next(filter(_IS_PRESENT, values), None)) is not None:
                 yield pa.array(values, pa.string() if isinstance(first, str) else None)
-        except (pa.ArrowException, OverflowError, UnicodeError):  # numbers beside text, or beyond 64 bits
+        except pa.ArrowException, OverflowError, UnicodeError:  # numbers beside text, or beyond 64 bits
             raise NotPlain from None
 
 

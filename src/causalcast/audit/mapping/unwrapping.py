@@ -163,7 +163,7 @@ def holds_responses(head: bytes) -> bool:
     if first_line.startswith(b"[{") and not has_more_lines:
         try:
             first, _ = json.JSONDecoder().raw_decode(first_line.decode(errors="replace"), 1)
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             return False
         return entry_in(first) is not None
     if not may_begin_a_response(head):

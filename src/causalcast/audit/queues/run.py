@@ -8,7 +8,6 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from causalcast.audit.engine.base import LocalEngine
-from causalcast.audit.engine.frames import collected
 from causalcast.audit.errors import InputUnusable
 from causalcast.audit.mapping.frames import OFFSET_COLUMN, log_rows
 from causalcast.audit.mapping.promise import Promise
@@ -153,7 +152,7 @@ def _of_frame(mapping: LogMapping, frame: DataFrame, *, on_executors: bool) -> _
     with named_failures():
         rows = log_rows(frame, mapping)
         is_kafka = OFFSET_COLUMN in rows.columns
-        tasks = rows if on_executors else [collected(rows)]
+        tasks = rows if on_executors else [rows.toArrow()]
         return _Source(partial(reading.read_frame_rows, mapping), tasks, frame.count(), is_kafka, (), is_kafka)
 
 

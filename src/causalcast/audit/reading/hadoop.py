@@ -32,7 +32,7 @@ def connector(session: SparkSession, scheme: str, authority: str) -> Connector |
     settings = internals.hadoop_settings(session)
     try:
         jvm.org.apache.hadoop.fs.FileSystem.getFileSystemClass(scheme, settings)
-    except (Py4JJavaError, PySparkException):
+    except Py4JJavaError, PySparkException:
         return None
     with os_errors():
         return Connector(jvm, settings, f"{scheme}://{authority}")

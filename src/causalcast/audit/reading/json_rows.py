@@ -61,7 +61,7 @@ def parsed(line: bytes | str) -> Any:
         return json.loads(without_mark(line if isinstance(line, str) else escaped(line)))
     except json.JSONDecodeError as error:
         return Unfit(f"not JSON at column {error.colno} ({_complaint(error)}), expected one object a line")
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return Unfit("JSON that is nested too deeply or has an endless number, expected one object a line")
 
 
@@ -115,7 +115,7 @@ class _Parser:
                 self._options = pj.ParseOptions(explicit_schema=_types_in(data), unexpected_field_behavior="ignore")
                 table = self._read(data)
             return table.append_column("context", _contexts(data, rows)) if table.num_rows == rows else None
-        except (pa.ArrowException, msgspec.MsgspecError, UnicodeError, RecursionError):
+        except pa.ArrowException, msgspec.MsgspecError, UnicodeError, RecursionError:
             return None
 
     def _read(self, data: bytes) -> pa.Table:
@@ -187,7 +187,7 @@ def document_records(text: Iterator[str]) -> Iterator[tuple[int, Any, str]]:
             if in_array:
                 raise FileRefused(line, "the array is not closed: the file is cut short") from None
             return
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             raise FileRefused(line, "JSON that is nested too deeply or has an endless number") from None
         yield line, value, buffer[at:end]
         line = line + buffer.count("\n", at, end)

@@ -19,7 +19,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextvars import copy_context
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final
 
 from causalcast.audit.errors import InputUnusable, NoTraceFile
 from causalcast.audit.reading import rotation, storage
@@ -50,9 +50,6 @@ _OUTPUT: Final = re.compile(
 )
 _REQUESTS: Final = 16
 """Requests to remote storage that are under way at once."""
-
-_In = TypeVar("_In")
-_Out = TypeVar("_Out")
 
 
 @dataclass(frozen=True, slots=True)
@@ -344,7 +341,7 @@ def _printable(path: str) -> str:
     return path.encode(errors="replace").decode()
 
 
-def _each(function: Callable[[_In], _Out], items: Sequence[_In], *, remote: bool) -> list[_Out]:
+def _each[In, Out](function: Callable[[In], Out], items: Sequence[In], *, remote: bool) -> list[Out]:
     """Apply a function to each item. For remote storage, several calls are under way at once."""
     if not remote:
         return [function(item) for item in items]

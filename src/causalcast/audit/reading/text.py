@@ -26,9 +26,7 @@ SPLIT_LINE: Final = re.compile(rb'\S+ std(?:out|err) P[ :]|\{"log": ?".{16000,}(
 """Matches a line that a container runtime continues on the next. Readers keep the two together."""
 
 
-def blocks(
-    path: str, compression: str = "", first: int = 0, last: int = -1, size: int = BLOCK
-) -> Generator[bytes, None, None]:
+def blocks(path: str, compression: str = "", first: int = 0, last: int = -1, size: int = BLOCK) -> Generator[bytes]:
     """Yield bytes `first` to `last - 1` of a file, or all of it, decompressed, where `last` is -1.
 
     Raises:

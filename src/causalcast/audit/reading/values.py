@@ -160,7 +160,7 @@ def context_of(value: Any) -> str | None:
             pairs = _PAIRS.decode(value)
             if all(origin and 1 <= counter < 2**63 for origin, counter in pairs):
                 return msgspec.json.encode([(origin, str(counter)) for origin, counter in pairs]).decode()
-        except (msgspec.MsgspecError, UnicodeError):
+        except msgspec.MsgspecError, UnicodeError:
             value = _literal(name_of(value) or "")
     if _absent(value):
         return None

@@ -6,21 +6,18 @@ import contextlib
 import functools
 import os
 import stat
-from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar
+from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
-_P = ParamSpec("_P")
-_T = TypeVar("_T")
 
-
-def as_private_as(argument: str) -> Callable[[Callable[_P, _T]], Callable[_P, _T]]:
+def as_private_as[**P, T](argument: str) -> Callable[[Callable[P, T]], Callable[P, T]]:
     """Have a command create only private files, unless all users can read all files in the paths of this argument."""
 
-    def decorate(command: Callable[_P, _T]) -> Callable[_P, _T]:
+    def decorate(command: Callable[P, T]) -> Callable[P, T]:
         @functools.wraps(command)
-        def run(*args: _P.args, **options: _P.kwargs) -> _T:
+        def run(*args: P.args, **options: P.kwargs) -> T:
             given: Any = options[argument]
             paths = given if isinstance(given, list) else [given]
             with contextlib.ExitStack() as undo:

@@ -37,7 +37,7 @@ if TYPE_CHECKING:
     from causalcast.datatypes.core.timeline import Timeline
     from causalcast.model import ProcessId, RawDot, Tag
 
-    _Work = Generator[bool, None, None]  # yields whether it could go on at once
+    _Work = Generator[bool]  # yields whether it could go on at once
 
 START, SCANNED, SUMS, CLAIMED, SUSPECTS, DONE = range(6)
 BUCKETS: Final = 256
@@ -269,7 +269,7 @@ class Comparison:
         """Take another member's note. One that cannot be read is ignored."""
         try:
             note = _decode(content)
-        except (ValueError, msgspec.DecodeError):
+        except ValueError, msgspec.DecodeError:
             return
         if note.step == START and note.round > self._latest:
             self._enter(note.round)

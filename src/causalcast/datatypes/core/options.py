@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import inspect
-from typing import TYPE_CHECKING, Any, Final, Literal, TypeAlias, TypedDict, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Literal, TypeAlias, TypedDict
 
 from causalcast.datatypes.core.values import checked_integer, checked_number, refusal
 
@@ -16,7 +16,6 @@ if TYPE_CHECKING:
     from causalcast.runtime.transport.compression import Compression
     from causalcast.trace import TraceSink
 
-_F = TypeVar("_F", bound="Callable[..., object]")
 
 Followers: TypeAlias = Literal["read", "write"] | None
 """What a member lets followers do."""
@@ -71,7 +70,7 @@ def check_seconds(seconds: float) -> float:
     return seconds
 
 
-def require_plain(function: _F) -> _F:
+def require_plain[F: "Callable[..., object]"](function: F) -> F:
     """Return `function`. Raises `TypeError` if calling it would not run it."""
     if inspect.iscoroutinefunction(function) or not callable(function):
         raise TypeError(f"{function!r} is not a plain function; pass one that does not await")

@@ -3,13 +3,11 @@
 from __future__ import annotations
 
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, Protocol, TypeVar
+from typing import TYPE_CHECKING, Protocol
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Iterator
     from contextlib import AbstractContextManager
-
-_T = TypeVar("_T")
 
 
 class Runner(Protocol):
@@ -22,13 +20,13 @@ class Runner(Protocol):
     def begin(self) -> None:
         """Have the replica open in the background."""
 
-    def call(self, function: Callable[[], _T], *, until_room: bool = True) -> _T:
+    def call[T](self, function: Callable[[], T], *, until_room: bool = True) -> T:
         """Run `function` on the replica's loop, and return once its writes are in the journal.
 
         If `until_room`, it is run again when there is room, after a `NoRoomError`.
         """
 
-    def wait(self, work: Callable[[], Awaitable[_T]]) -> _T:
+    def wait[T](self, work: Callable[[], Awaitable[T]]) -> T:
         """Await `work` on the replica's loop, and return its result."""
 
     def alone(self) -> AbstractContextManager[None]:

@@ -8,7 +8,7 @@ from __future__ import annotations
 import reprlib
 from collections.abc import Sized
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Any, Protocol, TypeAlias
 
 from causalcast.datatypes.core.base import DataType
 from causalcast.model import CausalcastError
@@ -28,8 +28,6 @@ _SHORT = reprlib.Repr()
 _SHORT.maxdict = _SHORT.maxlist = _SHORT.maxset = 20
 _SHORT.maxstring = _SHORT.maxother = 200
 
-State = TypeVar("State", bound=DataType)
-
 
 def names(path: Path) -> tuple[str, ...]:
     """Return a path as users see it."""
@@ -42,7 +40,7 @@ def described(handle: Any, size: Callable[[], int], name: str) -> str:
     try:
         entries = size()
         shown = f"{entries:,} entries" if entries > SHOWN_ENTRIES else _SHORT.repr(handle.value)
-    except (CausalcastError, RuntimeError):  # a message about an eviction or a wrong thread may name the handle
+    except CausalcastError, RuntimeError:  # a message about an eviction or a wrong thread may name the handle
         return f"<{kind} {name!r}>"
     return f"<{kind} {name!r}: {shown}>"
 
@@ -97,7 +95,7 @@ class DocumentPort(Protocol):
         """Say that an operation may have removed values that the caller's batch has opened."""
 
 
-class Shared(Generic[State]):
+class Shared[State: DataType]:
     """A named value of a replica. It holds no data, so it stays valid when the value is removed and written again.
 
     `==`, `bool`, `str` and `format` are those of its `value`. Only two replicas are compared by identity.

@@ -161,7 +161,7 @@ class Token(msgspec.Struct, frozen=True, array_like=True):
         try:
             data = base64.urlsafe_b64decode(text.removeprefix(_TOKEN_PREFIX) + "==")
             token = msgspec.msgpack.decode(data[:-4], type=cls)
-        except (ValueError, msgspec.DecodeError):
+        except ValueError, msgspec.DecodeError:
             raise damaged from None
         if zlib.crc32(data[:-4]).to_bytes(4) != data[-4:]:
             raise damaged

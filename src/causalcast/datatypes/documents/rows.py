@@ -38,7 +38,7 @@ class CheckedRows:
 
     def get(self, row: str) -> bytes:
         """Return a content, or nothing."""
-        content = self._rows[row] if row in self._rows else b""  # noqa: SIM401 - `Mapping.get` raises for a miss
+        content = self._rows[row] if row in self._rows else b""
         return content if len(content) < MAX_ROW_BYTES else b"".join(self._rows[part] for part in self._parts(row))
 
     def put(self, row: str, content: bytes | None) -> None:

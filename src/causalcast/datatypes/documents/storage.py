@@ -29,7 +29,7 @@ without that wait.
 from __future__ import annotations
 
 from contextlib import suppress
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 import msgspec
 
@@ -75,7 +75,6 @@ _PLAIN = "="
 _TAGGED = "~"
 _LOG = "+"
 _RESERVED = "placed"
-_T = TypeVar("_T")
 
 
 class LogPosition(msgspec.Struct, array_like=True):
@@ -526,7 +525,7 @@ def _read_head(rows: MutableMapping[str, bytes]) -> Head:
     return _decoded(content[1:], Head)
 
 
-def _decoded(content: bytes, kind: type[_T]) -> _T:
+def _decoded[T](content: bytes, kind: type[T]) -> T:
     try:
         return msgspec.msgpack.decode(content, type=kind)
     except (ValueError, msgspec.DecodeError) as error:

@@ -171,7 +171,7 @@ class Versions:
         try:
             data = base64.urlsafe_b64decode(rest + "==")
             parsed = msgspec.msgpack.decode(data[:-4], type=_VersionSuffix)
-        except (ValueError, msgspec.DecodeError):
+        except ValueError, msgspec.DecodeError:
             raise damaged from None
         if zlib.crc32(data[:-4]).to_bytes(4) != data[-4:] or parsed.inserted > MAX_INSERTED:
             raise damaged

@@ -200,7 +200,7 @@ class Announcer:
         """Take another member's note. One that cannot be read is ignored."""
         try:
             note = _decode(content[len(MARK) :])
-        except (ValueError, msgspec.DecodeError):
+        except ValueError, msgspec.DecodeError:
             return
         if self._stopped:
             return

@@ -11,7 +11,7 @@ import asyncio
 import math
 import time
 from threading import get_ident
-from typing import TYPE_CHECKING, Final, NoReturn, TypeVar, cast
+from typing import TYPE_CHECKING, Final, NoReturn, cast
 
 from causalcast.datatypes.core.errors import BatchError, FormatError, VersionError
 from causalcast.datatypes.documents.follower_document import FollowerDocument
@@ -51,7 +51,6 @@ if TYPE_CHECKING:
     from causalcast.runtime.links.clients import ClientLink
     from causalcast.runtime.transport.address import Address
 
-_T = TypeVar("_T")
 
 PING_S: Final = 5.0
 """The time between two pings."""
@@ -221,7 +220,7 @@ class FollowerHost(DocumentOwner):
 
     # ------------------------------------------------------------------ writes
 
-    def drafted(self, function: Callable[[], _T]) -> tuple[_T, Request | None]:
+    def drafted[T](self, function: Callable[[], T]) -> tuple[T, Request | None]:
         """Run `function` in the caller's batch. Without one, run it as a batch, and return that too if it writes."""
         document = self.document
         if document.in_batch:

@@ -12,7 +12,7 @@ import random
 from contextlib import suppress
 from functools import partial
 from threading import get_ident
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from causalcast import runtime
 from causalcast.datatypes.comparing.comparer import Comparer
@@ -61,7 +61,6 @@ if TYPE_CHECKING:
     from causalcast.model import Event, Message, Tag
     from causalcast.runtime.links.clients import ClientLink
 
-_T = TypeVar("_T")
 
 MAINTENANCE_DELAY_S = 0.1
 """Values are settled this long after something has happened, which bounds the rate of scans and of empty batches."""
@@ -267,7 +266,7 @@ class GroupHost(DocumentOwner):
             self.internals.store()
             self._stored = self._sent
 
-    def stored(self, function: Callable[[], _T]) -> _T:
+    def stored[T](self, function: Callable[[], T]) -> T:
         sent = self._sent
         result = function()
         if self._sent != sent:

@@ -18,7 +18,7 @@ every other part of such a change is done by reading two names.
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Final, Protocol, TypeVar
+from typing import TYPE_CHECKING, Final, Protocol
 
 from causalcast.support.waiting import Backoff, poll_until
 
@@ -30,7 +30,6 @@ if TYPE_CHECKING:
     from causalcast.model import Tag
     from causalcast.runtime import Group
 
-_T = TypeVar("_T")
 
 CLAIM: Final = b"\xc1X"
 """The note of a claim."""
@@ -72,7 +71,7 @@ class Migrations:
             if rival.saw(claim.tag.dot) or rival.origin > claim.tag.origin:
                 claim.is_beaten = True
 
-    async def run(self, function: Callable[[], _T]) -> _T:
+    async def run[T](self, function: Callable[[], T]) -> T:
         """Run `function` as one batch that no other migration is concurrent with. Raises what a write raises."""
         document = self._host.document
         backoff = Backoff(FIRST_PAUSE_S / 2, LONGEST_PAUSE_S / 2, jitter=1)

@@ -14,13 +14,11 @@ from causalcast.model import CausalcastError, Dot
 if TYPE_CHECKING:
     import asyncio
     from collections.abc import Callable
-    from typing import TypeVar
 
     from causalcast.datatypes.crdts.expiring import ExpiringMap
     from causalcast.datatypes.documents.document import Document
     from causalcast.datatypes.features.feed import ChangeFeed
 
-    _T = TypeVar("_T")
 
 _background: set[asyncio.Task[None]] = set()
 """The tasks of `write_later`. An event loop does not keep its tasks alive."""
@@ -64,7 +62,7 @@ class DocumentOwner(ABC):
     def check_open(self) -> None:
         """Raise if nothing will be sent or applied any more."""
 
-    def stored(self, function: Callable[[], _T]) -> _T:
+    def stored[T](self, function: Callable[[], T]) -> T:
         """Run `function`, and return its result once the batches that it has sent are in the journal."""
         return function()
 

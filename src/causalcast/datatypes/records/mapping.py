@@ -6,7 +6,7 @@ import warnings
 from collections.abc import MutableMapping
 from contextlib import contextmanager, suppress
 from functools import partial, reduce
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, cast
 
 from causalcast.datatypes.core.copies import check_use_of_record
 from causalcast.datatypes.core.errors import RecordError
@@ -44,8 +44,6 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
 
-_R = TypeVar("_R")
-
 _UNREADABLE: Final = "give the class a default or a wider type, or assign the record"
 _UNWRITTEN: Final = "nothing was written"
 
@@ -66,7 +64,7 @@ class _Write(NamedTuple):
     read: _Read | None
 
 
-class Records(MutableMapping[str, _R]):
+class Records[R](MutableMapping[str, R]):
     """A mapping of names to instances of one class, which `Replica.records` returns. Each read gives a new instance.
 
     `edit` writes only what has changed, so concurrent edits of different fields all survive. An assignment replaces all
@@ -84,7 +82,7 @@ class Records(MutableMapping[str, _R]):
 
     __slots__ = ("_call", "_defaults", "_map", "_model")
 
-    def __init__(self, inner: SharedMap, kind: type[_R], call: Callable[[Callable[[], Any]], Any] | None = None):
+    def __init__(self, inner: SharedMap, kind: type[R], call: Callable[[Callable[[], Any]], Any] | None = None):
         """`call` runs a function in the replica's thread. The class's own code runs in the caller's."""
         self._map = inner
         self._model = model_of(cast("type", kind))
@@ -113,12 +111,12 @@ class Records(MutableMapping[str, _R]):
     def __bool__(self) -> bool:
         return bool(self._call(self._has_any))
 
-    def __getitem__(self, key: str) -> _R:
-        record: _R = self._read(key).record
+    def __getitem__(self, key: str) -> R:
+        record: R = self._read(key).record
         check_use_of_record(record, "__getitem__")
         return record
 
-    def __setitem__(self, key: str, record: _R) -> None:
+    def __setitem__(self, key: str, record: R) -> None:
         stored = self._call(partial(self._stored, checked_text(key, "a name")))
         read = None
         old = None
@@ -141,7 +139,7 @@ class Records(MutableMapping[str, _R]):
         self._call(delete)
         self._defaults.forget(key)
 
-    def items(self) -> list[tuple[str, _R]]:  # type: ignore[override]  # a view would read each record on its own
+    def items(self) -> list[tuple[str, R]]:  # type: ignore[override]  # a view would read each record on its own
         """Return the names with their records, sorted. A record that does not fit is left out, with a warning."""
         found = []
         for key, stored in self._call(lambda: [(each, self._map._read(each, None)) for each in self._keys()]):
@@ -151,11 +149,11 @@ class Records(MutableMapping[str, _R]):
                 warnings.warn(f"{error}; it is left out", RuntimeWarning, stacklevel=2)
         return found
 
-    def values(self) -> list[_R]:  # type: ignore[override]
+    def values(self) -> list[R]:  # type: ignore[override]
         """Return the records of `items`."""
         return [record for _, record in self.items()]
 
-    def setdefault(self, key: str, default: _R) -> _R:
+    def setdefault(self, key: str, default: R) -> R:
         """Return a record, which is first made from `default` if there is none here.
 
         A default loses to any assignment that this member has not seen.
@@ -164,7 +162,7 @@ class Records(MutableMapping[str, _R]):
             with self._refusing(key):
                 values = self._checked(default, StoredLayout({}, is_edit=False), None)
             self._call(partial(self._begin, key, values))
-        record: _R = self._read(key).record
+        record: R = self._read(key).record
         return record
 
     def pop(self, key: str, default: Any = ABSENT) -> Any:
@@ -181,7 +179,7 @@ class Records(MutableMapping[str, _R]):
         self._defaults.forget()
 
     @contextmanager
-    def edit(self, key: str) -> Iterator[_R]:
+    def edit(self, key: str) -> Iterator[R]:
         """Give the block a record to change, and then write the changes as one batch. The block may `await`.
 
         Where the class converts a value or derives a field, the record gets that result too. Where it would overwrite a

@@ -158,7 +158,7 @@ class ExportLoad:
         self._number = 0
         try:
             header = msgspec.json.decode(lines[0], type=_ExportHeader)
-        except (LookupError, ValueError, RecursionError, msgspec.DecodeError):
+        except LookupError, ValueError, RecursionError, msgspec.DecodeError:
             header = None
         if header is None or header.causalcast != "values":
             raise FormatError(f"{source} is no export of a replica; make one with Replica.export or node --export")

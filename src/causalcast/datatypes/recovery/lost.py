@@ -67,7 +67,7 @@ def lost_batch(event: Lost) -> LostBatch | None:
     try:
         batch = parse(event.payload)
         writes = tuple(write for _, _, write in lost_steps(batch))
-    except (FormatError, LookupError, TypeError, ValueError, msgspec.DecodeError):
+    except FormatError, LookupError, TypeError, ValueError, msgspec.DecodeError:
         return None  # every replica has ignored it
     origin, counter = event.dot
     name = f"{origin}:{counter}:{zlib.crc32(event.payload):08x}"

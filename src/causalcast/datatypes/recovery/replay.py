@@ -65,7 +65,7 @@ class LostBatchReplayer:
                     else:
                         self._write(origin, handle, operation, write)
             kept.update(fresh)
-        except (CausalcastError, LookupError, TypeError, ValueError):
+        except CausalcastError, LookupError, TypeError, ValueError:
             return False
         finally:
             fresh.clear()

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from causalcast.datatypes.core.runner import blocking_batch
 from causalcast.datatypes.followers.writes import unanswered
@@ -15,8 +15,6 @@ if TYPE_CHECKING:
     from causalcast.datatypes.core.runner import Runner
     from causalcast.datatypes.documents.follower_document import Request
     from causalcast.datatypes.followers.host import FollowerHost
-
-_T = TypeVar("_T")
 
 
 class FollowerRunner:
@@ -33,12 +31,12 @@ class FollowerRunner:
     def begin(self) -> None:
         self.inner.begin()
 
-    def call(self, function: Callable[[], _T], *, until_room: bool = True) -> _T:
+    def call[T](self, function: Callable[[], T], *, until_room: bool = True) -> T:
         result, request = self.inner.call(lambda: self._host.drafted(function), until_room=until_room)
         self._write(request)
         return result
 
-    def wait(self, work: Callable[[], Awaitable[_T]]) -> _T:
+    def wait[T](self, work: Callable[[], Awaitable[T]]) -> T:
         return self.inner.wait(work)
 
     def alone(self) -> AbstractContextManager[None]:

@@ -17,7 +17,7 @@ import weakref
 from concurrent.futures import FIRST_COMPLETED, CancelledError, Future, wait
 from contextlib import ExitStack, contextmanager, suppress
 from queue import SimpleQueue
-from typing import TYPE_CHECKING, Any, Final, TypeAlias, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Final, TypeAlias, cast
 
 from causalcast.datatypes.core.errors import BatchError
 from causalcast.datatypes.followers.follower import Follower
@@ -35,7 +35,6 @@ if TYPE_CHECKING:
     from causalcast.datatypes.hosting.owner import DocumentOwner
     from causalcast.datatypes.replica import Replica
 
-_T = TypeVar("_T")
 _Calls: TypeAlias = "SimpleQueue[tuple[Callable[[], Any], Future[Any]] | None]"
 
 
@@ -134,20 +133,20 @@ class ReplicaThread:
             self._check_free()
             self._begin_run()
 
-    def call(self, function: Callable[[], _T], *, until_room: bool = True, while_opening: bool = False) -> _T:
+    def call[T](self, function: Callable[[], T], *, until_room: bool = True, while_opening: bool = False) -> T:
         if self._is_inside():
             return function()
         if (calls := self._calls) is not None:
-            result: Future[_T] = Future()
+            result: Future[T] = Future()
             calls.put((function, result))
             return result.result()
         if (quick := self._call_quickly(function)) is not None:
             if quick.error is None:
-                return cast("_T", quick.result)
+                return cast("T", quick.result)
             if not (until_room and isinstance(quick.error, NoRoomError)):
                 raise quick.error
 
-        async def attempts() -> _T:
+        async def attempts() -> T:
             end = time.monotonic() + self._timeout
             while True:
                 try:
@@ -158,16 +157,16 @@ class ReplicaThread:
 
         return self.wait(attempts, while_opening=while_opening)
 
-    def wait(
-        self, work: Callable[[], Awaitable[_T]], early: Future[_T] | None = None, *, while_opening: bool = False
-    ) -> _T:
+    def wait[T](
+        self, work: Callable[[], Awaitable[T]], early: Future[T] | None = None, *, while_opening: bool = False
+    ) -> T:
         """See `Runner`. `work` may give its result through `early`, and go on.
 
         With `while_opening` it does not wait for the replica to open. It still raises what entering has raised.
         """
         self._check_free()
 
-        async def awaited() -> _T:
+        async def awaited() -> T:
             return await work()
 
         while True:
@@ -182,7 +181,7 @@ class ReplicaThread:
                 if early is not None and early in wait((early, result), return_when=FIRST_COMPLETED).done:
                     return early.result()
                 return result.result()
-            except (CancelledError, GroupClosedError):
+            except CancelledError, GroupClosedError:
                 with self._lock:  # after the end of a run, the next round opens again or says that it is closed
                     if run is self._run:
                         raise

@@ -12,7 +12,7 @@ import inspect
 from collections.abc import Iterable, Iterator, Mapping, MappingView
 from contextlib import contextmanager, suppress
 from functools import cache, partial, wraps
-from typing import TYPE_CHECKING, Any, Final, ParamSpec, Self, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Final, Self, cast
 
 from causalcast.datatypes.core.copies import check_use
 from causalcast.datatypes.core.options import check_seconds, require_plain
@@ -39,9 +39,6 @@ if TYPE_CHECKING:
     from causalcast.datatypes.recovery.lost import LostBatch
     from causalcast.runtime import Status
 
-_P = ParamSpec("_P")
-_T = TypeVar("_T")
-_C = TypeVar("_C", bound=type)
 
 TIMEOUT_S: Final = 20.0
 """The default for how long a call waits for the replica to open, or for room. Gunicorn kills a worker after 30 s."""
@@ -156,7 +153,7 @@ def _forwarded(name: str, original: Any) -> Any:
     return property(method) if is_property else method
 
 
-def _forward(target: _C, kind: type) -> _C:
+def _forward[C: type](target: C, kind: type) -> C:
     """Give `target` the public methods and properties of `kind` that it does not define, as calls to `_inner`."""
     for name in dir(kind):
         member = inspect.getattr_static(kind, name)
@@ -221,7 +218,7 @@ class SyncReplica(SharedMap):
             self._runner.call(lambda: None)
         return self
 
-    def call(self, function: Callable[_P, _T], *args: _P.args, **kwargs: _P.kwargs) -> _T:
+    def call[**P, T](self, function: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
         """Run `function` once in the replica's thread, where `replica` may be used too. It must not block."""
         require_plain(function)
         return self._runner.call(lambda: function(*args, **kwargs), until_room=False)
@@ -242,11 +239,11 @@ class SyncReplica(SharedMap):
             with runner.alone(), blocking_batch(runner, self._inner.batch()):
                 yield
 
-    def migrate(self, function: Callable[[], _T], timeout: float | None = None) -> _T:
+    def migrate[T](self, function: Callable[[], T], timeout: float | None = None) -> T:
         """See `Replica.migrate`. `function` runs in the replica's thread, so it must not block."""
         return self._runner.wait(lambda: self._inner.migrate(function, timeout))
 
-    def submit(self, function: Callable[[], _T]) -> Future[_T]:
+    def submit[T](self, function: Callable[[], T]) -> Future[T]:
         """See `Replica.submit`. It waits for the replica to open, but not for `function`."""
         return self.call(self._inner.submit, function)
 
@@ -273,7 +270,7 @@ class SyncReplica(SharedMap):
         """See `Replica.expiring`."""
         return self._carry(self._inner.expiring, name)
 
-    def records(self, name: str, kind: type[_T]) -> Records[_T]:
+    def records[T](self, name: str, kind: type[T]) -> Records[T]:
         """See `Replica.records`. The block of `edit` runs in the caller's thread, and blocks nobody."""
         records = self.call(self._inner.records, name, kind)
         records._call = self._runner.call
@@ -408,8 +405,8 @@ class SyncReplica(SharedMap):
             self.prepare_leave(timeout)
         self.start()._runner.close(lambda: self._inner._leave(timeout, force=force))
 
-    def _carry(self, function: Callable[_P, _T], *args: _P.args, **kwargs: _P.kwargs) -> _T:
-        result: _T = _carried(self._runner, function, args, kwargs)
+    def _carry[**P, T](self, function: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
+        result: T = _carried(self._runner, function, args, kwargs)
         return result
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import AsyncExitStack, suppress
-from typing import TYPE_CHECKING, Final, Self, TypeVar, Unpack, cast
+from typing import TYPE_CHECKING, Final, Self, Unpack, cast
 
 from causalcast.datatypes.comparing.comparer import COMPARE_S
 from causalcast.datatypes.core.errors import TokenError
@@ -32,7 +32,6 @@ if TYPE_CHECKING:
     from causalcast.runtime import Group
     from causalcast.runtime.slots import Slot
 
-_T = TypeVar("_T")
 
 RESUME_S: Final = 10.0
 """How long a worker that was closed for a fork waits, in another slot, for what it had seen in its last one.
@@ -253,7 +252,7 @@ class Worker(Replica):
 
         await self._when_open(once_replayed, None)
 
-    async def _migrate(self, function: Callable[[], _T]) -> _T:
+    async def _migrate[T](self, function: Callable[[], T]) -> T:
         return await self._when_open(lambda: Replica._migrate(self, function), None)
 
     async def _open(self, slot: Slot) -> None:
@@ -289,7 +288,7 @@ class Worker(Replica):
                     break
             self._reopened.set()
 
-    async def _when_open(self, work: Callable[[], Awaitable[_T]], end: float | None) -> _T:
+    async def _when_open[T](self, work: Callable[[], Awaitable[T]], end: float | None) -> T:
         """Await `work` once a host is open, and again whenever an eviction interrupts it.
 
         `end` bounds the waiting for a host.
@@ -305,7 +304,7 @@ class Worker(Replica):
             host = self._host
             try:
                 return await work()
-            except (EvictedError, GroupClosedError, NoRoomError):
+            except EvictedError, GroupClosedError, NoRoomError:
                 is_due_to_eviction = host.reopens if host.ended else host.group.evicted
                 if not is_due_to_eviction:
                     raise

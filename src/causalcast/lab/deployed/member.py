@@ -149,7 +149,7 @@ class RealMember:
                 try:
                     await self.group.wait_for_room()
                     self._waiting[0]()
-                except (NoRoomError, NotAMemberError):
+                except NoRoomError, NotAMemberError:
                     await asyncio.sleep(RETRY_S)
                 else:
                     self._waiting.popleft()

@@ -70,7 +70,7 @@ class MemberProcess:
         """Return the next answer. Raises `MeasurementError`."""
         try:
             error, answer = self.pipe.recv()
-        except (EOFError, OSError):
+        except EOFError, OSError:
             raise MemberEndedError(f"the process of {self.name} has ended with status {self._end()}") from None
         if error:
             raise MeasurementError(f"{self.name}: {error}")

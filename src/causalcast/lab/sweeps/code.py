@@ -87,7 +87,7 @@ def _plain(node: object) -> object:
 def _parsed(text: bytes) -> ast.Module:
     try:
         return ast.parse(text)
-    except (SyntaxError, ValueError):  # a module that cannot be imported decides nothing
+    except SyntaxError, ValueError:  # a module that cannot be imported decides nothing
         return ast.Module([], [])
 
 

@@ -28,7 +28,7 @@ import pyarrow.parquet as pq
 from pyspark.errors import AnalysisException
 from pyspark.sql import functions as sql
 
-from causalcast.audit.engine.spark import as_frame, as_table
+from causalcast.audit.engine.spark import as_frame
 from causalcast.audit.errors import EnvironmentUnusable, InputUnusable
 from causalcast.audit.reading import storage
 from causalcast.lab.errors import ResultsUnusableError
@@ -239,7 +239,7 @@ class SweepFolder:
             if run.key not in earlier or storage.look_of(file) is None:
                 rows = self.read(spark, f"rows/batch={run.batch}", records.COLUMNS)
                 trace = rows.where(f"run = '{run.key}' and {_OF_TRACE}")
-                table = as_table(trace.select(*TraceEvent.__struct_fields__))
+                table = trace.select(*TraceEvent.__struct_fields__).toArrow()
                 pq.write_table(table, content := io.BytesIO(), compression="zstd")
                 storage.write_whole(file, content.getvalue())
 

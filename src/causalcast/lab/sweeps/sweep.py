@@ -186,7 +186,7 @@ class _Offer(NamedTuple):
             return []
         try:
             begun = 1 + [run.key for run in self.runs].index(self.overdue.read_text(encoding="ascii"))
-        except (OSError, ValueError):  # The file is not there yet, or half written.
+        except OSError, ValueError:  # The file is not there yet, or half written.
             return []
         rest = self.runs[begun:]
         del self.runs[begun:]

@@ -13,7 +13,7 @@ import asyncio
 import logging
 import math
 import time
-from typing import TYPE_CHECKING, Final, Generic, TypeVar
+from typing import TYPE_CHECKING, Final
 
 from causalcast import SecretError
 from causalcast.mqtt.auth.file_changes import FileChange, FileChanges
@@ -24,7 +24,6 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger("causalcast")
 
-T = TypeVar("T")
 
 REST_S: Final = 10
 """A draft is complete once it has not changed for so long. A damaged file is also read again at this interval."""
@@ -32,7 +31,7 @@ LONGEST_EDIT_S: Final = 600
 """The longest wait for a silent writer to close the file, and for a rest between writers that follow each other."""
 
 
-class EditedFile(Generic[T]):
+class EditedFile[T]:
     """The content of one file, as far as it is in force."""
 
     def __init__(

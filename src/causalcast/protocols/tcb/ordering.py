@@ -56,7 +56,7 @@ from __future__ import annotations
 
 from itertools import chain, groupby
 from operator import attrgetter
-from typing import TYPE_CHECKING, ClassVar, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, ClassVar, NamedTuple
 from zlib import crc32
 
 from msgspec.structs import replace
@@ -109,8 +109,6 @@ if TYPE_CHECKING:
     from causalcast.protocols.tcb.state.vectors import DotSpan
     from causalcast.protocols.tcb.wire.messages import MakeChange
     from causalcast.protocols.tcb.wire.spans import MessageSpan, StablePart
-
-M = TypeVar("M", bound="WireMessage")
 
 
 class _Causes(NamedTuple):
@@ -475,7 +473,7 @@ class TCBOrdering(Ordering):
         finally:
             self._catching_up = False
 
-    def _receive_consecutive(
+    def _receive_consecutive[M: WireMessage](
         self, origin: ProcessId, messages: Iterator[M], general_path: Callable[[DottedMessage], None]
     ) -> M | None:
         """Hand each leading `DottedMessage` of `origin` to the quickest path that fits; return the next message."""
@@ -777,7 +775,7 @@ class TCBOrdering(Ordering):
             and self._graph.queue_up(message)
         )
 
-    def _deliver_burst(self, sender: ProcessId, messages: Iterator[M]) -> M | None:
+    def _deliver_burst[M: WireMessage](self, sender: ProcessId, messages: Iterator[M]) -> M | None:
         """Deliver messages of `sender` while each follows only the previous one; return the first that does not.
 
         The counts in the ledger are written once, at the end. Nothing reads them in between, because the loop calls

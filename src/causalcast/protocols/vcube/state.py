@@ -11,7 +11,7 @@ messages refer to these numbers.
 from __future__ import annotations
 
 from collections import deque
-from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
@@ -34,8 +34,6 @@ if TYPE_CHECKING:
     from causalcast.model import ProcessId, Roster
     from causalcast.protocols.port import Port
 
-M = TypeVar("M")
-"""The wire messages of the dissemination."""
 Pair = tuple[int, int]
 
 _SETS: Final = frozenset({"correct", "missing", "view", "_begun", "untold", "bypassed", "spares"})
@@ -61,8 +59,8 @@ class DiagnosisState(CubeState, array_like=True):
     _watching: bool
 
 
-class WaveState(StoredAttributes, Generic[M], array_like=True):
-    """The stored form of a `Wave`."""
+class WaveState[M](StoredAttributes, array_like=True):
+    """The stored form of a `Wave`. Here and below, `M` is the wire messages of the dissemination."""
 
     key: Key
     message: M
@@ -77,7 +75,7 @@ class WaveState(StoredAttributes, Generic[M], array_like=True):
     waiting: dict[Pair, Publication] | None
 
 
-class TreeState(StoredAttributes, Generic[M], array_like=True):
+class TreeState[M](StoredAttributes, array_like=True):
     """The stored form of a `RepairedTree`."""
 
     waves: list[WaveState[M]]
@@ -153,7 +151,7 @@ class TopicState(StoredAttributes, array_like=True):
     bypassed: bytes = b""
 
 
-class PubSubState(StoredAttributes, Generic[M], array_like=True):
+class PubSubState[M](StoredAttributes, array_like=True):
     """The stored form of a `VCubePS` and its parts."""
 
     waves: list[WaveState[M]]

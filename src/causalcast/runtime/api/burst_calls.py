@@ -12,7 +12,7 @@ import threading
 import time
 from collections import deque
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Final, cast
 
 from causalcast.runtime.limits import COALESCE_S, TURN_S
 
@@ -20,7 +20,6 @@ if TYPE_CHECKING:
     import asyncio
     from collections.abc import Callable, Coroutine
 
-T = TypeVar("T")
 
 WRITTEN_CALLS: Final = 16
 """So many sends of a thread after a pause are not part of a burst. `SyncBus` writes them without a delay."""
@@ -40,7 +39,7 @@ class Burst(threading.local):
         return calls > WRITTEN_CALLS
 
 
-def result_at_once(work: Coroutine[Any, Any, T]) -> T:
+def result_at_once[T](work: Coroutine[Any, Any, T]) -> T:
     """Run a coroutine that is known not to wait, and return its result."""
     try:
         work.send(None)
@@ -50,7 +49,7 @@ def result_at_once(work: Coroutine[Any, Any, T]) -> T:
     raise AssertionError(f"{work!r} has waited")
 
 
-class Call(Generic[T]):
+class Call[T]:
     """One step that a thread wants run in the member's thread. A step that would have to wait returns `None`."""
 
     __slots__ = ("_answered", "_context", "_error", "_result", "_step")

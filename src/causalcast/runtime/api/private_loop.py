@@ -18,15 +18,15 @@ _Running: TypeAlias = "tuple[asyncio.AbstractEventLoop | None, asyncio.Task[obje
 def _swap_running(new: _Running) -> _Running:
     """Set the running loop of this thread of the system, and return the earlier one.
 
-    From Python 3.14 on, the current task belongs to the thread and not to the loop, so it is swapped too.
+    The current task belongs to the thread and not to the loop, so it is swapped too.
     """
     loop = asyncio._get_running_loop()
     task = None
-    if sys.version_info >= (3, 14) and loop is not None:
-        task = asyncio.tasks._swap_current_task(loop, None)
+    if loop is not None:
+        task = asyncio.tasks._swap_current_task(loop, None)  # type: ignore[attr-defined]
     asyncio._set_running_loop(new[0])
-    if sys.version_info >= (3, 14) and new[0] is not None:
-        asyncio.tasks._swap_current_task(*new)
+    if new[0] is not None:
+        asyncio.tasks._swap_current_task(*new)  # type: ignore[attr-defined]
     return loop, task
 
 

@@ -8,7 +8,7 @@ import logging
 import time
 from collections import deque
 from contextlib import suppress
-from typing import TYPE_CHECKING, Self, TypeVar
+from typing import TYPE_CHECKING, Self
 
 from causalcast.model import CausalcastError, GapError, GroupClosedError, LastHolderError, NoRoomError
 from causalcast.runtime.api.burst_calls import Burst
@@ -26,7 +26,6 @@ if TYPE_CHECKING:
     from causalcast.runtime.bus.bus import BusStatus
     from causalcast.runtime.bus.subscription import OnGap, Subscription
 
-T = TypeVar("T")
 
 logger = logging.getLogger("causalcast")
 
@@ -36,7 +35,7 @@ class _BusThread(MemberThread):
 
     outbox: Outbox | None = None
 
-    def wait_in_order(self, work: Callable[[], Awaitable[T]], timeout: float | None = None) -> T:
+    def wait_in_order[T](self, work: Callable[[], Awaitable[T]], timeout: float | None = None) -> T:
         """Do what `wait` does, behind all publications so far for which the bus has room."""
 
         async def in_order() -> T:

@@ -15,7 +15,7 @@ from __future__ import annotations
 import asyncio
 from functools import wraps
 from itertools import islice
-from typing import TYPE_CHECKING, Concatenate, Final, ParamSpec, Protocol, TypeVar
+from typing import TYPE_CHECKING, Concatenate, Final, Protocol
 
 from causalcast.model import Delivered, Stable, Tag
 from causalcast.runtime.limits import EVENTS_AT_ONCE, QUICK_EVENTS_AT_ONCE, SPAN_BYTES
@@ -40,19 +40,16 @@ class _HasGrants(Protocol):
     grants: Grants
 
 
-_Owner = TypeVar("_Owner", bound=_HasGrants)
-_P = ParamSpec("_P")
-_T = TypeVar("_T")
-
-
-def ends_grant(method: Callable[Concatenate[_Owner, _P], _T]) -> Callable[Concatenate[_Owner, _P], _T]:
+def ends_grant[Owner: _HasGrants, **P, T](
+    method: Callable[Concatenate[Owner, P], T],
+) -> Callable[Concatenate[Owner, P], T]:
     """Mark a method that gives the process an input, or reads its counts, so that the open grant ends first.
 
     The mark costs a call. So the four methods that run for each message or write look at `Grants.open` themselves.
     """
 
     @wraps(method)
-    def marked(owner: _Owner, /, *arguments: _P.args, **named: _P.kwargs) -> _T:
+    def marked(owner: Owner, /, *arguments: P.args, **named: P.kwargs) -> T:
         owner.grants.end()
         return method(owner, *arguments, **named)
 

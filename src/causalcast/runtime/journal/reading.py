@@ -55,7 +55,7 @@ def _copy(path: Path, copy: Path) -> None:
         with _unless_in_use(path), path.open("rb") as file:
             try:
                 fcntl.lockf(file, fcntl.LOCK_SH | fcntl.LOCK_NB)  # no member starts on it meanwhile
-            except (BlockingIOError, PermissionError):
+            except BlockingIOError, PermissionError:
                 raise _in_use(path) from None
             with copy.open("wb") as target:
                 shutil.copyfileobj(file, target)  # opening it again would end the lock

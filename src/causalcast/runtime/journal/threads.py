@@ -3,15 +3,13 @@
 from __future__ import annotations
 
 import asyncio
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-T = TypeVar("T")
 
-
-async def in_thread(work: Callable[[], T], undo: Callable[[T], object] | None = None) -> T:
+async def in_thread[T](work: Callable[[], T], undo: Callable[[T], object] | None = None) -> T:
     """Run `work` in a thread. A cancellation waits for it and passes its result to `undo`, so nothing stays open."""
     running = asyncio.get_running_loop().run_in_executor(None, work)
     try:

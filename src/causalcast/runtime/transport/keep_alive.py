@@ -112,5 +112,5 @@ def _progress(connected: Any) -> tuple[int, ...]:
     """Return the fields of `_TCP_INFO`, or zeros if the kernel does not tell."""
     try:
         return _TCP_INFO.unpack(connected.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO.size))
-    except (OSError, ValueError, AttributeError, struct.error):
+    except OSError, ValueError, AttributeError, struct.error:
         return 0, 0, 0, 0, 0

@@ -60,6 +60,6 @@ def is_trusted(user: int, directory: Path | None) -> bool:
         if user == found.st_uid or found.st_mode & stat.S_IWOTH:
             return True
         entry = pwd.getpwuid(user)
-    except (OSError, KeyError):
+    except OSError, KeyError:
         return False
     return bool(found.st_mode & stat.S_IWGRP) and found.st_gid in os.getgrouplist(entry.pw_name, entry.pw_gid)

@@ -55,6 +55,6 @@ async def is_member_without_tls(candidate: Candidate) -> bool:
                 _, kind, code = HEADER.unpack(await reader.readexactly(HEADER.size))
             finally:
                 writer.transport.abort()
-    except (OSError, asyncio.IncompleteReadError):
+    except OSError, asyncio.IncompleteReadError:
         return False
     return (kind, code) == (CLOSE, REFUSED)

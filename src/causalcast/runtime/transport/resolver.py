@@ -138,7 +138,7 @@ def is_ip_address(host: str) -> bool:
     for family in (socket.AF_INET, socket.AF_INET6):
         try:
             socket.inet_pton(family, host)
-        except (OSError, ValueError):
+        except OSError, ValueError:
             continue
         return True
     return False

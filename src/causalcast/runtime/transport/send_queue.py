@@ -25,5 +25,5 @@ def kernel_queue_bytes(transport: asyncio.BaseTransport) -> int:
         return 0
     try:
         return unacknowledged_bytes(connected.fileno())
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return 0

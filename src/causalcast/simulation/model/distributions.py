@@ -170,7 +170,7 @@ def parse_delay(text: str) -> Delay:
         if not fewest <= len(numbers) <= most:
             raise ValueError
         times = [round(number * NS_PER_MS) for number in numbers[: _TIMES[name]]]
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         raise InvalidModelError(f"{text!r} does not have the form {form}, times in ms") from None
     return kind(*times, *numbers[_TIMES[name] :])
 

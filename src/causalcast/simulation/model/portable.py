@@ -8,13 +8,12 @@ one system to the next. What is here uses only operations that IEEE 754 rounds e
 from __future__ import annotations
 
 from math import frexp, ldexp
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
     from random import Random
 
-T = TypeVar("T")
 
 _LN_2: Final = 0.6931471805599453
 _ROOT_HALF: Final = 0.7071067811865476
@@ -46,7 +45,7 @@ def exp(x: float) -> float:
     return ldexp(series, twos)
 
 
-def choose(random: Random, population: Sequence[T], count: int) -> list[T]:
+def choose[T](random: Random, population: Sequence[T], count: int) -> list[T]:
     """`count` different members of `population`, every choice and order equally likely."""
     left = list(population)
     for position in range(count):

@@ -15,7 +15,7 @@ import random
 from array import array
 from collections import Counter
 from itertools import compress, filterfalse, islice
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 from zlib import crc32
 
 from causalcast.store.data.memory.collector import hide
@@ -23,7 +23,6 @@ from causalcast.store.data.memory.collector import hide
 if TYPE_CHECKING:
     from collections.abc import Collection, Hashable, Sequence
 
-K = TypeVar("K", str, bytes)
 MAX_COPIES: Final = 16
 """The most copies for random choice. Scans have as many, or more while the copies are small."""
 SPARE_COPIED_KEYS: Final = 1_000_000
@@ -71,7 +70,9 @@ class Cursors:
         self._picking: dict[int, tuple[int, int]] = {}
         """For each database's shards: the number of the one in use, and for how many more picks."""
 
-    def scan(self, subject: Hashable, table: Collection[K], cursor: int, count: int) -> tuple[int, list[K]]:
+    def scan[K: (str, bytes)](
+        self, subject: Hashable, table: Collection[K], cursor: int, count: int
+    ) -> tuple[int, list[K]]:
         """Return the next cursor, 0 at the end, and up to `count` keys; more only after the loss of a copy.
 
         `subject` names what is scanned, and `table` is its present content.
@@ -92,7 +93,9 @@ class Cursors:
         has_ended = copy.is_whole and stop >= len(copy.keys)
         return 0 if has_ended else min(stop, len(copy.keys)) * _NUMBERS + number, found
 
-    def _extend(self, subject: Hashable, table: Collection[K], had: tuple[Any, ...], length: int) -> int:
+    def _extend[K: (str, bytes)](
+        self, subject: Hashable, table: Collection[K], had: tuple[Any, ...], length: int
+    ) -> int:
         """Return the number of a copy that begins with the keys it `had`, and includes the first `length` of a dict.
 
         Scans of what does not change share their copies.
@@ -121,7 +124,7 @@ class Cursors:
         if self._latest.get((subject, len(copy.keys), copy.is_whole)) == number:
             del self._latest[subject, len(copy.keys), copy.is_whole]
 
-    def scan_shards(
+    def scan_shards[K: (str, bytes)](
         self, subject: Hashable, shards: Sequence[dict[K, Any]], cursor: int, count: int
     ) -> tuple[int, list[K]]:
         """Do a step of `scan` over several dicts, one after the other."""
@@ -139,7 +142,7 @@ class Cursors:
                 return position * len(shards) + number, found
         return 0, found
 
-    def pick_from_shards(self, shards: Sequence[dict[K, Any]]) -> K:
+    def pick_from_shards[K: (str, bytes)](self, shards: Sequence[dict[K, Any]]) -> K:
         """Return a random key of dicts that are not all empty. Keys fall into them by chance, so one serves often."""
         number, left = self._picking.get(id(shards), (0, 0))
         if not (shards[number] and left):
@@ -148,7 +151,7 @@ class Cursors:
         self._picking[id(shards)] = number, left - 1
         return self.pick(shards[number])
 
-    def pick(self, table: dict[K, Any]) -> K:
+    def pick[K: (str, bytes)](self, table: dict[K, Any]) -> K:
         """Return a random key of a dict that is not empty."""
         while True:
             pool = self._pools.pop(id(table), None)
@@ -174,7 +177,7 @@ class Cursors:
                 self._drop(*at)
 
 
-def _scan_parts(table: Collection[K], first: int, count: int) -> tuple[int, list[K]]:
+def _scan_parts[K: (str, bytes)](table: Collection[K], first: int, count: int) -> tuple[int, list[K]]:
     """Do a step of a scan in the order of checksums, which is the same for every dict and process."""
     if not table:
         return 0, []

@@ -82,7 +82,7 @@ def rules_in(fields: Mapping[bytes, bytes], title: str) -> BackupRules | None:
         raise StoreError(f"{title} has homes and places in version {field[0]}, or is damaged: upgrade causalcast")
     try:
         return msgspec.msgpack.decode(field[1:], type=BackupRules)
-    except (msgspec.DecodeError, UnicodeDecodeError):
+    except msgspec.DecodeError, UnicodeDecodeError:
         raise StoreError(f"{title} is damaged in its tables of homes and places") from None
 
 

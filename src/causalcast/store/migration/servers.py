@@ -84,7 +84,7 @@ def connection_to(url: str, address: tuple[str, int] | None, timeout_s: float) -
         if address:
             pool.connection_kwargs["host"], pool.connection_kwargs["port"] = address
         return pool.make_connection()
-    except (ValueError, TypeError):  # their texts may quote a part of the password
+    except ValueError, TypeError:  # their texts may quote a part of the password
         raise StoreError(
             "a URL is not like redis://USER:PASSWORD@HOST:PORT/DB; in a password, write / ? # @ as %2F %3F %23 %40"
         ) from None

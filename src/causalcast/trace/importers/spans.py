@@ -20,7 +20,7 @@ from __future__ import annotations
 import itertools
 from collections import Counter
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
 
 from causalcast.trace.importers.items import (
     MAX_COUNT,
@@ -38,7 +38,6 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping
     from pathlib import Path
 
-T = TypeVar("T")
 
 MAX_DOCUMENT_BYTES: Final = 1 << 28
 """A larger document, or line of a file of documents, is refused."""
@@ -101,7 +100,7 @@ class Spans:
         return _messages(self._known)
 
 
-def documents(path: Path, decoded: Callable[[bytes], list[T] | str]) -> Iterator[tuple[int, T | Rejected]]:
+def documents[T](path: Path, decoded: Callable[[bytes], list[T] | str]) -> Iterator[tuple[int, T | Rejected]]:
     """Yield each document of a file with its line. The file is one document, or has one document a line.
 
     `decoded` returns the documents in a text, or the reason why the text has none.

@@ -315,7 +315,7 @@ def _set_aside(path: str, carried: ClockCheckResult) -> None:
             try:
                 row = json.loads(line)
                 item = Quarantined(row["file"], int(row["line"]), row["reason"], row["text"])
-            except (ValueError, KeyError, TypeError):
+            except ValueError, KeyError, TypeError:
                 item = Quarantined(str(path), number, "not what an import writes", line[:MAX_TEXT])
             carried.quarantine.append(item)
             first = first or f"{item.file}:{item.line}: {item.reason}"

@@ -154,7 +154,7 @@ class Sorting:
         for cause in {int(self._owner[cause]): cause for cause in np.sort(late).tolist()}.values():
             self.contradictions.setdefault((origin, cause), (int(self._next[origin]), cause))
         owners = self._owner[causes]
-        lowered: Cells = np.minimum(causes, self._next[owners] - 1)
+        lowered: Cells = np.minimum(causes, self._next[owners] - 1)  # type: ignore[assignment]
         return lowered[lowered >= self._starts[owners]]
 
 

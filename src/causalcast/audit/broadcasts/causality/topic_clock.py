@@ -78,7 +78,8 @@ class TopicClock:
 
     def count_per_origin(self, mask: Bools) -> Ints:
         """Return how many of each origin's messages are marked."""
-        return np.diff(np.append(0, np.cumsum(mask))[self.starts])
+        counts: Ints = np.diff(np.append(0, np.cumsum(mask))[self.starts])
+        return counts
 
     def maximal(self, messages: Ints) -> Ints:
         """Return a subset of the sorted `messages` whose pasts contain all the others. It may not be minimal."""

@@ -262,7 +262,7 @@ def _first_reasons(rows: Ints, because: Ints) -> Ints:
     while True:
         further = to[to]
         if np.array_equal(further, to):
-            return rows[to]
+            return rows[to]  # type: ignore[no-any-return]
         to = further
 
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Generic, TypeVar
+from typing import TYPE_CHECKING
 
 import numpy as np
 
@@ -23,8 +23,6 @@ if TYPE_CHECKING:
 
     Ints = NDArray[np.int64]
     Bools = NDArray[np.bool_]
-
-Section = TypeVar("Section")
 
 
 @dataclass(frozen=True, slots=True)
@@ -132,7 +130,7 @@ class TopicBody:
     context_counter: Ints
 
 
-class SectionsByTopic(Mapping[str, Section], Generic[Section]):
+class SectionsByTopic[Section](Mapping[str, Section]):
     """The sections of one log by the names of their topics. A view is made only when it is asked for."""
 
     def __init__(self, names: Sequence[str], topics: Ints, first: int, make: Callable[[int], Section]) -> None:

@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
 
 import numpy as np
 import pyarrow as pa
@@ -30,7 +30,6 @@ if TYPE_CHECKING:
     from causalcast.audit.engine.depot import Stored
     from causalcast.audit.result import Finding
 
-T = TypeVar("T")
 Key: TypeAlias = tuple[str, str, int]
 """A row of a log: the column `seq` or `counter`, the process, and the value. A `counter` finds a broadcast."""
 _Token: TypeAlias = tuple[int, int, Key]
@@ -176,7 +175,7 @@ class LoggedNames:
         return {key: pa.concat_tables(parts).sort_by("number") for key, parts in tables.items()}
 
 
-def _gathered(pairs: Iterable[tuple[tuple[str, str], T]]) -> dict[tuple[str, str], list[T]]:
+def _gathered[T](pairs: Iterable[tuple[tuple[str, str], T]]) -> dict[tuple[str, str], list[T]]:
     gathered: dict[tuple[str, str], list[T]] = {}
     for key, value in pairs:
         gathered.setdefault(key, []).append(value)

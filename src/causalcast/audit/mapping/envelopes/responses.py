@@ -116,7 +116,7 @@ def _events(record: _Record) -> SearchResponse | None:
 def _insights(record: _Record) -> SearchResponse | None:
     try:
         rows = [{cell["field"]: cell.get("value") for cell in row} for row in record["results"]]
-    except (TypeError, KeyError):
+    except TypeError, KeyError:
         return None
     return _response(
         "CloudWatch Logs Insights",
@@ -135,7 +135,7 @@ def _loki(record: _Record) -> SearchResponse | None:
             for stream in record["data"]["result"]
             for value in stream["values"]
         ]
-    except (TypeError, LookupError):
+    except TypeError, LookupError:
         return None
     matched = _number(at_path(record, "data.stats.summary.totalPostFilterLines"))
     is_full = bool(lines) and len(lines) % _LOKI_LIMIT == 0 and matched != len(lines)

@@ -15,7 +15,7 @@ from __future__ import annotations
 from collections import Counter
 from dataclasses import dataclass
 from functools import cached_property
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final
 
 from causalcast.audit.mapping.guess.shared import Mention, ValueForm
 from causalcast.audit.mapping.patterns import VALUE, service_of
@@ -28,7 +28,6 @@ if TYPE_CHECKING:
     from causalcast.audit.mapping.guess.sample import SampleLine
     from causalcast.audit.mapping.guess.shared import Column
 
-_Item = TypeVar("_Item")
 _Mentions = dict["SampleLine", Mention]
 
 _MOST_WORDS: Final = 20
@@ -37,7 +36,7 @@ _MOST_EXAMPLES: Final = 30
 NEARLY_ALL: Final = 0.9
 
 
-def examples_of(items: Iterable[_Item]) -> list[_Item]:
+def examples_of[Item](items: Iterable[Item]) -> list[Item]:
     """Return a few of some items, evenly spread, so that a share costs the same however many there are."""
     items = list(items)
     return items[:: len(items) // _MOST_EXAMPLES + 1]

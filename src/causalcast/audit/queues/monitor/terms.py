@@ -61,7 +61,7 @@ class MonitorTerms:
                 'add groups = ["GROUP"] to [promise], or groups = { TOPIC = ["GROUP"] }'
             )
         checks = replace(checks, deadline=round(grace * MICROS))
-        # Lanes and offsets join the lines of different ids, and Spark 3.5 allows a query only one stateful function.
+        # Lanes and offsets join the lines of different ids, and the query has only one stateful function.
         buckets = 1 if lane_checks(checks, has_grace=True) or checks.has_offsets else BUCKETS
         return cls(checks, round(grace * MICROS), round(lateness * MICROS), round(silence * MICROS), buckets)
 

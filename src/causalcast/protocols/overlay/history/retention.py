@@ -9,14 +9,12 @@ from __future__ import annotations
 
 from collections import deque
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final, Generic, TypeVar
+from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
     from causalcast.protocols.overlay.history.identity import MessageId
-
-T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,7 +43,7 @@ BY_NUMBER: Final = Retention(period_ns=None)
 """Nothing is forgotten by time: for groups whose members are fixed, and where time is nobody's, as in the explorer."""
 
 
-class Kept(Generic[T]):
+class Kept[T]:
     """The latest messages in the order in which they came, by identity."""
 
     __slots__ = ("_limit", "_messages", "_old", "_order")

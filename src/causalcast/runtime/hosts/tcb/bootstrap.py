@@ -30,7 +30,7 @@ import secrets
 import time
 from collections import deque
 from functools import partial
-from typing import TYPE_CHECKING, Final, Literal, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Final, Literal, TypeAlias
 
 from causalcast.model import Roster
 from causalcast.model.roster import is_name
@@ -67,7 +67,6 @@ if TYPE_CHECKING:
 
     from causalcast.runtime.hosts.tcb.host import TCBHost
 
-T = TypeVar("T")
 Replies: TypeAlias = dict[Address, PeerAnswer | LinkError]
 """By address, the answer of whoever listens there, or why there is none."""
 _REMEMBERED_WAITS: Final = 16
@@ -389,7 +388,7 @@ class Bootstrap:
             self._settings.contact_check.check(address, answer)
         return answer
 
-    async def _persist(self, address: Address, step: Callable[[], Awaitable[T]]) -> T:
+    async def _persist[T](self, address: Address, step: Callable[[], Awaitable[T]]) -> T:
         """Run `step`, and repeat it whenever its connection breaks. Raises `LinkError`.
 
         It gives up when no chunk has come for as long as the transfer has taken, since beginning anew is then no

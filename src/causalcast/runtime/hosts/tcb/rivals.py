@@ -29,7 +29,7 @@ import contextlib
 import logging
 import math
 import time
-from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from msgspec.structs import replace
 
@@ -49,7 +49,6 @@ if TYPE_CHECKING:
     from causalcast.runtime.links.rpc import PeerAnswer
     from causalcast.runtime.transport.address import Address
 
-K = TypeVar("K")
 
 _NOTHING_TO_LOSE: Final = "no member of its group has a journal or a state"
 _ANOTHER_GROUP: Final = (
@@ -76,7 +75,7 @@ def _claimant(standing: GroupStanding) -> Claimant:
     return Claimant(standing.heard == 0, not standing.may_give_way, standing.heard, standing.group_id)
 
 
-def _remember(latest: dict[K, float], key: K) -> None:
+def _remember[K](latest: dict[K, float], key: K) -> None:
     """Enter `key` with the present time, and keep only the last `SEARCHED_ADDRESSES` keys."""
     latest[key] = time.monotonic()
     if len(latest) > SEARCHED_ADDRESSES:

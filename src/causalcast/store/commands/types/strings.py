@@ -196,8 +196,10 @@ def _mget(client: Client, args: Arguments) -> Reply:
 def _mset(client: Client, args: Arguments, if_new: bool) -> Reply:
     if len(args) % 2 == 0:
         raise wrong_arity(shown(args[0].lower()))
-    if if_new and any(map(client.db.kind, args[1::2])):
-        return 0
+    if if_new:
+        for key in args[1::2]:
+            if client.db.kind(key):
+                return 0
     # Rollback makes writes several times slower, and small ones always fit.
     small = sum(map(len, args)) + _OPERATION_BYTES * len(args) < BATCH_BYTES
     with contextlib.nullcontext() if small else client.engine.atomic():

@@ -14,7 +14,7 @@ the time of a commit and of an election, however long an entry has waited for th
 from __future__ import annotations
 
 from functools import partial
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final
 
 import msgspec
 
@@ -28,7 +28,6 @@ AGREEMENT_MS: Final = 20
 """Two clocks agree unless the round trips prove that they differ by more. A batch's time is that of its first write, so
 a measurement can be off by the time for which a batch stays open."""
 _ROW: Final = "!clocks"
-_T = TypeVar("_T")
 
 
 class _ClocksRow(msgspec.Struct, array_like=True):
@@ -153,5 +152,5 @@ class HomeClocks:
         self.save()
 
 
-def _only(kept: Collection[str], by_identity: dict[str, _T]) -> dict[str, _T]:
+def _only[T](kept: Collection[str], by_identity: dict[str, T]) -> dict[str, T]:
     return {identity: each for identity, each in by_identity.items() if identity in kept}

@@ -94,7 +94,7 @@ class DirectRequests:
         try:
             async with asyncio.timeout(None) as limit:
                 await self._calls.ask_home(identity, request, is_bulk=is_bulk)
-        except (CallError, TimeoutError):
+        except CallError, TimeoutError:
             return answer.done()
         finally:
             timer.cancel()

@@ -282,7 +282,7 @@ class ExactReads:
         try:
             reply = await self._sites.call(voter, calls.encode(calls.Call({}, calls.AskHighest(log))), early=True)
             return voter, _decode_highest(reply)
-        except (CallError, msgspec.DecodeError):
+        except CallError, msgspec.DecodeError:
             return voter, None
 
     # The barriers of other sites

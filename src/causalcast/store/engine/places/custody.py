@@ -50,7 +50,7 @@ import time
 from contextlib import AbstractContextManager
 from functools import partial
 from itertools import islice
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final
 
 import msgspec
 
@@ -70,7 +70,6 @@ if TYPE_CHECKING:
     from causalcast.store.engine.places.table import PlaceTable
 
 logger = logging.getLogger("causalcast")
-T = TypeVar("T")
 
 RETURN_S: Final = 10.0
 """A site that could give keys back waits so long for the listed sites that are not in the store. Holders often join
@@ -335,7 +334,7 @@ class Custody:
         if (best := self._best_copy(pattern)) is not None and best[1].digest:
             await self._mark_replayed(best[1])
 
-    async def _in_chunks(self, items: Iterable[T]) -> AsyncIterator[list[T]]:
+    async def _in_chunks[T](self, items: Iterable[T]) -> AsyncIterator[list[T]]:
         """Yield a few items at a time, each time with room for a batch. The batch is sent before the next items."""
         sites = self._sites
         rest = iter(items)

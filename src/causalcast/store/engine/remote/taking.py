@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 from causalcast import CausalcastError
 from causalcast.store.engine.access.acl import User
@@ -28,7 +28,6 @@ if TYPE_CHECKING:
     from causalcast.store.resp import Arguments
 
 logger = logging.getLogger("causalcast")
-T = TypeVar("T")
 
 MAX_ABANDONED: Final = 10_000
 """The most pops that are awaited for clients that have gone."""
@@ -61,7 +60,7 @@ class Taking:
         """The requests and the returns that are under way. They must be cancelled when the site ends."""
         self._abandoned = 0
 
-    async def own(
+    async def own[T](
         self,
         client: Client,
         request: Forward,
@@ -88,20 +87,20 @@ class Taking:
                     self._start(withdraw())
             raise
 
-    def _start(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+    def _start[T](self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
         task = asyncio.create_task(work)
         self.tasks.add(task)
         task.add_done_callback(self.tasks.discard)
         return task
 
-    async def _return_elements(
+    async def _return_elements[T](
         self, request: Forward, asking: asyncio.Task[T], popped_of: Callable[[T], Popped]
     ) -> None:
         try:
             with self._draining.request():
                 for key, args in undoing(request, popped_of(await asking)):
                     await self._put_back(request.database, key, args)
-        except (NotRunError, UnansweredError, ReplyError, CausalcastError):
+        except NotRunError, UnansweredError, ReplyError, CausalcastError:
             pass  # no element has come, or the group has ended
         finally:
             self._abandoned -= 1

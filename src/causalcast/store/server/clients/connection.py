@@ -285,7 +285,7 @@ class ClientConnection(Client):
         if may_run:
             try:
                 self._execute()
-            except (GroupClosedError, NotAMemberError):
+            except (GroupClosedError, NotAMemberError):  # fmt: skip
                 self.abort()
             except Exception as error:
                 logger.error("%s failed: %r (this is a defect)", self.last and self.last.name, error)

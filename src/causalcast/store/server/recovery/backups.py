@@ -27,7 +27,7 @@ import warnings
 from functools import partial
 from itertools import takewhile
 from pathlib import Path
-from typing import IO, TYPE_CHECKING, Any, Final, NamedTuple, NoReturn, TypeVar
+from typing import IO, TYPE_CHECKING, Any, Final, NamedTuple, NoReturn
 from urllib.parse import quote
 
 from causalcast.store.data.exchange.digests import Digests
@@ -50,7 +50,6 @@ if TYPE_CHECKING:
     from causalcast.store.engine.places.directory import PlaceDirectory
 
 logger = logging.getLogger("causalcast")
-T = TypeVar("T")
 
 LEAST_TURN_S: Final = 0.002
 MOST_TURN_S: Final = 0.008
@@ -352,7 +351,7 @@ class Backups:
 
         try:
             await poll_until(has_ended, check=_require_memory)
-        except (asyncio.CancelledError, _NearLimitError):
+        except asyncio.CancelledError, _NearLimitError:
             os.kill(child, signal.SIGKILL)
             await asyncio.to_thread(os.waitpid, child, 0)
             raise
@@ -402,7 +401,7 @@ def _append(file: IO[bytes], pieces: Iterable[bytes]) -> None:
         buffered.writelines(pieces)
 
 
-async def _in_thread(work: Callable[[Iterator[bytes]], T], pieces: Iterable[bytes]) -> T:
+async def _in_thread[T](work: Callable[[Iterator[bytes]], T], pieces: Iterable[bytes]) -> T:
     """Run `work` on `pieces`. If cancelled, make the next piece fail, and wait: its files are about to be closed."""
     cancelled = threading.Event()
 

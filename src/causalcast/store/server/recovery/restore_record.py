@@ -60,7 +60,7 @@ class RestoreRecord(msgspec.Struct):
         """Return the record of a journal, or `None` if it has none that can be read."""
         try:
             return msgspec.msgpack.decode(record_file(journal).read_bytes(), type=cls)
-        except (OSError, msgspec.DecodeError):
+        except OSError, msgspec.DecodeError:
             return None
 
     def encoded(self) -> bytes:

@@ -81,6 +81,6 @@ class Acknowledgements:
         try:
             if self._sender.last is not None:
                 await asyncio.wait_for(self._group.replicated(self._sender.last, 1), timeout or None)
-        except (TimeoutError, JournalError):
+        except TimeoutError, JournalError:
             return False
         return True
