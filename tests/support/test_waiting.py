@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import threading
 import time
 
 import pytest
 
-from causalcast.support.waiting import Backoff, block_until, poll_until
+from causalcast.runtime.journal.threads import in_thread
+from causalcast.support.waiting import Backoff, block_until, poll_until, result_of
 from tests.clock import run
 
 
@@ -63,3 +65,34 @@ def test_a_thread_blocks_until_a_condition_holds_or_its_deadline_has_passed():
     assert block_until(lambda: next(looks), every_s=0)
     assert list(looks) == []
     assert not block_until(lambda: False, deadline=time.monotonic())
+
+
+@pytest.mark.parametrize("caller", ["result_of", "in_thread"])
+def test_work_that_fails_after_its_caller_was_cancelled_is_not_logged(caller):
+    started, may_fail, logged = threading.Event(), threading.Event(), []
+
+    def work():
+        started.set()
+        may_fail.wait()
+        raise OSError("the disk is full")
+
+    async def handling():
+        future = asyncio.get_running_loop().run_in_executor(None, work)
+        try:
+            await result_of(future)
+        finally:
+            with pytest.raises(OSError, match="disk"):
+                await future
+
+    async def main():
+        asyncio.get_running_loop().set_exception_handler(lambda _, context: logged.append(context))
+        task = asyncio.create_task(handling() if caller == "result_of" else in_thread(work))
+        await asyncio.to_thread(started.wait)
+        task.cancel()
+        await asyncio.sleep(0)
+        may_fail.set()
+        with pytest.raises(asyncio.CancelledError):
+            await task
+
+    asyncio.run(main())
+    assert logged == []

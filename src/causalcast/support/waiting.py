@@ -72,6 +72,15 @@ async def poll_until(
     return True
 
 
+async def result_of[T](future: asyncio.Future[T]) -> T:
+    """Return the result of `future`, which goes on if the caller is cancelled.
+
+    Use it if the caller then handles the future's error. `asyncio.shield` would also log that error with a traceback.
+    """
+    await asyncio.wait([future])
+    return future.result()
+
+
 def block_until(condition: Callable[[], object], *, every_s: float = POLL_S, deadline: float = math.inf) -> bool:
     """Block this thread until `condition()` is true, and return whether it became so by `deadline`.
 

@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 from typing import TYPE_CHECKING
 
+from causalcast.support.waiting import result_of
+
 if TYPE_CHECKING:
     from collections.abc import Callable
 
@@ -13,7 +15,7 @@ async def in_thread[T](work: Callable[[], T], undo: Callable[[T], object] | None
     """Run `work` in a thread. A cancellation waits for it and passes its result to `undo`, so nothing stays open."""
     running = asyncio.get_running_loop().run_in_executor(None, work)
     try:
-        return await asyncio.shield(running)
+        return await result_of(running)
     except asyncio.CancelledError:
         await asyncio.wait([running])
         if running.exception() is None and undo is not None:

@@ -16,7 +16,7 @@ from causalcast.store.engine.client import Client, Wait
 from causalcast.store.engine.remote.pops import Popped, undoing
 from causalcast.store.errors import NotRunError, ReplyError, UnansweredError, shown
 from causalcast.store.resp import encode
-from causalcast.support.waiting import Backoff
+from causalcast.support.waiting import Backoff, result_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine
@@ -74,7 +74,7 @@ class Taking:
         """
         task = self._start(asking)
         try:
-            return await asyncio.shield(task)
+            return await result_of(task)
         except asyncio.CancelledError:
             client.has_gone = True
             if self._abandoned >= MAX_ABANDONED:

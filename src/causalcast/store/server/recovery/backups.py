@@ -38,7 +38,7 @@ from causalcast.store.rdb.writing import HEADER_BYTES, SITE, SITE_HEADER_BYTES, 
 from causalcast.store.resp import Reply, Several
 from causalcast.store.server.recovery import group_memory
 from causalcast.store.server.recovery.restore_record import is_restored_file, publish_backup
-from causalcast.support.waiting import poll_until
+from causalcast.support.waiting import poll_until, result_of
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Iterable, Iterator
@@ -412,7 +412,7 @@ async def _in_thread[T](work: Callable[[Iterator[bytes]], T], pieces: Iterable[b
 
     job = asyncio.get_running_loop().run_in_executor(None, work, guarded())
     try:
-        return await asyncio.shield(job)
+        return await result_of(job)
     except asyncio.CancelledError:
         cancelled.set()
         await asyncio.gather(job, return_exceptions=True)
