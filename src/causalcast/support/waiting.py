@@ -3,7 +3,8 @@
 `Backoff` pauses between attempts that fail. `poll_until` waits for a condition, and `block_until` does the same for
 code without an event loop. Both look at one of three paces, so that no other module needs a period of its own.
 
-Code that can be woken by an `asyncio.Event` or a future should wait for that instead.
+Code that can be woken by an `asyncio.Event` or a future should wait for that instead. `result_of` waits for a future
+that must outlast its caller.
 """
 
 from __future__ import annotations

@@ -60,7 +60,7 @@ class DiagnosisState(CubeState, array_like=True):
 
 
 class WaveState[M](StoredAttributes, array_like=True):
-    """The stored form of a `Wave`. Here and below, `M` is the wire messages of the dissemination."""
+    """The stored form of a `Wave`. Here and below, `M` is the type of the wire messages."""
 
     key: Key
     message: M
