@@ -58,15 +58,7 @@ class IntendedInPlan(NamedTuple):
     upgrading: str
 
 
-NO_EVIDENCE = "unless something shows that the peer has ended"
-SEED_LISTENS = "It listens for a second"
-UNACKNOWLEDGED = "`close` raises `LastHolderError` if no member has acknowledged"
-INTENDED = (
-    IntendedInPlan("every_node_of_a_tree_loses_its_state", r"r\.2 gets LastHolderError from close", UNACKNOWLEDGED),
-    IntendedInPlan("buses:15", r"\S+ gets LastHolderError from flush", NO_EVIDENCE),
-    IntendedInPlan("buses:17", r"\S+ waits to get in", SEED_LISTENS),
-    IntendedInPlan("buses:32", r"\S+ waits to get in", SEED_LISTENS),
-)
+INTENDED = ()
 """Entries of both kinds."""
 
 

@@ -1,4 +1,4 @@
-"""Beside real members of 0.9.0, a member fails at its start, and one that is running logs the refusal and goes on."""
+"""Beside real members of 0.10.0, a member fails at its start, and one that is running logs the refusal and goes on."""
 
 import asyncio
 import contextlib
@@ -24,7 +24,7 @@ WAYS = [
     ("locamu", "peers"),
     ("locamu(routed=true)", "join"),
 ]
-REFUSAL = r"'[abc](\+\w+)?' runs causalcast 0\.9\.0 or earlier: upgrade all members to 0\.10\.0 first, or stop all"
+REFUSAL = r"'[abc](\+\w+)?' runs causalcast 0\.10\.0 or earlier: upgrade all members to 0\.11\.0 first, or stop all"
 
 
 class Deployment:
@@ -41,7 +41,7 @@ class Deployment:
     def old(self, name, script="bus_member.py", **options):
         line = [sys.executable, str(Path(__file__).with_name(script)), name, json.dumps(self.options(name) | options)]
         child = Child(name, line, self.folder)
-        child.environment = environment_or_skip("0.9.0")
+        child.environment = environment_or_skip("0.10.0")
         return child
 
 
@@ -120,7 +120,7 @@ def test_running_members_log_an_old_one_and_go_on(stack, way, tmp_path, caplog):
             messages = await exits.enter_async_context(b.subscribe("news"))
             await c.close()
             async with group.old("c"):
-                await until(lambda: "runs causalcast 0.9.0 or earlier" in caplog.text, 60)
+                await until(lambda: "runs causalcast 0.10.0 or earlier" in caplog.text, 60)
                 await a.publish("news", b"still here")
                 assert (await anext(messages)).payload == b"still here"
 

@@ -61,7 +61,7 @@ def test_a_refused_worker_tries_again_at_each_client_and_works_once_the_old_one_
         with worker(tmp_path, listen, last_release) as old:
             assert old.stdout.readline() == "ready\n"
             for _ in range(2):
-                with pytest.raises(causalcast.JoinError, match=r"runs causalcast 0\.10\.0, .* stop all buses"):
+                with pytest.raises(causalcast.JoinError, match=r"runs causalcast 0\.11\.0, .* stop all buses"):
                     await connect()
                 assert greets(old)
             if ending == "kill":
@@ -88,7 +88,7 @@ def test_so_does_a_server_of_socketio(last_release, tmp_path):
     try:
         with worker(tmp_path, listen, last_release) as old:
             assert old.stdout.readline() == "ready\n"
-            with pytest.raises(causalcast.JoinError, match=r"runs causalcast 0\.10\.0"):
+            with pytest.raises(causalcast.JoinError, match=r"runs causalcast 0\.11\.0"):
                 manager.connect("first client", "/")
             old.stdin.close()
             assert old.wait(PATIENCE_S) == 0

@@ -10,7 +10,7 @@ from causalcast.protocols.earlier.subclasses import Earlier
 from causalcast.protocols.overlay.plumtree import Plumtree
 from causalcast.protocols.releases import CURRENT, release_of
 from causalcast.simulation.world.world import World
-from harness.releases import COMMITS, LAST_RELEASE
+from harness.releases import COMMITS
 from tests.protocols.internals import parts_of
 
 ALL_STACKS = [*STACKS.values(), stack("locamu(routed=true)")]
@@ -45,7 +45,7 @@ def classes_used_by(version):
 
 
 def test_the_earlier_releases_use_every_earlier_class_and_this_one_none():
-    assert classes_used_by("0.1.0") | classes_used_by(LAST_RELEASE) == set(Earlier.__subclasses__())
+    assert set().union(*map(classes_used_by, COMMITS)) == set(Earlier.__subclasses__())
     assert not classes_used_by(__version__)
 
 

@@ -3,7 +3,3 @@
 `python -m tests.compat.everyday [WORD]` prints the outcome of each case whose name has WORD, as a line of JSON. The
 programs use only what the last release made public. They assert nothing: that release says what the outcome must be.
 """
-
-from harness.moved_modules import alias_moved_modules
-
-alias_moved_modules()

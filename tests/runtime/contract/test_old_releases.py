@@ -44,11 +44,11 @@ async def try_to_start(scene, name):
 @promise()
 async def test_a_start_beside_an_old_release_fails_and_names_the_peer_and_the_step(scene):
     with pytest.MonkeyPatch.context() as patch:
-        run_release(patch, 9, NAMES[:2])
+        run_release(patch, 10, NAMES[:2])
         for name in NAMES[:2]:
             await scene.start(name)
         await asyncio.sleep(30)
-        with pytest.raises(causalcast.JoinError, match=r"'r(\.a)?' runs causalcast 0\.9\.0 or earlier: upgrade all"):
+        with pytest.raises(causalcast.JoinError, match=r"'r(\.a)?' runs causalcast 0\.10\.0 or earlier: upgrade all"):
             await scene.start("r.b")
 
 
@@ -58,13 +58,13 @@ async def test_a_bus_does_not_become_a_second_group_beside_an_old_release(scene)
         for new, has_run in (("a", False), ("a", True), ("c", False), ("c", True)):
             with pytest.MonkeyPatch.context() as patch:
                 old = {"a", "b", "c"} if has_run else {"a", "b", "c"} - {new}
-                run_release(patch, 9, old)
+                run_release(patch, 10, old)
                 await asyncio.gather(*(bus_of(scene, name, "abc", way).__aenter__() for name in sorted(old)))
                 await asyncio.sleep(10)
                 if has_run:
                     await scene.groups[new].close()
                     old.remove(new)
-                with pytest.raises(causalcast.JoinError, match=r"0\.9\.0 or earlier"):
+                with pytest.raises(causalcast.JoinError, match=r"0\.10\.0 or earlier"):
                     await bus_of(scene, new, "abc", way).__aenter__()
                 await end_all(scene)
 
@@ -72,30 +72,30 @@ async def test_a_bus_does_not_become_a_second_group_beside_an_old_release(scene)
 @promise()
 async def test_a_running_member_logs_the_refusal_of_an_old_release_and_goes_on(scene):
     with pytest.MonkeyPatch.context() as patch:
-        run_release(patch, 9, {"r.b"})
+        run_release(patch, 10, {"r.b"})
         first, second = [await scene.start(name) for name in NAMES[:2]]
         scene.spawn(try_to_start(scene, "r.b"))
-        await until(lambda: any("0.9.0 or earlier" in line for line in warnings(scene)))
+        await until(lambda: any("0.10.0 or earlier" in line for line in warnings(scene)))
         _, events = scene.read(first, second)
         await scene.send(first, [1], "")
         await until(lambda: got(events) == [1])
 
 
 @promise()
-async def test_a_bus_refuses_members_that_know_no_envelopes(scene):
+async def test_a_bus_refuses_members_of_the_last_release(scene):
     for way in ways_in(scene):
         with pytest.MonkeyPatch.context() as patch:
-            run_release(patch, 10, {"a", "b"})
+            run_release(patch, 11, {"a", "b"})
             await asyncio.gather(*(bus_of(scene, name, "abc", way).__aenter__() for name in "ab"))
-            with pytest.raises(causalcast.JoinError, match=r"runs causalcast 0\.10\.0, .* stop all buses"):
+            with pytest.raises(causalcast.JoinError, match=r"runs causalcast 0\.11\.0, .* stop all buses"):
                 await bus_of(scene, "c", "abc", way).__aenter__()
             await end_all(scene)
 
 
 @promise()
-async def test_a_group_accepts_members_that_know_no_envelopes(scene):
+async def test_a_group_accepts_members_of_the_last_release(scene):
     with pytest.MonkeyPatch.context() as patch:
-        run_release(patch, 10, NAMES[:2])
+        run_release(patch, 11, NAMES[:2])
         first, _, last = await scene.start_all()
         _, events = scene.read(first, last)
         await scene.send(first, [1])

@@ -44,9 +44,8 @@ class Archive(Process):
         async for event in self.bus:
             if isinstance(event, causalcast.Delivered) and (topic := topics.get(event.message.topic)):
                 message = event.message
-                # A bus of 0.10.0 announces a loss by a message, which its archives get too.
-                if (number := self._world.numbers.get(message.payload.partition(b"\n")[0] + b"\n")) is not None:
-                    self._world.readers.archived(reader, number, topic, message.id)
+                number = self._world.numbers[message.payload.partition(b"\n")[0] + b"\n"]
+                self._world.readers.archived(reader, number, topic, message.id)
 
     async def publish(self, topic: str, key: str = "") -> None:
         """Do nothing."""

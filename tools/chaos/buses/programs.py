@@ -37,10 +37,10 @@ FLUSH_S: Final = 10.0
 """A program pauses for so long after it has called `flush`, so that the call's length moves no later message."""
 VISIT_S: Final = (0.001, 1, 10)
 VERDICT: Final = re.compile(
-    "publications|closes although|closes while it is connected to no member|acknowledged the last messages of"
+    "closes although|closes while it is connected to no member|acknowledged the last messages of"
     "|before any member had acknowledged|messages, since they wait for|and Lost events have"
 )
-"""The words of a warning by which `close` tells of a possible loss. Release 0.10.0 speaks of publications."""
+"""The words of a warning by which `close` tells of a possible loss."""
 
 
 class Process:

@@ -103,8 +103,6 @@ class Readers:
         """Judge a gap. It needs a full queue, a message without a holder, or a process in doubt that it concerns."""
         record = self._record
         record.counts["gaps"] += 1
-        if "too late" in reason:
-            record.counts["gaps for late messages"] += 1
         record.note(f"{reader} got a gap: {reason}")
         if not (has_overflowed or record.has_wrong_clocks or self._may_lack_something(reader)):
             record.fail("needless gap", f"{reader} got a gap: {reason}")

@@ -4,7 +4,3 @@ A `player` is a process on one release. It plays a trial, which is a plan of `gr
 project or one of the other `programs`, and answers with its `outcome`. `comparing` holds two outcomes against each
 other.
 """
-
-from harness.moved_modules import alias_moved_modules
-
-alias_moved_modules()

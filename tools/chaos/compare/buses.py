@@ -8,8 +8,7 @@ from typing import TYPE_CHECKING
 from msgspec.structs import replace
 
 from chaos.buses.run import run_world
-from chaos.compare.outcome import LATE_MESSAGE, NO_GOODBYE, SEED_WITHOUT_LIST, SLACK_S, Outcome, count_objects
-from chaos.groups.plan import OVERLAYS
+from chaos.compare.outcome import SLACK_S, Outcome, count_objects
 
 if TYPE_CHECKING:
     from chaos.buses.members import World
@@ -28,12 +27,6 @@ def play(plan: Plan, timing: int) -> Outcome:
     result, world = run_world(replace(plan, limits={}), timing, at_rest)
     history = world.record.history
     outcome = Outcome(result.failures, errors=history.errors, waits=history.waits, costs=costs, cpu_s=result.cpu_s)
-    facts = {
-        NO_GOODBYE: not all(life.has_said_goodbye for life in world.record.lives) or bool(world.reach.ever_outside),
-        SEED_WITHOUT_LIST: plan.system in OVERLAYS and () in plan.lists.values(),
-        LATE_MESSAGE: world.record.counts["gaps for late messages"] > 0,
-    }
-    outcome = replace(outcome, circumstances=[fact for fact, holds in facts.items() if holds])
     return _with_warnings(_with_messages(outcome, world), world)
 
 

@@ -13,9 +13,9 @@ from typing import TYPE_CHECKING, Final
 
 from msgspec.structs import replace
 
-from chaos.compare.outcome import NO_GOODBYE, SLACK_S, Outcome
+from chaos.compare.outcome import SLACK_S, Outcome
 from chaos.groups.members import World
-from chaos.groups.plan import FIXED_LIMITS, LOADS, Plan
+from chaos.groups.plan import FIXED_LIMITS, Plan
 from chaos.groups.run import FORGETTING_S, comes_together, run_world, under_faults
 from chaos.groups.workload import Workload
 from harness.limits import set_limits_by_path
@@ -85,6 +85,4 @@ def play(plan: Plan, timing: int) -> Outcome:
     result = run_world(plan, World, living, 10 * (plan.seconds + FORGETTING_S), timing)
     if not workloads:
         return Outcome(result.failures)
-    is_orderly = all(fault.kind in ("deploy", *LOADS) for fault in plan.faults)
-    circumstances = [] if is_orderly else [NO_GOODBYE]
-    return replace(workloads[0].outcome(), failures=result.failures, circumstances=circumstances, cpu_s=result.cpu_s)
+    return replace(workloads[0].outcome(), failures=result.failures, cpu_s=result.cpu_s)

@@ -9,8 +9,6 @@ from __future__ import annotations
 import re
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from chaos.compare.outcome import LATE_MESSAGE, NO_GOODBYE, SEED_WITHOUT_LIST
-
 if TYPE_CHECKING:
     from collections.abc import Callable
 
@@ -29,26 +27,7 @@ class Change(NamedTuple):
     """Words of its line in the section "From LAST_RELEASE" of the page on upgrading."""
 
 
-CHANGES: Final[tuple[Change, ...]] = (
-    Change(
-        "flush and close need evidence",
-        r"\S+ (gets LastHolderError from|waits in) (flush|close)",
-        lambda _, new: NO_GOODBYE in new.circumstances,
-        "unless something shows that the peer has ended",
-    ),
-    Change(
-        "a seed of an overlay listens",
-        r"\S+ waits to get in",
-        lambda _, new: SEED_WITHOUT_LIST in new.circumstances,
-        "It listens for a second",
-    ),
-    Change(
-        "no message comes after its effects",
-        r"\S+ gets GapError",
-        lambda _, new: LATE_MESSAGE in new.circumstances,
-        "would arrive after its effects",
-    ),
-)
+CHANGES: Final[tuple[Change, ...]] = ()
 
 
 def changes_behind(what: str, old: Outcome, new: Outcome) -> list[str]:

@@ -17,9 +17,6 @@ SLACK_S: Final = 2.0
 """A release may be so much slower or quicker than the other, since the pauses between dials are random."""
 NO_RESULT: Final = "no result"
 """The failure of a trial that has crashed or hung."""
-NO_GOODBYE: Final = "a member was cut off, or has ended without a goodbye"
-SEED_WITHOUT_LIST: Final = "the seed of an overlay of buses has no list"
-LATE_MESSAGE: Final = "a bus has dropped a message that came after its effects"
 
 Kind: TypeAlias = Literal["groups", "buses", "web", "programs"]
 
@@ -62,7 +59,7 @@ class Outcome(Struct, frozen=True):
     sent: list[str] | None = None
     """In a plan of buses, the keys of all messages. Its steps follow each other, so a quicker run sends other ones."""
     circumstances: list[str] = []
-    """Which of the causes of intended changes, such as `NO_GOODBYE`, the run has had."""
+    """The causes of intended changes that the run has had, by the plan and the oracle. See `intended`."""
     cpu_s: float = 0
 
 

@@ -53,7 +53,7 @@ class Rumour(WireMessage, frozen=True, array_like=True, gc=False, tag=62):
     left: list[str]
     """The members that have closed for good."""
     current: list[str] = msgspec.field(default_factory=list)
-    """All members. Only 0.10.0 reads this, and then widens its waves."""
+    """Unused. It keeps the positions of the other fields."""
 
 
 def with_rumours(stack: Stack) -> Stack:
@@ -219,9 +219,7 @@ class Rumours:
         self._news = Rumour({}, [], [])
         there = [peer for peer in mesh.neighbours if self._links[peer].connected]
         if fresh := [peer for peer in there if peer not in self._told]:
-            self._host.say(
-                fresh, Rumour(self._incarnations, [*silent, *news.silent], [*self._left], [*self._host.roster])
-            )
+            self._host.say(fresh, Rumour(self._incarnations, [*silent, *news.silent], [*self._left]))
         has_news = news.incarnations or news.silent or news.left
         if has_news and (others := [peer for peer in there if peer in self._told]):
             self._host.say(others, news)

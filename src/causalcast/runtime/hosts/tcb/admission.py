@@ -271,8 +271,6 @@ class Admission:
             progress=self._taken,
             gone=host.membership.former_members() if question.claim or is_unknown_member else {},
             members=host.membership.members if is_unknown_member else (),
-            compares=True,
-            resumes=True,
             standing=self._forks.rivals.standing() if question.member else None,
             silence=host.reachability.total_silence() if question.claim else {},
         )

@@ -78,7 +78,7 @@ class RelayPart(msgspec.Struct, array_like=True, gc=False):
     clock: float
     """The supplier's monotonic clock. Only differences count: they show how long parts have queued."""
     echoing: tuple[str, ...] = ()
-    """The origins in `quiet_s`. Only 0.10.0 reads this."""
+    """Unused. It keeps the positions of the other fields."""
     addresses: dict[str, str] = {}
     """Where the origins in `quiet_s` listen, if that differs from the part before."""
 
@@ -421,7 +421,7 @@ class Relays:
             changed = {name: address for name, address in addresses.items() if told.get(name) != address}
             told = addresses
             # Each dot and phantom is on its origin's disk, so this member's own disk is not waited for.
-            rpc.send(RelayPart(batch, quiet_s, self._loop.time(), tuple(quiet_s), changed), early=True)
+            rpc.send(RelayPart(batch, quiet_s, self._loop.time(), addresses=changed), early=True)
             await rpc.until(lambda: rpc.resend_bytes < STATE_WINDOW_BYTES)
             await asyncio.sleep(0)
             await host.until(lambda: cursor.has_news, RELAY_BEAT_S)
