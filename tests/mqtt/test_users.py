@@ -85,9 +85,10 @@ def test_a_damaged_file_names_its_line_and_no_password(tmp_path, files, words):
     assert "hunter2" not in str(raised.value)
 
 
-@pytest.mark.parametrize("password", [b"a:b", b"#x", b"x:$y$z", b" two\nlines "])
+@pytest.mark.parametrize("password", [b"a:b", b"#x", b"x:$y$z", b" two\nlines"])
 def test_one_password_may_have_any_signs(password):
-    assert parse_passwords(password + b"\n") == password
+    for end in (b"", b"\n", b" \t\r\n \n"):
+        assert parse_passwords(password + end) == password
 
 
 @pytest.mark.parametrize(("encoding", "allow_anonymous"), [("utf-8-sig", False), ("utf-16", True)])

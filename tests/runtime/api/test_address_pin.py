@@ -1,12 +1,17 @@
 """A copy of a journal at a new address is refused, or with a pin isolated, until its move is confirmed."""
 
 import asyncio
+import os
 import shutil
 
+import msgspec
 import pytest
 
 import causalcast
 from causalcast.cli.members.admin import moved
+from causalcast.runtime.api import address_pin
+from causalcast.runtime.journal.database import LastAddress
+from causalcast.support.birth_time import birth_time_ns
 from harness.ports import free_address
 from tests.clock import run, until
 from tests.runtime.internals import ask_control
@@ -79,6 +84,37 @@ def test_an_unpinned_copy_is_refused_and_unchanged_until_its_move_is_confirmed(t
             await until(lambda: copy.status().connected)
 
     run(main())
+
+
+def test_a_copy_with_the_same_inode_number_is_refused_but_the_same_file_with_another_owner_is_not(
+    tmp_path, monkeypatch
+):
+    monkeypatch.setattr(address_pin, "inode_of", lambda _: 13)  # each new volume hands out the same numbers
+    places = Places(tmp_path, "tcb-dynamic")
+
+    async def main():
+        await places.prepare()
+        if not birth_time_ns(tmp_path / "r"):
+            pytest.skip("this file system records no birth times")
+        with pytest.raises(causalcast.JournalError, match="is a copy"):
+            await places.open("copy").__aenter__()
+        os.chown(tmp_path / "r", os.geteuid() or 4321, -1)
+        (tmp_path / "r").replace(tmp_path / "copy")
+        async with places.open("r.a"), places.open("copy") as copy:
+            await until(lambda: copy.status().connected)
+
+    run(main())
+
+
+def test_the_recorded_address_is_readable_with_and_without_the_birth_time():
+    class WithoutBirth(msgspec.Struct, array_like=True):
+        address: str
+        pinned: bool
+        inode: int = 0
+
+    encode, decode = msgspec.msgpack.encode, msgspec.msgpack.decode
+    assert decode(encode(LastAddress("a:1", True, 13, 7)), type=WithoutBirth) == WithoutBirth("a:1", True, 13)
+    assert decode(encode(WithoutBirth("a:1", True, 13)), type=LastAddress) == LastAddress("a:1", True, 13, 0)
 
 
 def test_a_copy_at_the_same_address_goes_on_and_is_the_original_from_then_on(tmp_path):

@@ -11,6 +11,8 @@ import pytest
 
 import causalcast
 from causalcast import LastHolderError, WorkerBus
+from causalcast.runtime.bus.shared_slots import SharedSlots
+from causalcast.support.birth_time import birth_time_ns
 from causalcast.testing import Cluster
 from tests.runtime.bus.workers import STACKS, assert_all_hear_each_other
 from tests.runtime.internals import crash_bus, flush_if_connected, group_of, settings_of
@@ -130,6 +132,20 @@ def test_a_copied_folder_locks_nobody_out_and_the_original_keeps_its_name(is_mar
         await assert_all_hear_each_other(workers)
 
     play(story)
+
+
+def test_a_copied_folder_with_the_same_inode_number_takes_a_new_name(tmp_path):
+    def name(folder, default):
+        return SharedSlots(tmp_path / folder, str).machine(None, default)
+
+    (tmp_path / "one/bus").mkdir(parents=True)
+    assert name("one", "builder") == "builder"
+    if not (born := birth_time_ns(tmp_path / "one/bus/machine")):
+        pytest.skip("this file system records no birth times")
+    shutil.copytree(tmp_path / "one", tmp_path / "two")
+    (tmp_path / "two/bus/inode").write_text(str((tmp_path / "two/bus/machine").stat().st_ino))
+    (tmp_path / "two/bus/birth").write_text(str(born - 10**9))  # both files may be from one tick of the kernel's clock
+    assert [name("one", "renamed"), name("two", "second"), name("two", "third")] == ["builder", "second", "second"]
 
 
 IMAGE = """

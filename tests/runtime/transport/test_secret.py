@@ -107,7 +107,8 @@ def test_fixed_members_prove_it_too(tmp_path, stack, wrong, said):
 @pytest.mark.parametrize(
     ("lines", "mode", "said"),
     [((), 0o600, "at least 16"), (("hunter2",), 0o600, "at least 16"), ((NEW,), 0o644, "chmod 600"),
-     ([NEW + each for each in "12345"], 0o600, "more than 4")],
+     ([NEW + each for each in "12345"], 0o600, "more than 4"), (("# " + NEW, "#" + OLD), 0o600, "only comments"),
+     (("-----BEGIN PRIVATE KEY-----", NEW, "-----END PRIVATE KEY-----"), 0o600, "PEM format")],
 )  # fmt: skip
 def test_a_file_that_cannot_be_used_is_refused_at_the_start_and_passed_over_later(tmp_path, caplog, lines, mode, said):
     secrets = Secrets(written(tmp_path / "s", OLD), "a")
@@ -117,6 +118,18 @@ def test_a_file_that_cannot_be_used_is_refused_at_the_start_and_passed_over_late
     assert secrets.current() == {OLD.encode()}
     assert said in caplog.text
     assert not any(line in caplog.text + str(raised.value) for line in lines)
+
+
+def test_a_comment_is_no_secret_in_a_file_or_in_an_argument_of_several_lines(tmp_path):
+    lines = "# Ansible managed", "#", f"  #{OLD}", NEW, "# -----BEGIN of the rest", "# 5", ""
+    assert Secrets(written(tmp_path / "s", *lines), "a").current() == {NEW.encode()}
+    assert Secrets(None, "a", "\n".join(lines).encode()).current() == {NEW.encode()}
+    with pytest.raises(SecretError, match="PEM format"):
+        Secrets(None, "a", f"-----BEGIN PRIVATE KEY-----\n{NEW}\n-----END PRIVATE KEY-----".encode())
+
+
+def test_an_argument_of_one_line_may_begin_like_a_comment():
+    assert Secrets(None, "a", f"#{NEW}\n".encode()).current() == {f"#{NEW}".encode()}
 
 
 def test_a_secret_from_a_pipe_is_read_once():
