@@ -6,7 +6,6 @@ an age counts from the first sample that had the message. So it can be too low b
 
 from __future__ import annotations
 
-import asyncio
 import logging
 from functools import partial
 from typing import TYPE_CHECKING, NamedTuple, Protocol
@@ -16,6 +15,7 @@ from causalcast.runtime.limits import LAG_IDLE_S, LAG_MEMORY_S, LAG_WARNING_S, N
 from causalcast.support.lag import Lag
 
 if TYPE_CHECKING:
+    import asyncio
     from collections.abc import Callable, Hashable, Iterable, Mapping
 
     from causalcast.model import ProcessId
@@ -44,6 +44,8 @@ class LagFacts(Protocol):
 
     def unacknowledged(self, counts: Mapping[type, int]) -> Iterable[Unacknowledged]: ...
 
+    def probe_laggards(self) -> None: ...
+
     def is_behind_on(self, peer: ProcessId) -> bool: ...
 
     def is_between_links(self, peer: ProcessId) -> bool: ...
@@ -52,9 +54,16 @@ class LagFacts(Protocol):
 class LagWatch:
     """The ages of one host's unacknowledged messages. A sample costs O(links)."""
 
-    def __init__(self, facts: LagFacts, end_grant: Callable[[], object], log: Callable[[int, str], None]) -> None:
+    def __init__(
+        self,
+        facts: LagFacts,
+        clock: Callable[[], float],
+        end_grant: Callable[[], object],
+        log: Callable[[int, str], None],
+    ) -> None:
         """`end_grant` brings the counts of the host and of its group up to date."""
         self._facts = facts
+        self._clock = clock
         self._log = log
         self._end_grant = end_grant
         self._counts: Mapping[type, int] | None = None
@@ -81,19 +90,43 @@ class LagWatch:
             self._looking.cancel()
 
     def ages(self) -> dict[ProcessId, float | None]:
-        """Take a sample, and return the age in seconds, if known, for each peer that has something to acknowledge."""
-        return {peer: None if peer in self._behind_on else seconds for peer, seconds in self._sample().items()}
+        """Return the age in seconds, if known, for each peer that has something to acknowledge. It takes no sample."""
+        if self._counts is None:
+            return {}
+        now = self._clock()
+        ages = self._ages_of(self._facts.unacknowledged(self._counts), now) | self._unlinked_ages(now)
+        return {peer: None if peer in self._behind_on else seconds for peer, seconds in ages.items()}
 
-    def _sample(self) -> dict[ProcessId, float]:
+    def _ages_of(self, waiting: Iterable[Unacknowledged], now: float) -> dict[ProcessId, float]:
+        """Return the ages by peer. An item that no sample has seen has the age 0."""
+        ages: dict[ProcessId, float] = {}
+        for sequence, last, length, peers in waiting:
+            ledger = self._ledgers.get(sequence)
+            seconds = 0.0
+            if ledger is not None and last - length < ledger.last <= last:
+                _, seconds = ledger.of(length - (last - ledger.last), int(now * 1000))
+            ages |= {peer: max(ages.get(peer, 0.0), seconds) for peer in peers}
+        return ages
+
+    def _unlinked_ages(self, now: float) -> dict[ProcessId, float]:
+        """Return the ages of the late peers whose links have ended, since the end of a link acknowledges nothing."""
+        return {
+            peer: round(seconds + now - then, 3)
+            for peer, (then, seconds) in self._late.items()
+            if now - then < LAG_MEMORY_S and self._facts.is_between_links(peer)
+        }
+
+    def _sample(self, now: float) -> dict[ProcessId, float]:
+        """Record the items that have become unacknowledged, and return the ages."""
         if self._counts is None:
             return {}
         self._end_grant()
-        now = asyncio.get_running_loop().time()
+        self._facts.probe_laggards()
         now_ms = int(now * 1000)
-        ages: dict[ProcessId, float] = {}
+        waiting = list(self._facts.unacknowledged(self._counts))
         ledgers: dict[Hashable, Lag] = {}
         longest: dict[Hashable, int] = {}
-        for sequence, last, length, peers in self._facts.unacknowledged(self._counts):
+        for sequence, last, length, _ in waiting:
             ledger = ledgers.get(sequence) or self._ledgers.get(sequence)
             if ledger is None or last < ledger.last:  # a link's frames can be numbered anew
                 ledger = Lag(now_ms)
@@ -101,24 +134,19 @@ class LagWatch:
                 ledger.sent(last, 1, now_ms)
             ledgers[sequence] = ledger
             longest[sequence] = max(longest.get(sequence, 0), length)
-            _, seconds = ledger.of(length, now_ms)
-            ages |= {peer: max(ages.get(peer, 0.0), seconds) for peer in peers}
         for sequence, ledger in ledgers.items():
             ledger.stable(ledger.last - longest[sequence])
         self._ledgers = ledgers
-        # The end of a link acknowledges nothing.
-        unlinked = {
-            peer: (then, seconds)
-            for peer, (then, seconds) in self._late.items()
-            if now - then < LAG_MEMORY_S and self._facts.is_between_links(peer)
-        }
-        self._late = {peer: (now, seconds) for peer, seconds in ages.items() if seconds > STALL_WARNING_S} | unlinked
-        return ages | {peer: round(seconds + now - then, 3) for peer, (then, seconds) in unlinked.items()}
+        ages = self._ages_of(waiting, now)
+        unlinked = self._unlinked_ages(now)
+        late = {peer: (now, seconds) for peer, seconds in ages.items() if seconds > STALL_WARNING_S}
+        self._late = late | {peer: self._late[peer] for peer in unlinked}
+        return ages | unlinked
 
     def _look(self, timers: SharedTimers) -> None:
-        ages = self._sample()
+        now = self._clock()
+        ages = self._sample(now)
         self._looking = timers.call_within(NEXT_BEAT_S if ages else LAG_IDLE_S, partial(self._look, timers))
-        now = asyncio.get_running_loop().time()
         late = [peer for peer, seconds in ages.items() if seconds > STALL_WARNING_S]
         # The evidence lapses with each echo of a probe, so it is remembered for a while.
         self._behind_on = {peer: then for peer, then in self._behind_on.items() if now - then < LAG_WARNING_S}

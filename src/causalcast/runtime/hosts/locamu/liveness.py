@@ -142,9 +142,9 @@ class LoCaMuLiveness(DurableLiveness):
     def relay_of(self, name: ProcessId) -> ProcessId | None:
         return self._host.mesh.relay_of(name)
 
-    def _raw_link_states(self) -> tuple[LinkState, ...]:
+    def link_states(self) -> tuple[LinkState, ...]:
         self._host.grants.end()
-        return super()._raw_link_states()
+        return super().link_states()
 
     def review(self) -> None:
         """Update the suspicions and the detours."""

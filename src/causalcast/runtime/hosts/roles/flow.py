@@ -27,6 +27,10 @@ class FlowControl(ABC):
     def has_room(self) -> bool:
         """Return whether a broadcast may be sent now."""
 
+    def shows_room(self) -> bool:
+        """Return what `has_room` does, without asking a peer for more room."""
+        return self.has_room()
+
     def has_room_in(self, topic: str) -> bool:
         """Return whether a message may be sent to `topic` now. `has_room` says that for all topics at once."""
         return self.has_room()

@@ -30,7 +30,7 @@ class Liveness(ABC):
 
     def __init__(self, host: BaseHost) -> None:
         self._host = host
-        self.lag_watch = LagWatch(self, host.grants.end, host.log)
+        self.lag_watch = LagWatch(self, host.loop.time, host.grants.end, host.log)
         self.peers = PeerTable(self)
         """How the other members are doing. All reports about them come from here."""
 
@@ -67,6 +67,10 @@ class Liveness(ABC):
     @abstractmethod
     def unacknowledged(self, counts: Mapping[type, int]) -> Iterable[Unacknowledged]:
         """Return what peers have yet to acknowledge, for `LagWatch`. `counts` are the group's, by type of event."""
+
+    def probe_laggards(self) -> None:
+        """Gather the evidence by which `unacknowledged` tells the slow peers, where the links alone do not show it."""
+        return
 
     @property
     def is_held_up(self) -> bool:

@@ -245,6 +245,9 @@ class TCBFlow(DurableFlow):
             and not self.is_declared_full
         )
 
+    def shows_room(self) -> bool:
+        return (self.allowance > 0 or all(each > 0 for each in self.allowances().values())) and self.has_room()
+
     def renew_allowance(self) -> bool:
         """Compute how many more messages the slowest member allows, and return whether that is at least one."""
         host = self._host

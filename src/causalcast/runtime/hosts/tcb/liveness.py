@@ -33,10 +33,13 @@ class TCBLiveness(DurableLiveness):
         """Whether this member is a bus, and no other member has a journal or a state."""
         return self._host.reachability.needs_no_majority
 
+    def link_states(self) -> tuple[LinkState, ...]:
+        self._host.grants.end()
+        self._host.outgoing.push()
+        return super().link_states()
+
     def _raw_link_states(self) -> tuple[LinkState, ...]:
         host = self._host
-        host.grants.end()
-        host.outgoing.push()
         sizes = host.protocol.backlog_sizes()
         return tuple(described(each, host, host.reachability, sizes.get(each.peer, 0)) for each in host.mesh.states())
 

@@ -39,7 +39,10 @@ class VCubeLiveness(FixedLiveness):
         host = self._host
         for each in super().unacknowledged(counts):
             yield each._replace(peers=tuple(map(host.membership.identity_of, each.peers)))
-        yield from self._slow_subscribers.sample(host.pubsub, host.mesh, host.membership.identity_of)
+        yield from self._slow_subscribers.unacknowledged(host.pubsub, host.membership.identity_of)
+
+    def probe_laggards(self) -> None:
+        self._slow_subscribers.probe(self._host.pubsub, self._host.mesh)
 
     def is_behind_on(self, peer: ProcessId) -> bool:
         return super().is_behind_on(member_name(peer))

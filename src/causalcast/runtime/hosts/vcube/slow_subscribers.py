@@ -15,7 +15,7 @@ from causalcast.runtime.hosts.lag_watch import Unacknowledged
 from causalcast.runtime.limits import LAG_WARNING_S, SUSPECT_S
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Iterable, Iterator
 
     from causalcast.model import ProcessId
     from causalcast.protocols.vcube.vcube_ps import VCubePS
@@ -38,31 +38,27 @@ class SlowSubscribers:
         self._marks: dict[str, tuple[int, float]] = {}
         """By topic: a publication that is still unacknowledged, and when it was first seen."""
 
-    def sample(
-        self, pubsub: VCubePS, mesh: Mesh, identity_of: Callable[[ProcessId], ProcessId]
-    ) -> list[Unacknowledged]:
-        """Return the own publications that are on their way or wait for their turn, by topic."""
+    def probe(self, pubsub: VCubePS, mesh: Mesh) -> None:
+        """Sample the links to the members for which own publications have waited for a while."""
         now = asyncio.get_running_loop().time()
-        inventory = pubsub.inventory
         self._shares = {peer: each for peer, each in self._shares.items() if now - each[2] < LAG_WARNING_S}
-        in_flight = pubsub.in_flight()
-        found = []
         marks = {}
-        for topic, children in pubsub.awaited().items():
-            parts = [each for each in (in_flight.get(topic), inventory.queued(topic)) if each]
-            if not parts:
-                continue
-            queued = range(parts[0].start, parts[-1].stop)
+        for topic, queued, children in _queues(pubsub):
             mark = self._marks.get(topic)
             marks[topic] = mark if mark is not None and mark[0] in queued else (queued[-1], now)
             # Publications that are acknowledged in time are worth no probe.
             if now - marks[topic][1] >= SUSPECT_S:
                 for child in children:
-                    self._examine(child, inventory.behind(child, topic), mesh, now)
-            slow = [peer for child in children for peer in self._slow_of(child, inventory.behind(child, topic))]
-            found.append(Unacknowledged(topic, queued[-1], len(queued), tuple(map(identity_of, slow))))
+                    self._examine(child, pubsub.inventory.behind(child, topic), mesh, now)
         self._marks = marks
-        return found
+
+    def unacknowledged(
+        self, pubsub: VCubePS, identity_of: Callable[[ProcessId], ProcessId]
+    ) -> Iterator[Unacknowledged]:
+        """Yield the own publications that are on their way or wait for their turn, by topic."""
+        for topic, queued, children in _queues(pubsub):
+            slow = [peer for child in children for peer in self._slow_of(child, pubsub.inventory.behind(child, topic))]
+            yield Unacknowledged(topic, queued[-1], len(queued), tuple(map(identity_of, slow)))
 
     def _examine(self, child: ProcessId, behind: list[ProcessId], mesh: Mesh, now: float) -> None:
         self._sample_link(child, mesh, now)
@@ -90,3 +86,11 @@ class SlowSubscribers:
             is_slow = bool(link.unacknowledged) or link.monitor.is_queued(now)
             share += (is_slow - share) * max(1 / (count + 1), _WEIGHT)
             self._shares[peer] = (share, count + 1, now)
+
+
+def _queues(pubsub: VCubePS) -> Iterator[tuple[str, range, Iterable[ProcessId]]]:
+    """Yield each topic with unacknowledged own publications, their numbers, and the children that are awaited."""
+    in_flight = pubsub.in_flight()
+    for topic, children in pubsub.awaited().items():
+        if parts := [each for each in (in_flight.get(topic), pubsub.inventory.queued(topic)) if each]:
+            yield topic, range(parts[0].start, parts[-1].stop), children

@@ -1,0 +1,38 @@
+"""Reading a member's state from any thread, as a health check in a framework's worker thread does."""
+
+from __future__ import annotations
+
+from concurrent.futures import Future, wait
+from contextlib import suppress
+from typing import TYPE_CHECKING, Final
+
+if TYPE_CHECKING:
+    import asyncio
+    from collections.abc import Callable
+
+LOOP_ANSWER_S: Final = 0.25
+"""How long another thread waits for the event loop to read the state."""
+
+
+def read_from_outside[T](loop: asyncio.AbstractEventLoop, read: Callable[[], T]) -> T:
+    """Return `read()`, which changes nothing, to a thread other than that of `loop`.
+
+    The loop runs `read` between two of its callbacks, so that the result is consistent. But the loop may be blocked,
+    even by waiting for this thread. The state is then read here.
+    """
+    answer: Future[T] = Future()
+
+    def respond() -> None:
+        try:
+            answer.set_result(read())
+        except Exception as error:
+            answer.set_exception(error)
+
+    with suppress(RuntimeError):  # the loop has closed
+        loop.call_soon_threadsafe(respond)
+    while loop.is_running():
+        if wait([answer], LOOP_ANSWER_S).done:
+            return answer.result()
+        with suppress(RuntimeError, LookupError):  # a long callback has changed a table during the read
+            return read()
+    return read()

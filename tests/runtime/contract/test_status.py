@@ -1,0 +1,101 @@
+"""A status can be read from any thread, and reading it changes nothing."""
+
+import asyncio
+import threading
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+import causalcast
+from causalcast import Delivered
+from causalcast.testing import Cluster
+from harness.ports import free_address
+from tests.runtime.contract.scene import SYSTEMS, promise, way_in
+
+BURST = 200
+
+
+@pytest.mark.parametrize("stack", SYSTEMS)
+def test_any_thread_reads_the_status_of_a_busy_blocked_or_ended_loop(stack):
+    addresses = {name: free_address() for name in ("r", "r.a")}
+    writer, reader = (
+        causalcast.Bus(name, listen=address, stack=stack, **way_in(stack, name, addresses))
+        for name, address in addresses.items()
+    )
+    counts = []
+    is_done = threading.Event()
+
+    def watch():
+        while not is_done.is_set():
+            counts.append(writer.status().broadcasts)
+
+    async def main():
+        async with writer, reader, reader.subscribe("t") as messages:
+            watching = asyncio.create_task(asyncio.to_thread(watch))
+            try:
+                while len(counts) < 20 and not watching.done():
+                    for _ in range(BURST):
+                        await writer.publish("t", b"")
+                    for _ in range(BURST):
+                        await anext(messages)
+            finally:
+                is_done.set()
+                await watching
+            assert counts == sorted(counts)
+            sent = writer.status().broadcasts
+            for _ in range(BURST):
+                await writer.publish("t", b"")
+            with ThreadPoolExecutor(1) as pool:
+                assert pool.submit(writer.status).result().broadcasts == sent + BURST
+
+    asyncio.run(main())
+    with ThreadPoolExecutor(1) as pool:
+        assert pool.submit(writer.status).result().phase == "closed"
+
+
+def day_with_a_partition(stack, *, reads_status):
+    """Return all that a subscriber gets, and the final status of both buses."""
+    got = []
+
+    async def read(messages):
+        async for message in messages:
+            got.append((message.tag.counter, message.payload, asyncio.get_running_loop().time()))
+
+    async def main():
+        writer = cluster["a"]
+        async with cluster["b"].subscribe("t") as messages:
+            reading = asyncio.create_task(read(messages))
+            for second in range(30):
+                cluster.network.divide({"b": 1} if 10 <= second < 18 else {})
+                for number in range(20):
+                    await writer.publish("t", b"%d" % number)
+                    assert not reads_status or writer.status().broadcasts == 20 * second + number + 1
+                await asyncio.sleep(1)
+            reading.cancel()
+        return [cluster[name].status() for name in "ab"]
+
+    with Cluster(1) as cluster:
+        for name in "ab":
+            cluster.bus(name, stack=stack)
+        cluster.advance(3)
+        return got, [(each.broadcasts, each.deliveries, each.sent_bytes) for each in cluster.run(main(), 100)]
+
+
+@pytest.mark.parametrize("stack", [each for each in SYSTEMS if "routed" not in each])
+def test_a_bus_whose_status_is_read_sends_the_same_batches_at_the_same_times(stack):
+    watched = day_with_a_partition(stack, reads_status=True)
+    assert len(watched[0]) == 600
+    assert watched == day_with_a_partition(stack, reads_status=False)
+
+
+@promise()
+async def test_a_status_amid_a_burst_counts_each_message(scene):
+    writer, reader, _ = await scene.start_all()
+    for number in range(BURST):
+        await writer.broadcast(b"", scene.topic)
+        assert writer.status().broadcasts == number + 1
+    await asyncio.sleep(2)
+    for number in range(BURST):
+        while not isinstance(await anext(reader), Delivered):
+            pass
+        assert reader.status().deliveries == number + 1
