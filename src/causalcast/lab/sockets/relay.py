@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Final
 
 from causalcast.runtime.transport.frames import LinkError, read_hello
 from causalcast.runtime.transport.identity import member_name
+from causalcast.support.servers import close_servers
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -44,7 +45,7 @@ class DelayingRelay:
     async def stop(self) -> None:
         """End all connections."""
         if self._server is not None:
-            self._server.close()
+            await close_servers(self._server)
         for task in self._carrying:
             task.cancel()
         await asyncio.gather(*self._carrying, return_exceptions=True)

@@ -27,7 +27,7 @@ def path():
 async def listen_and_close(path):
     config = Config()
     config.fixed["unixsocket"] = str(path)
-    with contextlib.closing(Listeners(config, asyncio.Protocol)) as listeners:
+    async with contextlib.aclosing(Listeners(config, asyncio.Protocol)) as listeners:
         await listeners.open("127.0.0.1", None, None)
 
 

@@ -15,6 +15,7 @@ import stat
 from typing import TYPE_CHECKING, Final
 
 from causalcast.store.errors import StoreError
+from causalcast.support.servers import close_servers, open_server
 
 if TYPE_CHECKING:
     import ssl
@@ -37,12 +38,13 @@ class Listeners:
     def __init__(self, config: Config, new_client: Callable[[], asyncio.Protocol]) -> None:
         self._fixed = config.fixed
         self._new_client = new_client
+        self._servers: list[asyncio.Server] = []
         self._opened = contextlib.ExitStack()
 
     async def open(self, host: str, port: int | None, tls: ssl.SSLContext | None) -> None:
         """Listen at all sockets; without a `port`, only at the Unix socket. Raises `StoreError`.
 
-        Call `close` after an error too.
+        Call `aclose` after an error too.
         """
         fixed = self._fixed
         host = host or EVERY_INTERFACE
@@ -53,9 +55,10 @@ class Listeners:
         if sentinel_port := int(fixed["sentinel-port"]):
             await self._open_port(host, sentinel_port, tls, "--sentinel-port")
 
-    def close(self) -> None:
+    async def aclose(self) -> None:
         """Take no more clients, and remove the Unix socket's file. Connected clients stay."""
-        self._opened.close()
+        with self._opened:
+            await close_servers(*self._servers)
 
     def describe(self) -> str:
         """Return where clients connect, for the log."""
@@ -64,14 +67,13 @@ class Listeners:
         return " and ".join(filter(None, (port, fixed["unixsocket"])))
 
     async def _open_port(self, host: str, port: int, tls: ssl.SSLContext | None, option: str) -> int:
-        loop = asyncio.get_running_loop()
         address = None if host == EVERY_INTERFACE else host
         try:
-            server = await loop.create_server(self._new_client, address, port, ssl=tls, backlog=LISTEN_BACKLOG)
+            server = await open_server(self._new_client, address, port, ssl=tls, backlog=LISTEN_BACKLOG)
         except OSError as error:
             advice = f"change {option} or --bind"
             raise StoreError(f"cannot listen for clients on {host}:{port}: {_reason(error)}; {advice}") from None
-        self._opened.callback(server.close)
+        self._servers.append(server)
         # With the port 0, each family gets a port of its own. That of IPv4 is the one that the site names.
         return int(min(server.sockets, key=lambda each: each.family).getsockname()[1])
 
@@ -87,8 +89,7 @@ class Listeners:
         except OSError as error:
             raise StoreError(f"cannot listen for clients on {path}: {_reason(error)}; change --unixsocket") from None
         loop = asyncio.get_running_loop()
-        server = await loop.create_unix_server(self._new_client, sock=listener, backlog=LISTEN_BACKLOG)
-        self._opened.callback(server.close)
+        self._servers.append(await loop.create_unix_server(self._new_client, sock=listener, backlog=LISTEN_BACKLOG))
 
 
 def _reason(error: OSError) -> str:
