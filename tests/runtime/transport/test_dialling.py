@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import errno
 import itertools
 import re
 import socket
@@ -128,6 +129,21 @@ def test_a_member_listens_on_the_last_address_of_its_name_while_the_resolver_fai
 def test_an_address_has_a_time_limit(run_on):
     with dead_address("drops") as dead, pytest.raises(TimeoutError):
         run_on(dialling.connect([(socket.AF_INET, dead)] * 2, 0.1))
+
+
+def test_a_refusal_is_recognized_beside_an_address_that_this_machine_cannot_use(run_on):
+    class WithoutIpv6(socket.socket):
+        def connect(self, address):
+            if self.family == socket.AF_INET6:
+                raise OSError(errno.EADDRNOTAVAIL, "Cannot assign requested address")
+            super().connect(address)
+
+    async def main():
+        with mock.patch.object(socket, "socket", WithoutIpv6):
+            await dialling.connect([(socket.AF_INET6, ("::1", dead[1], 0, 0)), (socket.AF_INET, dead)], 30)
+
+    with dead_address("refuses") as dead, pytest.raises(ConnectionRefusedError):
+        run_on(main())
 
 
 def test_an_open_that_is_cancelled_in_any_turn_frees_its_port(run_on):
