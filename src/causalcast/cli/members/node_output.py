@@ -16,6 +16,7 @@ from causalcast.model import (
     Held,
     Lost,
     MembershipChanged,
+    Message,
     Skipped,
     Stable,
     Subscribed,
@@ -28,6 +29,7 @@ from causalcast.runtime.api.internals import GroupInternals
 if TYPE_CHECKING:
     from causalcast.model import Dot, Event, Tag
     from causalcast.runtime import Group
+    from causalcast.runtime.api.redelivery import Progress
 
 LAST_WORDS_SECONDS: Final = 2.0
 """How long a node that ends waits for the reader of its output."""
@@ -57,7 +59,7 @@ class NodeOutput:
 
     async def print_sent(self, tag: Tag, payload: bytes, topic: str) -> None:
         """Print that the member has just sent a message."""
-        await self._print(_message_line("broadcast", tag, payload, topic))
+        await self._print(_message_line("broadcast", Message(payload, tag, topic)))
 
     async def close(self, *, is_for_good: bool) -> None:
         """Give the reader a moment for the last lines, and say if any are lost. The group must still be open."""
@@ -80,18 +82,18 @@ class NodeOutput:
 
     async def _print(self, line: bytes) -> None:
         redelivery = self._internals.redelivery
-        await self.writer.write(line, 0 if redelivery is None else redelivery.position)
+        await self.writer.write(line, (0, 0) if redelivery is None else redelivery.progress)
 
-    def _written(self, position: int) -> None:
+    def _written(self, progress: Progress) -> None:
         if (redelivery := self._internals.redelivery) is not None and not self._is_closed:
-            redelivery.done_before(position)
+            redelivery.done_through(progress)
 
 
 def event_line(event: Event) -> bytes:
     """Return an event as one JSON object."""
     match event:
         case Delivered(message):
-            return _message_line("delivered", message.tag, message.payload, message.topic)
+            return _message_line("delivered", message)
         case Stable(tag, topic):
             return _line_about("stable", tag, topic)
         case MembershipChanged(joined, left, evicted):
@@ -107,8 +109,8 @@ def event_line(event: Event) -> bytes:
             return msgspec.json.encode({"event": type(event).__name__.lower(), "topic": topic})
 
 
-def _line_about(event: str, tag: Tag, topic: str, **details: object) -> bytes:
-    return _line(event, tag, topic, message_id(tag.roster.unique_name(tag.origin), tag.counter, topic), details)
+def _line_about(event: str, tag: Tag, topic: str) -> bytes:
+    return _line(event, tag, topic, message_id(tag.roster.unique_name(tag.origin), tag.counter, topic), {})
 
 
 def _line(event: str, dot: Tag | Dot, topic: str, id_: str, details: dict[str, object]) -> bytes:
@@ -118,8 +120,9 @@ def _line(event: str, dot: Tag | Dot, topic: str, id_: str, details: dict[str, o
     return msgspec.json.encode({**fields, **details, "id": id_})
 
 
-def _message_line(event: str, tag: Tag, payload: bytes, topic: str = "") -> bytes:
-    return _line_about(event, tag, topic, **_payload(payload), context=tag.context)
+def _message_line(event: str, message: Message) -> bytes:
+    tag = message.tag
+    return _line(event, tag, message.topic, message.id, _payload(message.payload) | {"context": tag.context})
 
 
 def _payload(payload: bytes) -> dict[str, object]:
