@@ -6,7 +6,7 @@ imports nothing, so that a command loads only the helpers that it uses.
 | Subject | Modules |
 |---|---|
 | TLS and secrets | `certificates`, `client_tls`, `secret_files` |
-| files and text | `birth_time`, `decoding`, `printable`, `whole_files` |
+| files and text | `birth_time`, `decoding`, `file_status`, `printable`, `whole_files` |
 | monitoring | `http_server`, `lag` |
 | retries and polling | `waiting` |
 | encoding of users' values | `containers` |

@@ -54,6 +54,54 @@ def test_the_edges_of_a_subscription_raise_no_doubt(trace):
     assert run_audit(trace).verdict == "pass"
 
 
+def short_test(handled, *, first=0.06, every=0.01, left=1.1, skew=0):
+    """Both readers subscribe at 0. `shop` sends 100 messages, which take 1 ms. `mail` gets those in `handled`."""
+
+    def log(process, events, skew=0):
+        return [
+            {"process": process, "seq": seq, "event": event, "topic": "t", "time_ns": round((9 + second + skew) * 1e9)}
+            | ({"origin": "shop", "counter": counter} if counter else {})
+            for seq, (event, second, counter) in enumerate(events, 1)
+        ]
+
+    def reader(numbers, left):
+        deliveries = (("deliver", first + (n - 1) * every + 0.001, n) for n in numbers)
+        return [("subscribe", 0, 0), *deliveries, ("unsubscribe", left, 0)]
+
+    shop = log("shop", [("broadcast", first + (n - 1) * every, n) for n in ALL])
+    return shop + log("pay", reader(ALL, 2)) + log("mail", reader(handled, left), skew)
+
+
+@pytest.mark.parametrize(
+    "trace",
+    [
+        pytest.param(short_test(range(1, 11)), id="the first ten"),
+        pytest.param(short_test(range(91, 101)), id="the last ten"),
+        pytest.param(short_test(range(46, 56)), id="ten in the middle"),
+        pytest.param(short_test(range(1, 11), first=0.001, every=1e-4), id="the first ten of a burst at the start"),
+        pytest.param(short_test(range(91, 101), first=1.08, every=1e-4), id="the last ten of a burst at the end"),
+    ],
+)
+def test_a_subscriber_that_lacks_most_messages_of_a_short_test_gets_no_pass(trace):
+    with pytest.raises(AssertionError, match="inconclusive: mail lacks messages"):
+        assert_causal(trace)
+
+
+@pytest.mark.parametrize(
+    "trace",
+    [
+        pytest.param(short_test(range(1, 100)), id="all but one"),
+        pytest.param(short_test(range(31, 101)), id="slow to begin"),
+        pytest.param(short_test(range(1, 11), left=0.16), id="leaves after ten"),
+        pytest.param(short_test(range(1, 11), every=1e-4, left=0.1), id="leaves after ten of a burst"),
+        pytest.param(short_test(range(91, 101), first=0.001, every=1e-4), id="begins during a burst"),
+        pytest.param(short_test(range(1, 11), left=0.16, skew=0.8), id="clock ahead"),
+    ],
+)
+def test_the_edges_of_a_short_subscription_raise_no_doubt(trace):
+    assert run_audit(trace).verdict == "pass"
+
+
 def overlay(handled, *, joined=0, left, sent=(), peer=None):
     """`shop` sends ten messages a second from 0.1 to 30. `pay` gets all, and `mail` those in `handled`.
 

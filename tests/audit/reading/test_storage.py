@@ -6,14 +6,17 @@ import gzip
 import json
 import os
 import shutil
+import sys
 import time
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 import pytest
 from pyarrow import fs
 
+from causalcast.audit.broadcasts.live.watcher import state_folder
 from causalcast.audit.errors import InputUnusable
-from causalcast.audit.reading import spark_rows
+from causalcast.audit.reading import spark_rows, storage
 from harness.ports import free_address
 from harness.processes import SyncChild
 from tests.audit import internals
@@ -154,3 +157,26 @@ def test_a_bucket_of_minio(minio: fs.FileSystem, monkeypatch: pytest.MonkeyPatch
     monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", "mistyped")
     with pytest.raises(InputUnusable, match=r"cannot be read: .*check AWS_ACCESS_KEY_ID"):
         run_audit("s3://bucket/run 1")
+
+
+@pytest.mark.skipif(sys.platform == "win32", reason="Windows has no modes")
+@pytest.mark.parametrize(("closed", "mode"), [("service", 0o000), ("service/logs", 0o000), ("service/logs", 0o444)])
+def test_a_directory_without_permission_is_reported_as_that(closed, mode, tmp_path, monkeypatch):
+    (tmp_path / "service/logs").mkdir(parents=True)
+    (tmp_path / "service/logs/a.jsonl").write_text("{}")
+    tmp_path.chmod(0o755)
+    monkeypatch.chdir(tmp_path)
+    os.chmod(closed, mode)
+    user = os.geteuid()
+    os.seteuid(user or 4321)  # root may read everything
+    try:
+        with pytest.raises(InputUnusable, match="Permission denied"):
+            storage.listing("service/logs")
+        with pytest.raises(InputUnusable, match="Permission denied"):
+            storage.read_small("service/logs/a.jsonl")
+        if not mode:
+            with pytest.raises(InputUnusable, match="Permission denied"):
+                state_folder(Path("service/logs"), None)
+    finally:
+        os.seteuid(user)
+        os.chmod(closed, 0o700)

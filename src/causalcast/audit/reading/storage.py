@@ -30,6 +30,7 @@ from pyarrow import fs
 from causalcast.audit.errors import InputUnusable
 from causalcast.audit.reading import archives
 from causalcast.spark.session import is_connect
+from causalcast.support import file_status
 from causalcast.support.whole_files import replacing
 
 if TYPE_CHECKING:
@@ -165,6 +166,8 @@ def read_small(path: str) -> bytes | None:
     """Return the content of a small file, or `None` if there is no such file. Raises `InputUnusable`."""
     with named_errors(path):
         if look_of(path) is None:
+            if not is_remote(path):
+                file_status.exists(path)  # which raises if a permission is missing
             return None
         with open_file(path) as file:
             return file.read()
@@ -292,7 +295,7 @@ def _list_local(source: Path) -> list[ListedFile] | None:
     def refuse(error: OSError) -> None:
         raise error
 
-    if not source.is_dir():
+    if not file_status.is_directory(source):
         return [ListedFile(str(source), (), look_of(str(source)))] if source.exists() else None
     found: list[ListedFile] = []
     seen: set[str] = set()
@@ -306,7 +309,10 @@ def _list_local(source: Path) -> list[ListedFile] | None:
         above = Path(at).relative_to(source).parts
         for name in names:
             path = os.path.join(real, name)
-            found.append(ListedFile(path, (*above, name), look_of(path)))
+            if (look := look_of(path)) is None:
+                with contextlib.suppress(FileNotFoundError):
+                    os.lstat(path)  # which raises in a directory that may be listed but not searched
+            found.append(ListedFile(path, (*above, name), look))
     return found
 
 

@@ -24,6 +24,7 @@ from causalcast.cli.common.progress import showing, time_left
 from causalcast.cli.research.doubts import printing_warnings
 from causalcast.cli.research.folders import local_only
 from causalcast.spark.errors import AuditError
+from causalcast.support import file_status
 from causalcast.support.extras import require
 
 if TYPE_CHECKING:
@@ -376,7 +377,7 @@ def compare(
 
     if bool(experiments) == everything:
         raise CommandError("name experiments (`causalcast lab list`), or give --all, not both", 2)
-    if results is not None and "://" not in results and not os.path.isdir(results):
+    if results is not None and "://" not in results and not file_status.is_directory(results):
         raise CommandError(f"there is no directory {results}: give --results DIR, where the summaries are", 2)
     if out is not None:
         require("lab compare --out", "lab", *NEEDED_FOR_PAGES)

@@ -12,6 +12,7 @@ from types import GeneratorType
 from typing import TYPE_CHECKING, Final, TypeAlias
 
 from causalcast.runtime.platforms import pread, pwrite, wait_for_lock
+from causalcast.support import file_status
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -48,7 +49,7 @@ def publish(draft: Path, path: Path) -> None:
         folder = os.open(path.parent, os.O_RDONLY)
         try:
             wait_for_lock(folder)
-            if not path.exists():
+            if not file_status.exists(path):
                 draft.rename(path)
         finally:
             os.close(folder)

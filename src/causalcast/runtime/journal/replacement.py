@@ -12,6 +12,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from causalcast.runtime.journal.database import JournalError
+from causalcast.support import file_status
 from causalcast.support.whole_files import rename, sync_folder
 
 
@@ -57,7 +58,7 @@ class Replacement:
     def _move(self, *moves: tuple[Path, Path | None]) -> None:
         for source, target in moves:
             try:
-                if target is not None and source.exists():
+                if target is not None and file_status.exists(source):
                     rename(source, target)
                     continue
                 source.unlink(missing_ok=True)

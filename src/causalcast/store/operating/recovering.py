@@ -28,6 +28,7 @@ from causalcast.store.migration.sources import KeySelection, living
 from causalcast.store.migration.writes import difference
 from causalcast.store.rdb.model import RdbKey, RdbLibrary
 from causalcast.store.server.recovery.folders import DIFFERING, RecoveryFolder, fingerprint_of, folders_of, new_folder
+from causalcast.support import file_status
 from causalcast.support.waiting import SLOW_POLL_S, block_until
 from causalcast.support.whole_files import PRIVATE, rename, replacing, sync_data, sync_folder
 
@@ -53,7 +54,7 @@ class Recovery:
         open_file: Callable[[Path, KeySelection], KeySource],
         say: Callable[[str], object],
     ) -> None:
-        if not journal.is_file():
+        if not file_status.is_file(journal):
             raise StoreError(f"there is no journal {journal}: give the site's --journal, on its machine")
         self._journal = journal
         self._open_file = open_file

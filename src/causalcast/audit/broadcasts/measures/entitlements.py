@@ -22,6 +22,8 @@ SHOWN: Final = 1_000
 """The most rows in a result."""
 LEAST_MARGIN_NS: Final = 10**9
 """A subscription may take so long to begin or to end, however quick the deliveries of a run are."""
+LEAST_MARGIN_OF_MOST_NS: Final = 10**8
+"""The same for a process that lacks most of its messages. The longer margin would cover the whole of a short test."""
 MARGIN_DELIVERIES: Final = 2
 """It may also take as long as so many of the slowest deliveries, which include any skew of the clocks."""
 _COUNTS: Final = ("delivered", "missing", *EXCUSES)
@@ -34,8 +36,8 @@ class Entitlements:
         self._complete: list[tuple[pa.Array, pa.Array, Ints]] = []
         """Processes, topics and deliveries of the rows in which nothing is absent."""
         self._others: list[tuple[str, str, tuple[int, ...]]] = []
-        self._depths: dict[str, int] = {}
-        """For each process, the most nanoseconds that an undecided message lies within one of its subscriptions."""
+        self._depths: dict[str, tuple[int, int]] = {}
+        """For each process, the greatest values that `add_depths` was given."""
 
     def add_complete(
         self, processes: Sequence[str], process: Ints, topics: Sequence[str], topic: Ints, delivered: Ints
@@ -49,21 +51,26 @@ class Entitlements:
         if any(counts := (delivered, missing, *(excused.get(reason, 0) for reason in EXCUSES))):
             self._others.append((process, topic, counts))
 
-    def add_depth(self, process: str, depth_ns: int) -> None:
-        """Record that a process lacks an undecided message, which was sent so far within its subscription."""
-        self._depths[process] = max(self._depths.get(process, 0), depth_ns)
+    def add_depths(self, process: str, of_one_ns: int, of_most_ns: int) -> None:
+        """Record how far within its subscription a process lacks one undecided message, and most of its messages."""
+        one, most = self._depths.get(process, (0, 0))
+        self._depths[process] = max(one, of_one_ns), max(most, of_most_ns)
 
     def well_inside(self, slowest_delivery_ns: float) -> list[str]:
-        """Return the processes that lack an undecided message which neither their arrival nor their end explains."""
-        margin = max(LEAST_MARGIN_NS, MARGIN_DELIVERIES * slowest_delivery_ns)
-        return sorted(process for process, depth in self._depths.items() if depth > margin)
+        """Return the processes that lack undecided messages which neither their arrival nor their end explains."""
+        margin = MARGIN_DELIVERIES * slowest_delivery_ns
+        return sorted(
+            process
+            for process, (one, most) in self._depths.items()
+            if one > max(margin, LEAST_MARGIN_NS) or most > max(margin, LEAST_MARGIN_OF_MOST_NS)
+        )
 
     def merge(self, other: Entitlements) -> None:
         """Add the rows of other processes."""
         self._complete += other._complete
         self._others += other._others
-        for process, depth in other._depths.items():
-            self.add_depth(process, depth)
+        for process, depths in other._depths.items():
+            self.add_depths(process, *depths)
 
     def table(self) -> pa.Table:
         """Return all rows: those with missing messages first, then undecided ones, then other excused ones."""
