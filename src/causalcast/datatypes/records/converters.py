@@ -24,8 +24,8 @@ from causalcast.datatypes.records.models import (
     is_pydantic_model,
     model_if_any,
     within,
-    without_metadata,
 )
+from causalcast.datatypes.records.type_hints import without_metadata
 
 if TYPE_CHECKING:
     from collections.abc import Callable

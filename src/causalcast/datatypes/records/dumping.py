@@ -140,8 +140,12 @@ class StoredLayout:
         self._origins = origins
         self._is_edit = is_edit
 
-    def stored(self, new: Any, old: Any = None, *, is_map: bool = False) -> Any:
-        """Return the stored form of `new`, which replaces `old`. Raises `FieldError`."""
+    def stored(self, new: Any, old: Any = None, *, as_map_of: RecordModel | None = None) -> Any:
+        """Return the stored form of `new`, which replaces `old`. Raises `FieldError`.
+
+        `as_map_of` is the declared model where `new` is stored as a map. An instance does not know the type arguments
+        of its class, which can decide the data types of its fields.
+        """
         if isinstance(new, list):
             if self._origins and isinstance(old, list):
                 return list(map(self.stored, new, self._counterparts(new, old)))
@@ -152,6 +156,9 @@ class StoredLayout:
         if not (isinstance(old, Dumped) and old.model is model):
             old = new
         origin = self._origins.get(id(new.instance)) or self._origins.get(id(old.instance)) or _NO_ORIGIN
+        is_map = as_map_of is not None
+        if as_map_of is not None and model is not None and model.kind is as_map_of.kind:
+            model = as_map_of
         fields = StoredFields()
         if model is not None and not is_map:
             fields.update(model.tag)
@@ -159,12 +166,14 @@ class StoredLayout:
         for name, value in new.items():
             key = name
             kind = Kind.REGISTER
+            nested = None
             if model is not None and name in model.fields:
                 key = origin.names.get(name, name if is_map else model.encoded[name])
                 kind = model.fields[name].kind
+                nested = model.fields[name].nested if is_map else None
             fields.kinds[key] = kind
             try:
-                fields[key] = self.stored(value, old.get(name), is_map=is_map and kind is Kind.RECORD)
+                fields[key] = self.stored(value, old.get(name), as_map_of=nested)
             except FieldError as error:
                 raise within(name, error) from None
         fields.update({key: value for key, value in origin.unknown.items() if key not in fields})
