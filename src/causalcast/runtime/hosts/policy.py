@@ -28,6 +28,8 @@ class Policy:
     """Whether the member looks for other groups of its deployment, merges with them, and survives a lost root."""
     drops_when_alone: bool
     """Whether a member of an overlay without neighbours drops its oldest messages, instead of blocking the sender."""
+    bypasses_unconnected: bool
+    """Whether the waves of VCube-PS go around a member without a connection before it counts as silent."""
     flushes_before_close: bool
     """Whether the application waits for acknowledgements before it closes, and reports possible losses itself."""
     reads_envelopes: bool
@@ -50,6 +52,7 @@ def group_policy() -> Policy:
         evicts_without_quorum=False,
         resolves_split_brain=False,
         drops_when_alone=False,
+        bypasses_unconnected=False,
         flushes_before_close=False,
         reads_envelopes=False,
         has_operator=True,
@@ -68,6 +71,7 @@ def bus_policy() -> Policy:
         evicts_without_quorum=True,
         resolves_split_brain=True,
         drops_when_alone=True,
+        bypasses_unconnected=True,
         flushes_before_close=True,
         reads_envelopes=True,
         has_operator=False,

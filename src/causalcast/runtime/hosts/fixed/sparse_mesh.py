@@ -79,6 +79,9 @@ class SparseMesh(Mesh):
             now = self._loop.time()
             self._demands[peer] = _Demand(self._connect(self.links[peer]), now, now, self.links[peer].progress)
 
+    def needs(self, peer: ProcessId) -> bool:
+        return peer in self._demands
+
     def check_on(self, peer: ProcessId) -> None:
         """Find out whether `peer` is there: without a connection it counts as silent after `ASK_S`."""
         self.need(peer)

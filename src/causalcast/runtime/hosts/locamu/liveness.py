@@ -9,12 +9,12 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 from causalcast.protocols.locamu.messages import Children
 from causalcast.runtime.hosts.durable.liveness import DurableLiveness
 from causalcast.runtime.journal import inputs
-from causalcast.runtime.limits import SUSPECT_S
+from causalcast.runtime.limits import SUSPECT_S, UNCONNECTED_S
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Sequence
@@ -22,9 +22,6 @@ if TYPE_CHECKING:
     from causalcast.model import ProcessId
     from causalcast.runtime.hosts.locamu.host import LoCaMuHost
     from causalcast.runtime.transport.endpoint import LinkState
-
-UNCONNECTED_S: Final = 1.0
-"""A near node without a connection for so long is routed around. A false suspicion costs only a detour."""
 
 
 class LoCaMuLiveness(DurableLiveness):

@@ -99,6 +99,7 @@ class VCubeLiveness(FixedLiveness):
     def forget_silence(self, peer: ProcessId) -> None:
         """Forget the suspicion of an incarnation of `peer` that has ended."""
         self.detector.silent.pop(peer, None)
+        self._host.detours.forget(peer)
         self._unstarted.discard(peer)
         # An ended incarnation is never called back. Its entry would keep the successor watched without a connection.
         self.peers.announced.discard(self._host.membership.identity_of(peer))

@@ -1,0 +1,68 @@
+"""A bus on VCube-PS stops waiting for a member whose connection has been gone for a second, as after a kill.
+
+Only the waves take the detour. The member is not silent until the failure detector says so. Until then its frames stay
+queued, a full link blocks the senders, a close waits for it, and nobody can take over its name. So a member behind a
+proxy that restarts loses nothing, and the detour only costs copies.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from causalcast.runtime.journal.inputs import Suspected, Trusted
+from causalcast.runtime.limits import UNCONNECTED_S
+
+if TYPE_CHECKING:
+    import asyncio
+    from collections.abc import Iterable
+
+    from causalcast.model import ProcessId
+    from causalcast.runtime.hosts.vcube.host import VCubeHost
+
+
+class Detours:
+    """The members around which the waves of one process go. Each member has at most one timer."""
+
+    def __init__(self, host: VCubeHost) -> None:
+        self._host = host
+        self.bypassed: set[ProcessId] = set()
+        self._timers: dict[ProcessId, asyncio.TimerHandle] = {}
+
+    def watch(self, peers: Iterable[ProcessId]) -> None:
+        """Begin to count for those of `peers` that have run, and should have a connection but have none."""
+        host = self._host
+        if not (host.settings.policy.bypasses_unconnected and host.membership.is_running):
+            return
+        for peer in peers:
+            if peer not in self._timers and peer not in self.bypassed and self._is_missing(peer):
+                self._timers[peer] = host.loop.call_later(UNCONNECTED_S, self._bypass, peer)
+
+    def _is_missing(self, peer: ProcessId) -> bool:
+        link = self._host.links.get(peer)
+        return link is not None and bool(link.incarnation) and not (link.connected or link.departed)
+
+    def _bypass(self, peer: ProcessId) -> None:
+        host = self._host
+        del self._timers[peer]
+        is_active = host.membership.is_running and host.failure is None and not host.membership.is_evicted
+        if is_active and self._is_missing(peer) and host.mesh.needs(peer):
+            self.bypassed.add(peer)
+            host.perform(Suspected(peer))
+
+    def met(self, peer: ProcessId) -> None:
+        """End the detour around a member that has connected. If it was silent, the failure detector does that."""
+        was_bypassed = peer in self.bypassed
+        self.forget(peer)
+        if was_bypassed and peer not in self._host.liveness.detector.silent:
+            self._host.perform(Trusted(peer))
+
+    def forget(self, peer: ProcessId) -> None:
+        """Stop watching `peer`."""
+        self.bypassed.discard(peer)
+        if (timer := self._timers.pop(peer, None)) is not None:
+            timer.cancel()
+
+    def stop(self) -> None:
+        """Cancel all timers."""
+        for peer in [*self._timers]:
+            self.forget(peer)
