@@ -1,4 +1,4 @@
-"""The rules of VCube-PS before 0.11.0. They differ only in the parts of `vcube.recovery`."""
+"""The rules of VCube-PS before 0.12.0. They differ only in the parts of `vcube.recovery`."""
 
 from __future__ import annotations
 
@@ -9,13 +9,27 @@ from causalcast.protocols.vcube.recovery.borrowing import Borrowing
 from causalcast.protocols.vcube.recovery.catch_up import CatchUp
 from causalcast.protocols.vcube.recovery.heirs import Heirs
 from causalcast.protocols.vcube.recovery.repairer import Repairer
+from causalcast.protocols.vcube.recovery.reuse import ReuseWatch
 from causalcast.protocols.vcube.vcube_ps import VCubePS
 
 if TYPE_CHECKING:
     from causalcast.model import Gap
     from causalcast.protocols.releases import Release
     from causalcast.protocols.stack import StackProcess
+    from causalcast.protocols.vcube.messages import Publication
     from causalcast.protocols.vcube.topic import PubSubTopic
+
+
+class EarlierReuseWatch(ReuseWatch, Earlier):
+    """Only the last publication of a wave is compared, and only with a wave that is still kept."""
+
+    __slots__ = ()
+    before = (0, 12)
+
+    def _differs(self, topic: PubSubTopic, wave: Publication, column: int) -> bool:
+        kept = topic.kept.get(column, wave)
+        is_known = kept.counter == wave.counter <= topic.last[column]
+        return is_known and (kept.payload, kept.past) != (wave.payload, wave.past)
 
 
 class EarlierHeirs(Heirs, Earlier):
@@ -76,6 +90,7 @@ class EarlierCatchUp(CatchUp, Earlier):
 def change_rules(process: StackProcess, release: Release) -> None:
     """Have `process` follow the rules of `release`, if it is one of VCube-PS."""
     if isinstance(pubsub := process.dissemination, VCubePS):
+        follow(pubsub.reuse, EarlierReuseWatch, release)
         follow(pubsub.heirs, EarlierHeirs, release)
         follow(pubsub.borrowing, EarlierBorrowing, release)
         follow(pubsub.repairer, EarlierRepairer, release)

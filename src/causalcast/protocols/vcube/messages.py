@@ -7,6 +7,7 @@ which raise `ProtocolViolationError` for a message that no correct member sends.
 from __future__ import annotations
 
 from functools import cached_property, lru_cache
+from hashlib import blake2b
 from itertools import repeat
 from operator import attrgetter, itemgetter
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, cast
@@ -59,6 +60,12 @@ class Publication(BroadcastMessage, frozen=True, array_like=True, gc=True, dict=
     def unfolded(self) -> tuple[Publication, ...]:
         """The publications of this one's wave, in order, each by itself."""
         return (*self.earlier, Publication(self.origin, self.topic, self.counter, self.past, self.payload))
+
+    @property
+    def fingerprint(self) -> tuple[int, bytes]:
+        """The counter, and eight bytes that tell this publication from another with that counter."""
+        digest = blake2b(self.payload, digest_size=8, key=blake2b(repr(self.past).encode()).digest())
+        return self.counter, digest.digest()
 
     @cached_property
     def memory(self) -> int:

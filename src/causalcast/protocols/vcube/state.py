@@ -149,6 +149,7 @@ class TopicState(StoredAttributes, array_like=True):
     repair: Repair = msgspec.field(default_factory=Repair)
     untold: bytes = b""
     bypassed: bytes = b""
+    fingerprints: dict[int, tuple[int, bytes]] = {}
 
 
 class PubSubState[M](StoredAttributes, array_like=True):

@@ -72,6 +72,7 @@ class PubSubTopic:
         "change",
         "changes",
         "early",
+        "fingerprints",
         "finished",
         "forgotten",
         "joining",
@@ -119,6 +120,8 @@ class PubSubTopic:
         """The set of those whose `last` is not 0: most of what a first publication needs is there in one look."""
         self.kept: dict[int, Publication] = {}
         """By publisher: its latest wave. Those before it are everywhere, or it would not have published again."""
+        self.fingerprints: dict[int, tuple[int, bytes]] = {}
+        """By publisher: the `Publication.fingerprint` of its latest wave that is not kept any more, see `reuse`."""
         self.retained: list[Publication] = []
         """The last ones that came, and its own; `forget` leaves the last `RETAINED`, at twice that by itself."""
         self.retained_earlier = 0
@@ -306,6 +309,12 @@ class PubSubTopic:
         self.retained_bytes += publication.memory
         if not keeps_all and len(retained) + self.retained_earlier >= 2 * RETAINED:
             self.forget(columns)
+
+    def drop_wave(self, column: int) -> None:
+        """Keep only the fingerprint of a publisher's latest wave."""
+        wave = self.kept.pop(column)
+        if wave.counter > self.fingerprints.get(column, (0,))[0]:
+            self.fingerprints[column] = wave.fingerprint
 
     @property
     def retains_many(self) -> bool:

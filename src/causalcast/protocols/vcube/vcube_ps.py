@@ -712,7 +712,7 @@ class VCubePS(Dissemination):
             if parent is not None:
                 self._decline(keys.key, topic, parent)
             return
-        is_known = publication.counter <= topic.last[keys.column]
+        is_known = publication.counter - len(publication.earlier) <= topic.last[keys.column]
         objection = self.reuse.objection(topic, publication, keys.column) if is_known else None
         fresh = self.record_publication(topic, publication, keys)
         if height or objection or parent is None or topic.stage is not _IN or keys.key in self.waves.active:

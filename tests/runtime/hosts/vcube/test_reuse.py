@@ -11,7 +11,10 @@ from tests.runtime.cubes import play_in
 
 
 @pytest.mark.parametrize("is_subscriber", [True, False])
-@pytest.mark.parametrize(("lost", "burst", "pause"), [(1, 1, 0), (3, 1, 0), (3, 1, 700), (3, 5, 700), (0, 5, 0)])
+@pytest.mark.parametrize(
+    ("lost", "burst", "pause"),
+    [(1, 1, 0), (1, 1, 700), (1, 5, 0), (1, 5, 700), (3, 1, 0), (3, 1, 700), (3, 5, 700), (0, 5, 0), (0, 5, 700)],
+)
 def test_numbers_that_were_used_end_in_an_error_and_a_new_identity(tmp_path, is_subscriber, lost, burst, pause):
     async def scene(cube):
         async def start_a():

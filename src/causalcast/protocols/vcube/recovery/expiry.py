@@ -41,18 +41,25 @@ class LeftTopic(msgspec.Struct, frozen=True, array_like=True, gc=False):
     last: tuple[tuple[int, int], ...]
     """By column of a publisher, `PubSubTopic.last`. None of these publications is retained any more."""
     barrier: tuple[tuple[str, int], ...]
+    fingerprints: tuple[tuple[int, tuple[int, bytes]], ...] = ()
 
     @classmethod
     def of(cls, topic: PubSubTopic) -> LeftTopic:
         """What must stay of `topic`."""
         last = tuple(sorted(topic.last.items()))
-        return cls(topic.change, last, tuple(topic.barrier.items()))
+        fingerprints = topic.fingerprints | {
+            column: wave.fingerprint
+            for column, wave in topic.kept.items()
+            if wave.counter > topic.fingerprints.get(column, (0,))[0]
+        }
+        return cls(topic.change, last, tuple(topic.barrier.items()), tuple(sorted(fingerprints.items())))
 
     def revived(self, name: str) -> PubSubTopic:
         """The topic again, without any publication."""
         topic = PubSubTopic(name)
         topic.change = self.change
         topic.barrier.update(self.barrier)
+        topic.fingerprints.update(self.fingerprints)
         for column, counter in self.last:
             topic.reach(column, counter)
         topic.forgotten = Counters(topic.last)
@@ -101,7 +108,7 @@ def _age_waves(topic: PubSubTopic, period: int, membership: VCube) -> None:
         if counter != wave.counter:
             since = period
         if period - since >= (GRACE_PERIODS if membership.correct >> (column & SLOT_MASK) & 1 else AGE_PERIODS):
-            del topic.kept[column]
+            topic.drop_wave(column)
         else:
             unretained[column] = (wave.counter, since)
     topic.unretained = unretained

@@ -4,8 +4,9 @@ The subscribers would drop these as duplicates. A link shows such a loss of stat
 publications directly, and those may be gone. So a subscriber that is beyond a wave says so in its acknowledgement, as
 every member does in its answer to an ASK. The publisher compares that with the last number that it has made known.
 
-A subscriber also reports a wave that differs from the one with that number which it keeps. If exactly one wave was
-lost, and nobody keeps it any more, its repetition cannot be told from a duplicate.
+A wave that is not behind the subscriber may still begin with a used number. So the subscriber compares the last
+publication that it has received with the wave's publication of that number. After it has dropped that publication, it
+compares the fingerprint. A subscriber that has only learnt the number, when it subscribed, has nothing to compare.
 """
 
 from __future__ import annotations
@@ -44,15 +45,23 @@ class ReuseWatch:
     def objection(
         self, topic: PubSubTopic, wave: Publication, column: int
     ) -> dict[tuple[int, int], Publication] | None:
-        """Return the `Wave.waiting` of a subscriber that has the number of `wave` already; `None` for a duplicate."""
+        """Return the `Wave.waiting` of a subscriber that has the first number of `wave`; `None` for a duplicate."""
         if column == self._pubsub.column:  # an own wave can come back, and the own count includes what is queued
             return None
-        last = topic.last[column]
-        kept = topic.kept.get(column, wave)
-        differs = kept.counter == wave.counter and (kept.payload, kept.past) != (wave.payload, wave.past)
-        if self._pubsub.repairer.is_on and (last > wave.counter or differs):
+        last = max(topic.last[column], wave.counter)
+        if self._pubsub.repairer.is_on and (last > wave.counter or self._differs(topic, wave, column)):
             return {(column, last): Publication(wave.origin, wave.topic, last, (), b"")}
         return None
+
+    def _differs(self, topic: PubSubTopic, wave: Publication, column: int) -> bool:
+        """Return whether `wave` has another publication under the number of the last one that came here."""
+        kept = topic.kept.get(column)
+        fingerprint = topic.fingerprints.get(column)
+        return any(
+            (kept and kept.counter == each.counter and (kept.payload, kept.past) != (each.payload, each.past))
+            or (fingerprint and fingerprint[0] == each.counter and fingerprint != each.fingerprint)
+            for each in (*wave.earlier, wave)
+        )
 
     def check(self, topic: PubSubTopic, ack: Ack) -> None:
         """Look for evidence in the acknowledgement of an own wave."""
