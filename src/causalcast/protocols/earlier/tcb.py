@@ -1,8 +1,8 @@
-"""The rules of `tcb-dynamic` before 0.10.0. Each docstring says how the earlier releases differ from today's."""
+"""The rules of `tcb-dynamic` before 0.12.0. Each docstring says how the earlier releases differ from today's."""
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from msgspec.structs import replace
 
@@ -16,8 +16,8 @@ from causalcast.protocols.tcb.multicast.layer import Multicast
 from causalcast.protocols.tcb.multicast.wants import Wants
 from causalcast.protocols.tcb.ordering import TCBOrdering
 from causalcast.protocols.tcb.state.ledger import DotLedger
-from causalcast.protocols.tcb.votes import Votes
-from causalcast.protocols.tcb.wire.messages import Lacking
+from causalcast.protocols.tcb.votes import Departure, Votes
+from causalcast.protocols.tcb.wire.messages import Lacking, LeaveDot
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -26,7 +26,9 @@ if TYPE_CHECKING:
     from causalcast.protocols.port import WireMessage
     from causalcast.protocols.releases import Release
     from causalcast.protocols.stack import StackProcess
-    from causalcast.protocols.tcb.wire.messages import Dotted, Have, LeaveDot, PayloadId
+    from causalcast.protocols.tcb.wire.messages import Dotted, Have, PayloadId
+
+_UNKNOWN: Final = Departure(None, may_vote=False)
 
 
 class EarlierMembership(DotMembership, Earlier):
@@ -84,16 +86,34 @@ class EarlierOrdering(TCBOrdering, Earlier):
 
 
 class EarlierVotes(Votes, Earlier):
-    """A vote is never withdrawn. Before 0.6.0, every leaver counts towards the size of the group."""
+    """A leaver loses its vote and its place together, when its leave is stable.
+
+    Before 0.7.0, a vote is never withdrawn. Before 0.6.0, every such leaver counts towards the size of the group.
+    """
 
     __slots__ = ()
-    before = (0, 7)
+    before = (0, 12)
 
     def withdraw(self) -> None:
-        self.count_again()
+        if self.rules >= (0, 7):
+            super().withdraw()
+        else:
+            self.count_again()
 
-    def _left_this_side(self, leaves: list[LeaveDot], not_accused: set[ProcessId]) -> set[ProcessId]:
-        return super()._left_this_side(leaves, not_accused) if self.rules >= (0, 6) else set()
+    def _departures(self, unstable: list[Dotted]) -> dict[ProcessId, Departure]:
+        return {dot.origin: Departure(dot.absent, may_vote=True) for dot in unstable if isinstance(dot, LeaveDot)}
+
+    def _is_majority(self, voters: set[ProcessId], name: ProcessId, accused: frozenset[ProcessId]) -> bool:
+        if self.rules >= (0, 6):
+            return super()._is_majority(voters, name, accused)
+        electorate = self._electorate()
+        this_side = electorate.present - accused
+        # A leaver whose absentees are not known keeps its place.
+        departures = {
+            leaver: each if name in (absent := each.absent or ()) and this_side.isdisjoint(absent) else _UNKNOWN
+            for leaver, each in electorate.departures.items()
+        }
+        return electorate._replace(departures=departures).is_majority(voters, name, accused)
 
 
 class EarlierRepair(DotRepair, Earlier):

@@ -377,6 +377,7 @@ class DotMembership(Membership):
             case LeaveDot(origin=origin) if origin != self.name:
                 # The leave follows all dots of its origin, so stability need not wait for the origin any longer.
                 members.depart(origin, LEFT)
+                members.others[origin].absent = message.absent
                 self.taken_by_leavers = max(self.taken_by_leavers, self.ledger.vectors.count(node.past, self.name))
                 self.ordering.drop_beyond_leave(origin)
                 self.joins.awaited.discard(origin)

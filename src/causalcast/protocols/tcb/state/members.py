@@ -44,6 +44,8 @@ class Other(msgspec.Struct, eq=False):
     """Whether this process has taken the member's leave."""
     forgetting: bool = False
     """Whether a `ForgetDot` that names the member is delivered."""
+    absent: tuple[str, ...] | None = None
+    """The `LeaveDot.absent` of a member whose leave this process has delivered. A joiner is not told it."""
 
 
 class OpenEviction(msgspec.Struct, eq=False):
