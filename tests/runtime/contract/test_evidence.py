@@ -70,6 +70,7 @@ async def test_a_group_that_is_cut_off_raises_at_its_close_unless_nobody_could_a
 @promise("join")
 async def test_a_seed_that_restarts_publishes_to_the_buses_that_have_outlived_it(scene):
     for is_behind_nat in (False, True):
+        may_run_apart = is_behind_nat and scene.stack != "tcb-dynamic"
         for own_list in ((), "a:7400"):
 
             def seed(own_list=own_list):
@@ -88,10 +89,10 @@ async def test_a_seed_that_restarts_publishes_to_the_buses_that_have_outlived_it
                 try:
                     await job.close()
                 except LastHolderError:
-                    assert is_behind_nat
+                    assert may_run_apart
                 else:
                     got = await rest(messages, 3)
-                    assert number in got or (is_behind_nat and GAP in got), (is_behind_nat, own_list, pause_s, got)
+                    assert number in got or (may_run_apart and GAP in got), (is_behind_nat, own_list, pause_s, got)
             await end_all(scene)
 
 

@@ -7,6 +7,7 @@
 | `membership` | `stage` | derives where this member stands in its group |
 | | `bootstrap`, `contact_line` | bootstrap a group, or join one |
 | | `admission`, `transfer` | are the contact's side of a join, and send the state |
+| | `seed_lines` | opens the connections over which a restarted seed joins |
 | | `fork_detector`, `rivals` | compare histories, and resolve a split brain |
 | | `rejoin` | finds the member from which an evicted one copies the state |
 | | `founders` | shows a fixed roster to programs that expect one |

@@ -87,9 +87,9 @@ class Bootstrap:
         """False while this process knows that another is to bootstrap the group, or that it is not on its own list."""
         self._host = host
         self._has_unreachable_caller = False
-        """Whether a member has called this process as its seed, and cannot be dialled, as behind NAT."""
+        """Whether a member has called this process as its seed, and has not answered since."""
         self._mesh = host.mesh
-        self._lines = ContactLines(host.mesh)
+        self.lines = ContactLines(host.mesh)
         self._settings = host.settings
         self._fixed_roster = host.founders is not None
         """Whether the application expects its `peers` to be the members for good."""
@@ -113,10 +113,11 @@ class Bootstrap:
 
     async def enter(self) -> None:
         """Return as a member that has the group's state. Raises `JoinError`."""
+        self.lines.takes_offers = True
         try:
             await self._found_or_join()
         finally:
-            self._lines.close()
+            self.lines.close()
 
     async def _found_or_join(self) -> None:
         host = self._host
@@ -255,7 +256,7 @@ class Bootstrap:
         except LinkError as error:
             return error
         if answer.stage != "member" or self._host.membership.lifecycle.entered:
-            self._lines.hang_up(address)
+            self.lines.hang_up(address)
         return answer
 
     def _candidates(self, answers: Iterable[PeerAnswer]) -> list[Seeker]:
@@ -362,7 +363,7 @@ class Bootstrap:
             if self._settings.apply is not None:
                 self.wait_for(f"the state is coming from {answer.identity}")
                 await self._copy(address)
-            contact = await self._persist(address, partial(self._mesh.introduce, address))
+            contact = await self._persist(address, partial(self.lines.open_link, address, answer))
             if self._mesh.book.incarnation(contact) != answer.incarnation:
                 # The former members of the answer are those of the contact's predecessor, and may be running.
                 raise LinkError(f"{contact} has taken the place of {answer.identity}")
@@ -382,7 +383,7 @@ class Bootstrap:
         host.log(logging.INFO, f"has joined through {contact}")
 
     async def _ask(self, address: Address, *, claim: bool = False) -> PeerAnswer:
-        rpc = await self._lines.request(address, Question(self._name, claim=claim))
+        rpc = await self.lines.request(address, Question(self._name, claim=claim))
         answer = await rpc.read(ANSWER)
         if self._settings.contact_check is not None:
             self._settings.contact_check.check(address, answer)
@@ -519,7 +520,7 @@ class Bootstrap:
         async def go_on() -> None:
             nonlocal size, saved
             last = False
-            rpc = await self._lines.request(address, Fetch(part, self._fetches, self._received - first))
+            rpc = await self.lines.request(address, Fetch(part, self._fetches, self._received - first))
             try:
                 while not last:
                     reply = await rpc.read(ROWS)
@@ -535,7 +536,7 @@ class Bootstrap:
                     await asyncio.sleep(0)
             finally:
                 if not last:
-                    self._lines.hang_up(address)
+                    self.lines.hang_up(address)
 
         await self._persist(address, go_on)
         return size

@@ -3,19 +3,30 @@
 A new connection costs two round trips before its request, and a join has five requests in a row. The other end may
 disconnect between two requests: it waits only `HANDSHAKE_S`. So a request that gets no reply on a used connection is
 repeated on a new one. Questions and fetches may be repeated.
+
+A member that has called this process as its seed is not dialled, since it may be behind NAT. It opens all connections
+itself, see `seed_lines`.
 """
 
 from __future__ import annotations
 
+import time
 from contextlib import suppress
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
+from causalcast.runtime.limits import ASK_S, HANDSHAKE_S, SEARCHED_ADDRESSES
+from causalcast.runtime.links.rpc import DialJoiner
 from causalcast.runtime.transport.frames import LinkError
+from causalcast.support.waiting import QUICK_POLL_S, poll_until
 
 if TYPE_CHECKING:
+    from causalcast.model import ProcessId
     from causalcast.runtime.links.dynamic_mesh import DynamicMesh
-    from causalcast.runtime.links.rpc import Fetch, Question, Rpc
+    from causalcast.runtime.links.rpc import Fetch, PeerAnswer, Question, Rpc
     from causalcast.runtime.transport.address import Address
+
+_OFFERING_VERSION: Final = 12
+"""The first `Hello.version` of a member that offers connections."""
 
 
 class ContactLines:
@@ -23,41 +34,110 @@ class ContactLines:
 
     def __init__(self, mesh: DynamicMesh) -> None:
         self._mesh = mesh
-        self._lines: dict[Address, tuple[str, Rpc]] = {}
-        """Each connection with the identity that its hello has given. The contact keeps a transfer under that."""
+        self._lines: dict[Address, Rpc] = {}
+        self._offers: dict[Address, Rpc | None] = {}
+        """The latest members that open the connections themselves, each with its connection until that is used."""
+        self.takes_offers = False
+        """Whether this process is looking for a group, or joining one."""
 
-    async def request(self, address: Address, request: Question | Fetch) -> Rpc:
+    async def request(self, address: Address, request: Question | Fetch | DialJoiner) -> Rpc:
         """Send `request`, and return the RPC once its first reply is there. Raises `LinkError`.
 
         The caller reads all replies, or else calls `hang_up`.
         """
-        identity = self._mesh.me.name
         try:
-            known_as, rpc = self._lines.get(address, ("", None))
-            if rpc is not None and known_as == identity and rpc.error is None:
+            if (rpc := self._lines.get(address)) is not None and self._is_usable(rpc):
                 with suppress(LinkError):
                     return await _replied(rpc, request)
             self.hang_up(address)
-            rpc = await self._mesh.open_rpc(address)
-            self._lines[address] = (identity, rpc)
+            rpc = await (self._next_offer(address) if address in self._offers else self._mesh.open_rpc(address))
+            self._lines[address] = rpc
             return await _replied(rpc, request)
         except BaseException:
             self.hang_up(address)
             raise
 
+    def _is_usable(self, rpc: Rpc) -> bool:
+        # The contact keeps a transfer under the identity that the hello has given.
+        return rpc.error is None and rpc.own_name == self._mesh.me.name
+
+    async def open_link(self, address: Address, contact: PeerAnswer) -> ProcessId:
+        """Open a link to the member at `address`, which has answered as `contact`, and return its identity.
+
+        Raises `LinkError`.
+        """
+        mesh = self._mesh
+        if address not in self._offers:
+            return await mesh.introduce(address)
+        mesh.awaited_contact = contact.identity
+        try:
+            (await self.request(address, DialJoiner())).inbox.clear()
+            deadline = time.monotonic() + HANDSHAKE_S
+            if not await poll_until(
+                lambda: mesh.is_connected(contact.identity), every_s=QUICK_POLL_S, deadline=deadline
+            ):
+                raise LinkError(f"{contact.identity} has not connected within {HANDSHAKE_S:g} s")
+        finally:
+            mesh.awaited_contact = ""
+        return contact.identity
+
+    # ------------------------------------------------------------------ members that dial
+
+    def expect_offer(self, call: Rpc) -> bool:
+        """Return whether the member that has made this call to its seed is to offer a connection."""
+        address = self._mesh.address_of_caller(call)
+        if not self.takes_offers or address is None or call.hello.version < _OFFERING_VERSION:
+            return False
+        self._offers.setdefault(address, None)
+        if len(self._offers) > SEARCHED_ADDRESSES:
+            self._drop_offer(next(iter(self._offers)))
+        return True
+
+    async def keep_offer(self, rpc: Rpc) -> None:
+        """Reply to an `OfferLine`. If the connection is accepted, wait for its end. Raises `LinkError`."""
+        address = self._mesh.address_of_caller(rpc)
+        is_accepted = self.expect_offer(rpc)
+        rpc.send(is_accepted)
+        if is_accepted and address is not None:
+            if (earlier := self._offers[address]) is not None:
+                self._mesh.end_rpc(earlier)
+            rpc.keep_open()
+            self._offers[address] = rpc
+            await self._mesh.wait_for_end(rpc)
+
+    async def _next_offer(self, address: Address) -> Rpc:
+        """Return the next connection from `address`. If none comes, it is dialled from now on."""
+        deadline = time.monotonic() + ASK_S
+        while await poll_until(lambda: self._offers.get(address), every_s=QUICK_POLL_S, deadline=deadline):
+            rpc = self._offers[address]
+            self._offers[address] = None
+            assert rpc is not None
+            if self._is_usable(rpc):
+                return rpc
+            self._mesh.end_rpc(rpc)
+        self._drop_offer(address)
+        raise LinkError(f"the member at {address} has called, but has not connected again within {ASK_S:g} s")
+
+    def _drop_offer(self, address: Address) -> None:
+        if (rpc := self._offers.pop(address, None)) is not None:
+            self._mesh.end_rpc(rpc)
+
+    # ------------------------------------------------------------------ ends
+
     def hang_up(self, address: Address) -> None:
         """End the connection to `address`, if there is one."""
         if address in self._lines:
-            _, rpc = self._lines.pop(address)
-            self._mesh.end_rpc(rpc)
+            self._mesh.end_rpc(self._lines.pop(address))
 
     def close(self) -> None:
-        """End all connections."""
-        for address in list(self._lines):
+        """End all connections, and decline further offers."""
+        self.takes_offers = False
+        for address in [*self._lines, *self._offers]:
             self.hang_up(address)
+            self._drop_offer(address)
 
 
-async def _replied(rpc: Rpc, request: Question | Fetch) -> Rpc:
+async def _replied(rpc: Rpc, request: Question | Fetch | DialJoiner) -> Rpc:
     await rpc.write(request)
     await rpc.until(lambda: bool(rpc.inbox))
     return rpc

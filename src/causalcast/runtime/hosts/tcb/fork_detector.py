@@ -116,10 +116,12 @@ class ForkDetector:
         silent: Callable[[], Collection[ProcessId]],
         phantom_wait_s: Callable[[], float],
         look_soon: Callable[[], None],
+        offer_line: Callable[[Address], None],
     ) -> None:
         """The callbacks return what the host has under their names, and how late another member may acknowledge."""
         self._phantom_wait_s = phantom_wait_s
         self._look_soon = look_soon
+        self._offer_line = offer_line
         self._is_searching = False
         """Whether the last search has had an address to ask."""
         self._decided = decided
@@ -141,7 +143,7 @@ class ForkDetector:
         self._unlinked: set[ProcessId] = set()
         """Members that have answered while their link was down."""
         self._expected_by: dict[Address, ProcessId] = {}
-        """By address, the unknown member that has answered that it still waits for this founder."""
+        """By address, the unknown member that has answered that it counts this one as a member."""
         self._unknown_at: dict[Address, tuple[float, float]] = {}
         """Where a member does not know this one: since when, and when this one is to introduce itself next."""
         self._replaced_since: dict[ProcessId, float] = {}
@@ -385,6 +387,8 @@ class ForkDetector:
         answer = await mesh.ask(address, Question(host.name, member=True, standing=standing))
         if isinstance(answer, PeerAnswer):
             self._learn_from(address, answer)
+            if answer.wants_line and is_listed:
+                self._offer_line(address)
         else:
             mesh.note_attempt(address, answer)
         if isinstance(answer, PeerAnswer) and answer.stage == "member" and host.membership.is_member:
@@ -511,16 +515,18 @@ class ForkDetector:
     def _relink(self, address: Address, answer: PeerAnswer) -> None:
         """Dial a member that has answered twice without a connection.
 
-        It may not dial, if its clone has done that. Or it cannot, because this founder is behind NAT. If all other
-        founders were replaced before this one started, it learns of their successors only through such a link.
+        It may not dial, if its clone has done that. Or it cannot, because this member is behind NAT. Then only such a
+        link may tell this member of a join: if all other founders were replaced before this one started, or if the
+        only seed has rejoined through another member behind NAT.
         """
         mesh = self._mesh
         name = answer.identity
+        counts_this_member = answer.expects or (answer.holder == mesh.me.incarnation and name not in mesh.gone)
         if name in self._unlinked:
             mesh.dial(name)
         elif self._host.protocol.accepts(name) and not mesh.is_connected(name):
             self._unlinked.add(name)
-        elif answer.expects and name not in self._host.protocol.known and name not in mesh.links:
+        elif counts_this_member and name not in self._host.protocol.known and name not in mesh.links:
             if self._expected_by.get(address) == name:
                 mesh.learn(name, f"{answer.incarnation:x}@{address}")
                 mesh.link_to(name)

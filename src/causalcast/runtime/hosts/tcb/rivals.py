@@ -2,9 +2,9 @@
 
 A second group arises when all members on the `join` list (the *seeds*) restart without journals while other members
 keep running. So a group that has no member at any seed keeps calling its seeds. A process that is about to bootstrap a
-group first listens for such a call, and joins the caller's group instead. If there are two groups nevertheless, which
-is a split brain, `protocols.giving_way` decides, and the same calls lead the members of the losing group into the other
-group.
+group first listens for such a call, and joins the caller's group instead (`seed_lines`). If there are two groups
+nevertheless, which is a split brain, `protocols.giving_way` decides, and the same calls lead the members of the losing
+group into the other group.
 
 All that holds only between *related* groups, since a member of another deployment may have been given a seed's old IP
 address. One group must have a member at a seed of the other. Then they are related at once if their lists have an entry

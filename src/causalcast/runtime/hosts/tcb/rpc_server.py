@@ -12,11 +12,22 @@ from typing import TYPE_CHECKING
 from msgspec.structs import replace
 
 from causalcast.runtime.limits import HANDSHAKE_S
-from causalcast.runtime.links.rpc import REQUEST, Fetch, FetchTopic, OpenCallLine, OpenRelay, Question
+from causalcast.runtime.links.rpc import (
+    REQUEST,
+    DialJoiner,
+    Fetch,
+    FetchTopic,
+    OfferLine,
+    OpenCallLine,
+    OpenRelay,
+    Question,
+)
+from causalcast.runtime.transport.frames import LinkError
 
 if TYPE_CHECKING:
     from causalcast.runtime.hosts.tcb.admission import Admission
     from causalcast.runtime.hosts.tcb.calls import CallLines
+    from causalcast.runtime.hosts.tcb.contact_line import ContactLines
     from causalcast.runtime.hosts.tcb.fork_detector import ForkDetector
     from causalcast.runtime.hosts.tcb.holding import Holding
     from causalcast.runtime.hosts.tcb.reachability import Reachability
@@ -27,6 +38,7 @@ if TYPE_CHECKING:
 class RpcServer:
     """The parts that answer requests. The server has no state of its own."""
 
+    _lines: ContactLines
     _admission: Admission
     _holding: Holding
     _calls: CallLines
@@ -41,16 +53,23 @@ class RpcServer:
         while True:
             async with asyncio.timeout(HANDSHAKE_S):
                 request = await rpc.read(REQUEST)
-            await self._reply(rpc, request)
+            await self.reply(rpc, request)
             if not isinstance(request, Question | Fetch):
                 return
 
-    async def _reply(self, rpc: Rpc, request: Request) -> None:
+    async def reply(self, rpc: Rpc, request: Request) -> None:
+        """Reply to one request. Raises `LinkError`."""
         if isinstance(request, Question):
             answer = self._admission.answer(rpc, request)
             if request.topics and answer.stage == "member":
                 answer = replace(answer, kept=await self._holding.kept_without(rpc.peer, request.topics))
+            if request.standing is not None and self._lines.expect_offer(rpc):
+                answer = replace(answer, wants_line=True)
             await rpc.write(answer)
+        elif isinstance(request, OfferLine):
+            await self._lines.keep_offer(rpc)
+        elif isinstance(request, DialJoiner):
+            raise LinkError(f"{rpc.peer} asks to be dialled on a connection that it has dialled itself")
         elif isinstance(request, Fetch):
             await self._admission.stream(rpc, request)
         elif isinstance(request, FetchTopic):

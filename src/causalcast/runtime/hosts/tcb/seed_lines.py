@@ -1,0 +1,89 @@
+"""A member opens the connections over which a restarted seed joins, since the seed may be unable to dial it (NAT).
+
+A group without a member at a seed keeps calling its seeds, see `rivals`. A process that is looking for a group answers
+such a call with `wants_line`. The member then connects with `OfferLine`, and serves the seed's requests on that
+connection as if the seed had dialled it. When the connection ends, the member offers the next one, until the seed
+declines. The member also dials their link, when the seed asks with `DialJoiner`.
+
+So the steps of a join are the same in either direction. `ContactLines` is the seed's side.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+from typing import TYPE_CHECKING
+
+from causalcast.runtime.limits import HANDSHAKE_S, REDIAL_FIRST_S
+from causalcast.runtime.links.rpc import ACCEPTANCE, REQUEST, DialJoiner, Fetch, OfferLine, Question
+from causalcast.runtime.transport.frames import LinkError
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable
+
+    from causalcast.model import ProcessId
+    from causalcast.runtime.hosts.tcb.core import MemberCore
+    from causalcast.runtime.links.rpc import Request, Rpc
+    from causalcast.runtime.transport.address import Address
+
+
+class SeedLines:
+    """The connections that one member offers, at most one to each of its seeds."""
+
+    def __init__(self, host: MemberCore, reply: Callable[[Rpc, Request], Awaitable[None]]) -> None:
+        """`reply` answers one request of a joiner."""
+        self._host = host
+        self._mesh = host.mesh
+        self._reply = reply
+        self._joiners: dict[Address, set[ProcessId]] = {}
+        """The seeds that are being served, each with the identity to which this member has begun a link there."""
+
+    def offer(self, seed: Address) -> None:
+        """Keep a connection to `seed` for as long as it wants one."""
+        if seed not in self._joiners:
+            self._joiners[seed] = set()
+            self._mesh.spawn(self._keep_offering(seed))
+
+    async def _keep_offering(self, seed: Address) -> None:
+        try:
+            while self._host.membership.is_member and await self._serve_one_line(seed):
+                await asyncio.sleep(REDIAL_FIRST_S)
+        finally:
+            self._stop_dialling(seed)
+            del self._joiners[seed]
+
+    async def _serve_one_line(self, seed: Address) -> bool:
+        """Offer a connection, and serve it until it ends. Return whether the seed may need another."""
+        is_accepted = False
+        with suppress(LinkError, TimeoutError):
+            async with self._mesh.rpc(seed, OfferLine()) as rpc:
+                async with asyncio.timeout(HANDSHAKE_S):
+                    is_accepted = await rpc.read(ACCEPTANCE)
+                if not is_accepted:
+                    return False
+                rpc.remote_host = seed.host
+                await self._serve(seed, rpc)
+        # Once their link is up, this member calls that seed no more, and so would not be asked again.
+        return is_accepted or any(map(self._mesh.is_connected, self._joiners[seed]))
+
+    async def _serve(self, seed: Address, rpc: Rpc) -> None:
+        while True:
+            async with asyncio.timeout(HANDSHAKE_S):
+                request = await rpc.read(REQUEST)
+            if isinstance(request, Question | Fetch):
+                await self._reply(rpc, request)
+            elif isinstance(request, DialJoiner):
+                if rpc.peer not in self._joiners[seed]:
+                    self._stop_dialling(seed)
+                self._mesh.dial_joiner(rpc.hello, seed)
+                self._joiners[seed].add(rpc.peer)
+                await rpc.write(None)
+            else:
+                raise LinkError(f"{rpc.peer} has sent {type(request).__name__}, which is no request of a joiner")
+
+    def _stop_dialling(self, seed: Address) -> None:
+        """Stop dialling the joiner at `seed`, unless it has become a member."""
+        joiners = self._joiners[seed]
+        while joiners:
+            if not self._host.protocol.accepts(name := joiners.pop()):
+                self._mesh.stop_dialling(name)
