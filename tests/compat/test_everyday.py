@@ -143,7 +143,7 @@ def test_a_planted_change_of_a_default_is_a_break(old_player, tmp_path, limit, v
     ids=["a slower start", "more objects"],
 )
 def test_a_planted_cost_of_a_bus_is_a_break(old_player, tmp_path, added, run, expected):
-    right = "        await self._enter()\n"
+    right = "        self._prepare_to_enter()\n"
     plant(Planted(expected, "runtime/bus/bus.py", right, f"{right}        {added}\n", by=""), tmp_path)
     with comparing.player(environment_with(tmp_path)) as planted:
         assert any(expected in what for what in comparing.compare(trial_of(run), old_player, planted).breaks)

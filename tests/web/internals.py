@@ -70,7 +70,7 @@ def has_all_acknowledged(layer):
     """Whether another process is known to have all that a layer has sent."""
 
     async def look():
-        return not member.outbox and member.bus._is_all_acknowledged
+        return not member.outbox and member.bus._closing.is_all_acknowledged
 
     member = member_of(layer)
     return member.wait(look)

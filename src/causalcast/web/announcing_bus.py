@@ -7,9 +7,9 @@ The exception is a withdrawal that names an heir: the jobs under way are lost wi
 
 from __future__ import annotations
 
-import math
 from typing import Final
 
+from causalcast.runtime.bus.closing import ClosingRules
 from causalcast.runtime.bus.workers import WorkerBus
 from causalcast.web.named_channels import names_an_heir
 
@@ -20,21 +20,11 @@ ANNOUNCEMENTS: Final = "channels-receivers"
 class AnnouncingBus(WorkerBus):
     """A `WorkerBus` that one task publishes to, as that of an outbox does."""
 
+    _closing_rules = ClosingRules(quiet_keys=frozenset({ANNOUNCEMENTS}))
+
     async def publish(self, topic: str, payload: bytes) -> None:
         """See `Bus.publish`. An announcement gives `flush` and `close` nothing to wait for, unless it names an heir."""
-        is_dispensable = topic == ANNOUNCEMENTS and not names_an_heir(payload) and self._is_all_acknowledged
+        is_dispensable = topic == ANNOUNCEMENTS and not names_an_heir(payload) and self._closing.is_all_acknowledged
         await super().publish(topic, payload)
         if is_dispensable:
-            self._published_at = -math.inf
-
-    @property
-    def _is_all_acknowledged(self) -> bool:
-        """Whether `flush` would return at once."""
-        if self._published_at == -math.inf:
-            return True
-        if self._is_rejoining or self._group.evicted or self._has_reached_nobody:
-            return False
-        return not self._traffic.member.host.departure.has_unacknowledged
-
-    def _warns_of(self, key: str) -> bool:
-        return key != self._table.key_of(ANNOUNCEMENTS)
+            self._closing.waive()

@@ -1,0 +1,85 @@
+"""The life cycle of a bus, with all its transitions."""
+
+from __future__ import annotations
+
+import asyncio
+from enum import Enum, auto
+from typing import Final
+
+
+class Stage(Enum):
+    """Where a bus is in its life cycle."""
+
+    NEW = auto()
+    """The bus has not joined its group yet."""
+    JOINED = auto()
+    EVICTED = auto()
+    """A publisher has learned of an eviction, but the subscriptions still get the evicted member's last events."""
+    REJOINING = auto()
+    """The member was evicted, and its successor has not announced the losses yet."""
+    ENDED = auto()
+    """The bus is closing, is closed or has failed. Its member can still run, to get its last acknowledgements."""
+    ENDED_WHILE_REJOINING = auto()
+
+
+class Change(Enum):
+    """What moves a bus to another stage."""
+
+    JOIN = auto()
+    PUBLISH_REFUSED = auto()
+    EVICTION = auto()
+    END = auto()
+
+
+_TRANSITIONS: Final = {
+    (Stage.NEW, Change.JOIN): Stage.JOINED,
+    (Stage.NEW, Change.END): Stage.ENDED,
+    (Stage.JOINED, Change.PUBLISH_REFUSED): Stage.EVICTED,
+    (Stage.JOINED, Change.EVICTION): Stage.REJOINING,
+    (Stage.JOINED, Change.END): Stage.ENDED,
+    (Stage.EVICTED, Change.JOIN): Stage.JOINED,
+    (Stage.EVICTED, Change.EVICTION): Stage.REJOINING,
+    (Stage.EVICTED, Change.END): Stage.ENDED,
+    (Stage.REJOINING, Change.JOIN): Stage.JOINED,
+    (Stage.REJOINING, Change.END): Stage.ENDED_WHILE_REJOINING,
+    (Stage.ENDED, Change.EVICTION): Stage.ENDED_WHILE_REJOINING,
+    (Stage.ENDED_WHILE_REJOINING, Change.JOIN): Stage.ENDED,
+}
+"""Any other change leaves the stage as it is."""
+
+
+class LifeCycle:
+    """The stage of one bus."""
+
+    def __init__(self) -> None:
+        self.stage = Stage.NEW
+        self.rejoins = 0
+        self._is_settled = asyncio.Event()
+
+    def advance(self, change: Change) -> None:
+        """Move to the stage that follows from `change`."""
+        self.stage = _TRANSITIONS.get((self.stage, change), self.stage)
+        if self.is_joined or self.has_ended:
+            self._is_settled.set()
+        else:
+            self._is_settled.clear()
+
+    async def wait_until_settled(self) -> None:
+        """Wait until the bus has joined its group, or has ended."""
+        while not self._is_settled.is_set():
+            await self._is_settled.wait()
+
+    @property
+    def is_joined(self) -> bool:
+        """Whether the bus accepts publications."""
+        return self.stage is Stage.JOINED
+
+    @property
+    def is_rejoining(self) -> bool:
+        """Whether the bus has no member in the group, because of an eviction."""
+        return self.stage in (Stage.REJOINING, Stage.ENDED_WHILE_REJOINING)
+
+    @property
+    def has_ended(self) -> bool:
+        """Whether the bus is closing, is closed or has failed."""
+        return self.stage in (Stage.ENDED, Stage.ENDED_WHILE_REJOINING)
