@@ -81,7 +81,7 @@ async def publish_and_evict(bus, topic, payload):
         bus._group.evict("m2.example.com")
 
 
-def forgo_floor(fence, _readings):
+def forgo_floor(fence, *_, **__):
     fence.forgo_floor()
 
 

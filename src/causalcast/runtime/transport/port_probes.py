@@ -54,13 +54,14 @@ class PortProbes:
 
     async def _probe(self, address: Address) -> None:
         while True:
-            if await self._is_refused(address):
+            if await self.is_refused(address):
                 self._refusing.add(address)
             else:
                 self._refusing.discard(address)
             await asyncio.sleep(PROBE_PAUSE_S)
 
-    async def _is_refused(self, address: Address) -> bool:
+    async def is_refused(self, address: Address) -> bool:
+        """Probe `address` once, and return whether its port has refused the connection."""
         try:
             hosts = await self._names.resolve(address)
             connected = await connect([candidate_of(host, address.port) for host in hosts], HANDSHAKE_S)

@@ -22,7 +22,7 @@ from causalcast.runtime.limits import JOIN_S
 from causalcast.runtime.transport.joining import ContactLostError, JoinError
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Collection
+    from collections.abc import Callable, Collection, Iterable
 
     from causalcast.runtime.hosts.overlay.host import OverlayHost
     from causalcast.runtime.hosts.overlay.session import Session
@@ -136,6 +136,9 @@ class OverlayMembership(Membership):
     def counted(self) -> Collection[ProcessId]:
         host = self._host
         return {*host.mesh.neighbours(), *host.mesh.missing}
+
+    def known_members(self) -> Iterable[ProcessId]:
+        return self._host.mesh.book.living()
 
     def evicted_s(self, peer: ProcessId) -> float | None:
         host = self._host

@@ -15,7 +15,7 @@ from causalcast.runtime.transport.identity import member_name
 from causalcast.runtime.transport.joining import JoinError
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Mapping
+    from collections.abc import Collection, Iterable, Mapping
 
     from causalcast.runtime.hosts.base import BaseHost
     from causalcast.runtime.transport.address import Address
@@ -98,6 +98,10 @@ class Membership(ABC):
     @abstractmethod
     def counted(self) -> Collection[ProcessId]:
         """The other members that this one knows of, and that have neither left nor been removed."""
+
+    def known_members(self) -> Iterable[ProcessId]:
+        """Return the members that may still run, even if this one does not watch them, the latest first."""
+        return self.counted
 
     @property
     def split_off(self) -> Mapping[ProcessId, Address]:

@@ -1,0 +1,91 @@
+"""`PeerWatch` tells the `Fence` and the `Suspects` of a bus what hellos, suspicions and probes show of its peers."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import time
+from itertools import islice
+from typing import TYPE_CHECKING, Final
+
+from causalcast.runtime.bus.suspects import Suspects
+from causalcast.runtime.transport.identity import member_name
+from causalcast.runtime.transport.port_probes import PROBED_PORTS, PortProbes
+
+if TYPE_CHECKING:
+    from causalcast.model import MembershipChanged, ProcessId
+    from causalcast.runtime.bus.fence import Fence
+    from causalcast.runtime.bus.topics import TopicTable
+    from causalcast.runtime.hosts.base import BaseHost
+    from causalcast.runtime.transport.address import Address
+    from causalcast.runtime.transport.frames import BusClocks
+
+PRESUMED_MEMBERS: Final = 8
+"""The most members of its address book that a bus suspects when it has lost its last neighbour in an overlay."""
+
+
+class PeerWatch:
+    """The `ClockExchange` of one bus, across all its members."""
+
+    def __init__(self, fence: Fence, table: TopicTable) -> None:
+        self.first_peer_start = math.inf
+        """The `time.monotonic` since which some peer has run. It is minus infinity for a peer that is no bus."""
+        self._fence = fence
+        self._table = table
+        self._suspects = Suspects()
+        self._probing: set[asyncio.Task[None]] = set()
+
+    def readings(self) -> BusClocks:
+        """Return the clocks for a hello."""
+        return self._fence.readings()
+
+    def learn(self, sender: ProcessId, readings: BusClocks | None) -> None:
+        """Take note of the hello of `sender`. A member that is no bus has no `readings`."""
+        name = member_name(sender)
+        if readings is None:
+            self.first_peer_start = -math.inf
+            self._suspects.acquit(name)
+        elif readings.bus != self._fence.id:
+            now = time.monotonic()
+            started_at = now - readings.age / 1e9
+            self.first_peer_start = min(self.first_peer_start, started_at)
+            self._fence.learn(readings, has_subscription=self._table.has_subscription)
+            if self._suspects.meet(name, readings.bus, started_at, now):
+                reason = f"{name} has terminated while it was unreachable, so its last messages may be lost"
+                self._table.announce_gap("", reason)
+
+    def note(self, event: MembershipChanged, host: BaseHost) -> None:
+        """Take note of an event of `host`."""
+        for identity in (*event.back, *event.left):
+            self._suspects.acquit(member_name(identity))
+        if not event.silent:
+            return
+        reached = set(map(member_name, host.liveness.peers.reachable()))
+        presumed = islice(host.membership.known_members(), PRESUMED_MEMBERS) if event.alone else ()
+        for identity in dict.fromkeys((*event.silent, *presumed)):
+            name = member_name(identity)
+            if name in reached or name == member_name(host.name):  # a successor can be heard before this event
+                continue
+            address = host.membership.address_of(identity)
+            machine = name if address is None else address.host
+            is_presumed = identity not in event.silent
+            self._suspects.suspect(name, machine, 1 + len(reached), time.monotonic(), is_presumed=is_presumed)
+            if address is not None and len(self._probing) < PROBED_PORTS:
+                task = asyncio.create_task(self._probe(name, address, host), name=f"causalcast probes {address}")
+                self._probing.add(task)
+                task.add_done_callback(self._probing.discard)
+
+    def member_was_evicted(self) -> None:
+        """Note an eviction of this bus, which gives all its subscriptions a gap."""
+        self._fence.member_was_evicted()
+        self._suspects.acquit_all()
+
+    def stop(self) -> list[asyncio.Task[None]]:
+        """Cancel all probes, and return their tasks."""
+        for task in self._probing:
+            task.cancel()
+        return [*self._probing]
+
+    async def _probe(self, name: str, address: Address, host: BaseHost) -> None:
+        if await PortProbes(host.mesh, host.mesh.names).is_refused(address):
+            self._suspects.acquit(name)
