@@ -10,7 +10,7 @@ The files stand for the kernel's page cache. A sync writes nothing, and only not
 
 A sync costs O(size of the file).
 
-The files are real since the journal's tail is mapped into memory. A killed process is first detached from its links
+The files are real since the journal's tail can be memory-mapped. A killed process is first detached from its links
 and its files, and then cancelled. So nothing that it does while it unwinds can be seen.
 """
 

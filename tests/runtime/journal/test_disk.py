@@ -21,7 +21,7 @@ import pytest
 import causalcast
 from causalcast import JournalError
 from causalcast.runtime.journal import database as journal_file
-from causalcast.runtime.journal import tail
+from causalcast.runtime.journal import tail, volume
 from causalcast.runtime.journal.inputs import BroadcastInput
 from causalcast.runtime.journal.journal import SYNC_BURST, Journal, JournalOwner, owner_of
 from causalcast.runtime.limits import TAIL_BYTES
@@ -170,7 +170,7 @@ def test_a_platform_that_lacks_a_call_keeps_a_journal(tmp_path, monkeypatch, lac
         monkeypatch.delattr(os, "fdatasync", raising=False)
         monkeypatch.setattr(fcntl, "F_FULLFSYNC", 51, raising=False)
         monkeypatch.setattr(fcntl, "fcntl", flush)
-        monkeypatch.setattr(tail, "sys", mock.Mock(platform="darwin"))
+        monkeypatch.setattr(volume, "sys", mock.Mock(platform="darwin"))
 
     async def life():
         async with causalcast.open("a", listen="127.0.0.1:0", journal=tmp_path / "j") as group:

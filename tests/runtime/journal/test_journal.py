@@ -257,7 +257,8 @@ def test_a_member_with_a_full_disk_does_not_blame_its_peers() -> None:
     with Cluster(1) as cluster:
         ann = cluster.group("ann", apply=lambda _: None)
         cluster.group("bob", apply=lambda _: None)
-        with mock.patch("os.pwrite", side_effect=OSError(errno.ENOSPC, "No space left on device")):
+        no_space = OSError(errno.ENOSPC, "No space left on device")
+        with mock.patch("causalcast.runtime.journal.tail.write_at", side_effect=no_space):  # the tail cannot grow
             cluster.run(ann.broadcast(bytes(4 * TAIL_BYTES)))
             cluster.advance(5)
             assert "ann sends it nothing while it waits for" in ann.status().peers["bob"].reason

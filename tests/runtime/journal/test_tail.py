@@ -24,6 +24,7 @@ from causalcast import JournalError
 from causalcast.runtime.journal import database as journal_file
 from causalcast.runtime.journal import journal as journal_module
 from causalcast.runtime.journal import tail as tail_module
+from causalcast.runtime.journal import volume as volume_module
 from causalcast.runtime.journal import writer as journal_writer
 from causalcast.runtime.journal.disk import steps_of
 from causalcast.runtime.journal.inputs import BroadcastInput, Taken
@@ -78,14 +79,24 @@ def _stepped(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(journal_writer, "DiskWorker", Stepped)
 
 
-def first_volume(path: Path) -> tuple[tail_module.Tail, tail_module.Volume]:
+@pytest.fixture(params=["mapped", "written"])
+def _each_volume(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(volume_module, "overwrites_in_place", lambda _: request.param == "mapped")
+
+
+@pytest.fixture
+def _mapped(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(volume_module, "overwrites_in_place", lambda _: True)
+
+
+def first_volume(path: Path) -> tuple[tail_module.Tail, volume_module.Volume]:
     file = tail_module.Tail(path, 5, 0)
     volume = file.reserve(0)
     file.begin(volume)
     return file, volume
 
 
-def use_again(file: tail_module.Tail, volume: tail_module.Volume) -> None:
+def use_again(file: tail_module.Tail, volume: volume_module.Volume) -> None:
     file.end(volume)
     file.recycle(volume)
     file.begin(volume)
@@ -188,7 +199,7 @@ class Model:
 
 
 @pytest.mark.sampled(5)
-@pytest.mark.usefixtures("_small", "_quick", "_stepped")
+@pytest.mark.usefixtures("_small", "_quick", "_stepped", "_each_volume")
 @pytest.mark.parametrize("seed", range(20))
 def test_what_is_written_is_read_again(tmp_path: Path, seed: int) -> None:
     model = Model(tmp_path / "j", seed, "every-message" if seed % 2 else "interval")
@@ -204,13 +215,13 @@ def test_what_is_written_is_read_again(tmp_path: Path, seed: int) -> None:
     again.close()
 
 
-@pytest.mark.usefixtures("_small", "_quick", "_stepped")
+@pytest.mark.usefixtures("_small", "_quick", "_stepped", "_each_volume")
 def test_a_kill_at_any_instruction_leaves_all_that_was_written(tmp_path: Path) -> None:
     """Before every instruction of the interpreter in the writer: what is on the disk then."""
     folder = tmp_path / "lives"
     folder.mkdir()
     found: dict[tuple[tuple[str, bytes], ...], set[Kept]] = {}
-    writers = {tail_module.__file__, journal_module.__file__, journal_file.__file__, journal_writer.__file__}
+    writers = {each.__file__ for each in (tail_module, volume_module, journal_module, journal_file, journal_writer)}
     model: Model | None = None
 
     def trace(frame: FrameType, event: str, _: object) -> object:
@@ -272,7 +283,7 @@ class Interruption:
         return kind is MemoryError
 
     def _trace(self, frame: FrameType, event: str, _: Any) -> TraceFunction | None:
-        if frame.f_code not in {tail_module.Volume.take.__code__, tail_module.Volume.put.__code__}:
+        if frame.f_code.co_filename != volume_module.__file__ or frame.f_code.co_name not in {"take", "put", "_append"}:
             return None
         frame.f_trace_opcodes = True
         if event == "opcode":
@@ -283,7 +294,7 @@ class Interruption:
         return self._trace
 
 
-@pytest.mark.usefixtures("_small", "_quick", "_stepped")
+@pytest.mark.usefixtures("_small", "_quick", "_stepped", "_mapped")
 def test_an_exception_at_any_instruction_of_a_body_leaves_the_tail_usable(tmp_path: Path) -> None:
     """Takes come behind it, and they are one word each: what the body left there must not be read as records."""
     left = set()
@@ -317,6 +328,40 @@ def test_an_exception_at_any_instruction_of_a_body_leaves_the_tail_usable(tmp_pa
 
 
 @pytest.mark.usefixtures("_small", "_quick", "_stepped")
+@pytest.mark.parametrize("entry", [b"\xff" * 100, 9], ids=["body", "take"])
+def test_an_exception_at_any_instruction_of_a_written_record_leaves_the_tail_usable(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, entry: bytes | int
+) -> None:
+    monkeypatch.setattr(volume_module, "overwrites_in_place", lambda _: False)
+    for instruction in count(1):
+        path = tmp_path / str(instruction)
+        file, first = first_volume(path)
+        assert first.put(b"first")
+        interruption = Interruption(instruction)
+        with interruption:
+            first.take(entry) if isinstance(entry, int) else first.put(entry)
+        if not first.put(b"x"):
+            file.end(first)
+            file.begin(second := file.reserve(0))
+            assert second.put(b"x")
+        assert entries_in(path) in ([b"first", entry, b"x"], *[[b"first", b"x"]] * (interruption.left <= 0))
+        latest = file.number
+        file.recycle(first)
+        if latest == 1:
+            file.end(first)
+        else:
+            file.end(second)
+            file.recycle(second)
+        file.begin(first)
+        assert all(map(first.take, range(20)))
+        assert entries_in(path, latest) == list(range(20))
+        file.close()
+        if interruption.left > 0:
+            break
+    assert instruction > 50
+
+
+@pytest.mark.usefixtures("_small", "_quick", "_stepped", "_mapped")
 def test_a_kill_after_an_exception_at_any_instruction_leaves_all_that_was_written(tmp_path: Path) -> None:
     seen: set[bytes] = set()
     for instruction in count(1):
@@ -523,6 +568,7 @@ def test_the_tail_stays_bounded_and_inputs_move_only_without_snapshots(tmp_path,
 
 
 @pytest.mark.usefixtures("_small", "_quick", "_stepped")
+@pytest.mark.usefixtures("_mapped")
 def test_a_tail_that_cannot_grow_goes_on_in_the_space_it_has(tmp_path):
     journal = open_at(tmp_path / "j")
     entries = [BroadcastInput(bytes(50), "", number) for number in range(100)]
@@ -593,6 +639,7 @@ def test_a_moved_tail_of_the_first_release_keeps_its_last_takes(tmp_path: Path, 
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux caches a file in units as large as its writes")
+@pytest.mark.usefixtures("_mapped")
 def test_no_write_or_read_ahead_brings_an_extent_back_into_the_cache_in_large_units(tmp_path: Path) -> None:
     tail = tail_module.Tail(tmp_path / "tail", 1, 0)
     with mock.patch("os.pwrite", wraps=os.pwrite) as pwrite:

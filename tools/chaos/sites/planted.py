@@ -106,8 +106,8 @@ PLANTED: Final = (
     Planted(
         "journal-tail-is-not-synced",
         "runtime/journal/tail.py",
-        "                volume.flush()\n            sync_data(self._file)",
-        "                volume.flush()",
+        "            sync_data(self._file)  # on Linux",
+        "            pass  # on Linux",
         faults=("power loss",),
     ),
     Planted(
