@@ -6,11 +6,15 @@ from collections.abc import Callable
 from typing import NamedTuple
 from unittest.mock import patch
 
+from msgspec.structs import replace
+
 from causalcast import Bus, LastHolderError
 from causalcast.runtime.bus.fence import Fence
 from causalcast.runtime.bus.history import History
 from causalcast.runtime.bus.subscription import Subscription
+from causalcast.runtime.bus.suspects import Suspects
 from causalcast.runtime.bus.topics import TopicTable
+from causalcast.runtime.hosts.durable.storage import JournalStorage
 from causalcast.runtime.hosts.locamu.bootstrap import NO_ROOT
 from causalcast.runtime.hosts.locamu.succession import Succession
 from chaos.buses.plan import KEPT_PLANS, draw
@@ -35,9 +39,32 @@ TREE_DEPLOY = Plan(4, "locamu", NAMES, (Fault("rolling", 12, 20, NAMES, count=1)
 CLOSE_IN_A_CUT = with_faults(
     *bursts(5), Fault("partition", 9, 40, ("m2",)), *bursts(20), Fault("stop", 30, 30, ("m2",))
 )
+DEPLOY_IN_A_CUT = with_faults(Fault("partition", 20, 45, ("m2",)), *bursts(25), Fault("stop", 40, 25, ("m0", "m1")))
+RESTART_IN_A_CUT = with_faults(Fault("partition", 20, 35, ("m2",)), Fault("stop", 35, 1, ("m1",)))
 RESTART = with_faults(*bursts(5), Fault("stop", 9, 1, ("m2",)), *bursts(20))
 CHANGING_SIDES = draw(100_005)
-(SUBSCRIBER_RESTARTS,) = named(str(KEPT_PLANS / "a_member_of_a_cube_restarts_during_a_cut.json"))
+SUBSCRIBER_RESTARTS = Plan(
+    3,
+    "vcube-ps",
+    NAMES,
+    (
+        Fault("partition", 20, 13, ("m1",)),
+        Fault("burst", 22, 0, ("m0",), count=3),
+        Fault("kill", 33, 1, ("m2",)),
+        Fault("partition", 33, 30, ("m1", "m2")),
+    ),
+    has_peers=True,
+)
+CONSUMER_IS_KILLED = replace(
+    with_faults(
+        Fault("slow-archive", 20, 20, ("m2",)),
+        Fault("burst", 25, 0, ("m0",), count=40),
+        Fault("kill", 25.5, 1, ("m2",)),
+    ),
+    journals=("m2",),
+)
+(SHORT_OUTAGE,) = named(str(KEPT_PLANS / "two_buses_rejoin_while_a_third_is_briefly_cut_off.json"))
+WRONG_CLOCK = Fault("offset-clock", 0, 0, ("m0",), count=-600)
 
 hand_out = TopicTable.hand_out
 publish = Bus.publish
@@ -81,6 +108,11 @@ async def publish_and_evict(bus, topic, payload):
         bus._group.evict("m2.example.com")
 
 
+def fence_everything(fence):
+    """An eviction fences all that is older, whoever has sent it."""
+    fence._raise(fence._previous, {})
+
+
 def forgo_floor(fence, *_, **__):
     fence.forgo_floor()
 
@@ -96,7 +128,7 @@ async def close_with_an_error(bus, timeout=None):
 
 
 async def close_with_a_warning(bus, timeout=None):
-    bus._warn("its publications may be lost")
+    bus._warn("closes although its messages may be lost")
     await close(bus, timeout)
 
 
@@ -119,6 +151,29 @@ BUS_FAULTS = {
         "order", CHANGING_SIDES, in_place_of(Fence, "member_was_evicted", lambda _: None)
     ),
     "no floor at a start": Planted("old message", SUBSCRIBER_RESTARTS, in_place_of(Fence, "learn", forgo_floor)),
+    "a fence for unrelated messages": Planted(
+        "majority", SHORT_OUTAGE, in_place_of(Fence, "member_was_evicted", fence_everything)
+    ),
+    "a gap beside a wrong clock": Planted(
+        "needless gap", with_faults(WRONG_CLOCK, *bursts(9)), in_place_of(TopicTable, "hand_out", hand_out_with_a_gap)
+    ),
+    "old messages beside a wrong clock": Planted(
+        "old message",
+        with_faults(WRONG_CLOCK, *RESTART.faults),
+        in_place_of(TopicTable, "hand_out", hand_out_all_again),
+    ),
+    "no position in a batch": Planted(
+        "journal repeats", CONSUMER_IS_KILLED, in_place_of(JournalStorage, "advance", lambda *_: None)
+    ),
+    "no open batch in a journal": Planted(
+        "journal loses", CONSUMER_IS_KILLED, in_place_of(JournalStorage, "stored_batches", lambda _: [])
+    ),
+    "no gap for a deploy behind a partition": Planted(
+        "silent deploy", DEPLOY_IN_A_CUT, in_place_of(Suspects, "is_lost", lambda *_: False)
+    ),
+    "a gap for each successor": Planted(
+        "needless gap", RESTART_IN_A_CUT, in_place_of(Suspects, "is_lost", lambda *_: True)
+    ),
     "a span in reverse": Planted("order", HEALTHY, changing_spans(lambda span: span[::-1])),
     "a message twice": Planted("twice", HEALTHY, changing_spans(lambda span: span + span[1:2])),
     "a gap without a loss": Planted("needless gap", HEALTHY, in_place_of(TopicTable, "hand_out", hand_out_with_a_gap)),

@@ -9,7 +9,7 @@ import sys
 import pytest
 
 from chaos import bus_deploys
-from chaos.buses.plan import FAULTS, KEPT_PLANS, SURROUNDINGS, draw
+from chaos.buses.plan import FAULTS, KEPT_PLANS, LATER_FAULTS, SURROUNDINGS, draw
 from chaos.groups.plan import SYSTEMS, Fault, Plan, named
 from harness.processes import ROOT
 from tests.groups.internals import BUS_FAULTS
@@ -51,8 +51,19 @@ def test_a_tree_is_deployed_under_new_names_without_a_gap(outcome_of, stack, dep
     assert outcome["counts"].keys().isdisjoint({"gaps", "rejoins"})
 
 
+def test_a_seed_below_the_fresh_ones_keeps_its_plan():
+    """The manual names this seed."""
+    assert [(fault.kind, fault.at) for fault in draw(833_309_374).faults] == [
+        ("blackhole", 12),
+        ("jobs", 33.03),
+        ("deploy", 57.13),
+        ("one-way", 58.4),
+        ("partition", 78.11),
+    ]
+
+
 def test_the_gates_seeds_have_every_fault():
-    assert {fault.kind for seed in BUS_SEEDS for fault in draw(seed).faults} == {*FAULTS, *SURROUNDINGS}
+    assert {fault.kind for seed in BUS_SEEDS for fault in draw(seed).faults} == {*FAULTS, *SURROUNDINGS, *LATER_FAULTS}
     assert any(draw(seed).behind_nat for seed in BUS_SEEDS)
     assert any(draw(seed).journals for seed in BUS_SEEDS)
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 import causalcast
 from causalcast import protocols
@@ -12,6 +12,9 @@ from chaos.buses.record import READ_TOPICS
 
 if TYPE_CHECKING:
     from chaos.buses.readers import Reader
+
+SLOW_MESSAGE_S: Final = 0.05
+"""How long a slow archive takes for each message, so that it can end in the middle of a batch."""
 
 
 class Archive(Process):
@@ -22,7 +25,12 @@ class Archive(Process):
         plain_name = protocols.stack(self._record.plan.stack).plain_name
         if "peers" in options:
             options["peers"] = {plain_name(name): address for name, address in options["peers"].items()}
+        options["redeliver"] = self._redelivers
         return causalcast.open(plain_name(self.life.name), journal=self._member.disk.folder / "journal", **options)
+
+    @property
+    def _redelivers(self) -> bool:
+        return any(fault.kind == "slow-archive" and fault.count for fault in self._record.plan.faults)
 
     async def serve(self) -> None:
         stack = protocols.stack(self._record.plan.stack)
@@ -46,6 +54,10 @@ class Archive(Process):
                 message = event.message
                 number = self._world.numbers[message.payload.partition(b"\n")[0] + b"\n"]
                 self._world.readers.archived(reader, number, topic, message.id)
+            if self._redelivers:
+                self.bus.done()
+            if self._member.slowdowns and isinstance(event, causalcast.Delivered):
+                await asyncio.sleep(SLOW_MESSAGE_S)
 
     async def publish(self, topic: str, key: str = "") -> None:
         """Do nothing."""

@@ -6,7 +6,10 @@ import asyncio
 import contextlib
 from typing import TYPE_CHECKING
 
+from msgspec.structs import replace
+
 from chaos.buses.members import READY_S
+from chaos.buses.pauses import stop_clocks
 from chaos.buses.proxies import STALL_S
 from chaos.groups.cuts import Cuts
 from chaos.groups.plan import CUTS
@@ -32,6 +35,9 @@ class Faults:
             **dict.fromkeys(("stop", "stop-together"), self._stop),
             **dict.fromkeys(("proxy-restart", "proxy-death"), self._fail_proxy),
             "wrong-clock": self._set_clock,
+            "offset-clock": self._offset_clock,
+            "pause": self._pause,
+            "slow-archive": self._slow_down,
             "loss": self._lose,
             "deploy": self._deploy,
             "rolling": self._roll,
@@ -87,11 +93,33 @@ class Faults:
 
     async def _set_clock(self, fault: Fault) -> None:
         for offset_s in (fault.count, -fault.count):
-            for member in self._struck(fault):
-                member.clock_offset_s += offset_s
-            for process, member in self._world.processes.items():
-                process.process.machine.clock_offset_s = member.clock_offset_s
+            await self._offset_clock(replace(fault, count=offset_s))
             await asyncio.sleep(fault.seconds / 2)
+
+    async def _offset_clock(self, fault: Fault) -> None:
+        for member in self._struck(fault):
+            member.clock_offset_s += fault.count
+        for process, member in self._world.processes.items():
+            if member.name in fault.names:
+                process.process.machine.clock_offset_s += fault.count
+                process.life.clock_set_at = self._world.record.now()
+
+    async def _pause(self, fault: Fault) -> None:
+        """The machine's kernel stops too, so it is also cut off."""
+        process = self._struck(fault)[0].process
+        if process is None or process.life.is_frozen:
+            return
+        process.life.paused_at = min(process.life.paused_at, self._world.record.now())
+        process.life.paused_s += fault.seconds
+        process.process.machine.clock_offset_s += fault.seconds * fault.count
+        stop_clocks(self._world.loop, process.process, fault.seconds)
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(self._cut(replace(fault, kind="partition")))
+            await self._freeze(fault)
+
+    async def _slow_down(self, fault: Fault) -> None:
+        with self._counting(fault, "slowdowns"):
+            await asyncio.sleep(fault.seconds)
 
     async def _take_down(self, fault: Fault) -> None:
         with self._counting(fault, "held_down"):

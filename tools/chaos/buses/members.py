@@ -56,6 +56,8 @@ class Member:
         self.stuck = 0
         """How many faults keep its readers from reading."""
         self.was_stuck = False
+        self.slowdowns = 0
+        """How many faults make its archive pause after each message."""
         self.pauses = 0
         """How many faults keep it from publishing."""
         self.changed = asyncio.Event()

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from chaos.buses.proxies import STALL_S
 from chaos.groups import plan as groups
-from chaos.groups.plan import BRIEF_S, CUTS, OVERLAYS, SYSTEMS, Fault, Plan
+from chaos.groups.plan import BRIEF_S, CUTS, FRESH_SEEDS, OVERLAYS, SYSTEMS, Fault, Plan
 from harness.processes import ROOT
 
 if TYPE_CHECKING:
@@ -39,6 +39,12 @@ SURROUNDINGS: Final = {
     "wrong-clock": "the time of day of a member's machines jumps by `count` seconds, and back at half time",
 }
 """The kinds that `_in_surroundings` adds to a plan of any family."""
+LATER_FAULTS: Final = {
+    "pause": "a member's machine stops with both its clocks; with a `count`, its time of day is corrected afterwards",
+    "offset-clock": "the time of day of a member's machines is wrong by `count` seconds from now on",
+    "slow-archive": "the member with a journal takes long for each message; with a `count`, it uses `redeliver`",
+}
+"""The kinds that only `LATER_FAMILIES` have."""
 NEW_NAMES: Final = ("rolling", "blue-green", "jobs")
 """The kinds that start processes under new names. They need a `join` list."""
 OF_THE_START: Final = ("late", "brief")
@@ -70,15 +76,22 @@ SMALL_BOUNDS: Final[dict[str, float]] = {
 def draw(seed: int, kinds: tuple[str, ...] = ()) -> Plan:
     """Return the plan of a seed. Its system is that at `seed % 5`, and its family the next of `FAMILIES` in turn.
 
+    Seeds below `FRESH_SEEDS` lack `LATER_FAMILIES`, so that those in the manual and in tests keep their plans.
     With `kinds`, it has only these faults, which overlap freely.
     """
     chance = random.Random(f"buses {seed}")
     turn, index = divmod(seed, len(SYSTEMS))
-    family = _mixed if kinds else FAMILIES[turn % len(FAMILIES)]
+    turn %= len(FAMILIES) + len(LATER_FAMILIES) * (seed >= FRESH_SEEDS.start)
+    if turn >= len(FAMILIES) and not kinds:
+        return _in_order(LATER_FAMILIES[turn - len(FAMILIES)](seed, SYSTEMS[index], chance))
+    family = _mixed if kinds else FAMILIES[turn]
     plan = _healthy(seed, SYSTEMS[index], chance, is_service=family is _deploys)
     faults = _mixed(plan, chance, kinds) if kinds else family(plan, chance)
     plan = replace(plan, faults=tuple(faults))
-    plan = plan if kinds else _in_surroundings(plan, random.Random(f"surroundings {seed}"))
+    return _in_order(plan if kinds else _in_surroundings(plan, random.Random(f"surroundings {seed}")))
+
+
+def _in_order(plan: Plan) -> Plan:
     return replace(plan, faults=tuple(sorted(plan.faults, key=lambda fault: fault.at)))
 
 
@@ -248,4 +261,125 @@ FAMILIES: Final[tuple[Callable[[Plan, random.Random], list[Fault]], ...]] = (
     _deploys,
     _starts,
     _restarts,
+)
+
+
+def _with_distant_members(seed: int, system: str, chance: random.Random) -> Plan:
+    """Return a plan without faults. Most trees are deep, so that some of their members exchange no hello."""
+    plan = _healthy(seed, system, chance, is_service=False)
+    if system != "locamu" or chance.random() < 0.2:
+        return plan
+    lists = {"m0": (), "m1": ("m0",), "m2": ("m1",), "m3": ("m2",), "m4": (chance.choice(("m1", "m2", "m2")),)}
+    return Plan(seed, plan.stack, tuple(lists), seeds=("m0",), lists=lists, distance_s=plan.distance_s)
+
+
+def _restart_beside(plan: Plan, chance: random.Random, publisher: str, at: float) -> list[Fault]:
+    """Return the restart of another member, around which `publisher` publishes."""
+    candidates = plan.names[-2:] if len(plan.lists) > 1 else plan.names  # the leaves of a deep tree
+    restart = _fault(plan, chance, chance.choice(("stop", "kill")), at)
+    restart = replace(restart, names=(chance.choice([each for each in candidates if each != publisher]),), seconds=1)
+    return [
+        restart,
+        *(Fault("burst", restart.at + later, 0, (publisher,), count=3) for later in (-0.5, 1, 1.5, 2.5, 6)),
+    ]
+
+
+def _paused_machines(seed: int, system: str, chance: random.Random) -> Plan:
+    """Return a plan in which a machine is paused, and another member restarts during the pause or after it."""
+    plan = _with_distant_members(seed, system, chance)
+    name = chance.choice(plan.names[-2:])
+    pause = Fault("pause", 20, chance.choice((2, 3, 3, 20, 45, 75)), (name,), count=chance.choice((0, 0, 1)))
+    faults = [pause, *_restart_beside(plan, chance, name, pause.at + pause.seconds + chance.choice((-2, 5, 30, 70)))]
+    if chance.random() < 0.7:  # no message then corrects the timestamps of the paused machine
+        faults.append(Fault("quiet", pause.at, pause.seconds + 90, tuple(each for each in plan.names if each != name)))
+    return replace(plan, faults=tuple(faults))
+
+
+def _sensor_below_nodes(seed: int, chance: random.Random) -> Plan:
+    """Return a tree in which a bus with a wrong clock has no bus as a neighbour, and at first reads nothing."""
+    lists = {"m0": (), "m1": ("m0",), "m2": ("m1",), "m3": ("m2",), "m4": ("m0",)}
+    faults = (
+        Fault("offset-clock", 0, 0, ("m3",), count=chance.choice((-86_400, -600, -30, 600))),
+        Fault("quiet", 0, 60, ("m0", "m4")),
+        Fault("stop", 30, 1, ("m4",)),
+        *(Fault("burst", at, 0, ("m3",), count=3) for at in (20, 29.5, 31, 35)),
+    )
+    return Plan(seed, "locamu", tuple(lists), faults, journals=("m1", "m2"), seeds=("m0",), lists=lists)
+
+
+def _restart_on_the_other_side(plan: Plan, chance: random.Random, at: float) -> list[Fault]:
+    """Return faults in which a subscriber handles messages, and restarts beside a member that lacks them."""
+    publisher, subscriber, absent = chance.sample(plan.names, 3)
+    later = at + chance.choice((4, 13))
+    return [
+        Fault("partition", at, later - at, (absent,)),
+        Fault("burst", at + 2, 0, (publisher,), count=3),
+        Fault("kill", later, 1, (subscriber,)),
+        Fault("partition", later, chance.choice((5, 30)), (subscriber, absent)),
+    ]
+
+
+def _wrong_clocks(seed: int, system: str, chance: random.Random) -> Plan:
+    """Return a plan whose clocks are wrong from the start. Restarts follow, perhaps after a cut or a correction."""
+    if system == "locamu" and chance.random() < 0.5:
+        return _sensor_below_nodes(seed, chance)
+    plan = _with_distant_members(seed, system, chance)
+    errors_s = (*CLOCK_ERRORS_S, -600, 365 * 86_400)
+    faults = [
+        Fault("offset-clock", 0, 0, (name,), count=chance.choice(errors_s))
+        for name in _some(chance, plan.names, len(plan.names) - 1)
+    ]
+    wrong = faults[0]
+    at = 20.0
+    if chance.random() < 0.4:
+        faults.append(replace(wrong, at=15, count=-wrong.count))
+    if len(plan.names) > 2 and len(plan.lists) < 2 and chance.random() < 0.5:
+        faults += _restart_on_the_other_side(plan, chance, at)
+        at += 70
+    elif chance.random() < 0.5 and len(plan.lists) < 2:
+        faults.append(Fault("partition", at, chance.choice(OUTAGE_S), wrong.names))
+        at += faults[-1].seconds * chance.choice((0.5, 1.5))
+    if chance.random() < 0.4 and len(plan.lists) < 2:
+        faults.append(_fault(plan, chance, "deploy", at))
+        at += 40
+    for turn in range(chance.randint(1, 3)):
+        faults += _restart_beside(plan, chance, chance.choice(plan.names), at + 25 * turn)
+    return replace(plan, faults=tuple(faults))
+
+
+def _unrelated_evictions(seed: int, system: str, chance: random.Random) -> Plan:
+    """Return a plan in which two members return from long outages, while a third publishes during a short one."""
+    names = tuple(f"m{number}" for number in range(7))
+    plan = Plan(seed, system, names, distance_s=chance.choice((0, 0.02)))
+    plan = replace(plan, has_peers=True) if system == "vcube-ps" else replace(plan, seeds=names[:1], lists={"m0": ()})
+    *evicted, short = chance.sample(names[1:], 3)
+    long_s = 110 if system in ("tcb-dynamic", "locamu") else BEYOND_ALL_BOUNDS_S
+    back_at = 12 + long_s
+    faults = [Fault("partition", back_at - 15, chance.choice((35, 45)), (short,))]
+    faults.append(Fault("burst", back_at - 12, 0, (short,), count=30))
+    for name in evicted:
+        faults.append(Fault("partition", 12, long_s + chance.choice((0, 3)), (name,)))
+        faults += (Fault("burst", back_at + later, 0, (name,), count=2) for later in (-5, 15))
+    return replace(plan, faults=tuple(faults))
+
+
+def _journaled_consumer(seed: int, system: str, chance: random.Random) -> Plan:
+    """Return a plan in which a slow member with a journal ends amid bursts. Other systems stand in for overlays."""
+    system = chance.choice(("tcb-dynamic", "vcube-ps", "locamu")) if system in OVERLAYS else system
+    plan = replace(_healthy(seed, system, chance, is_service=False), limits={})
+    *buses, archive = plan.names
+    faults = [Fault("slow-archive", 20, 100, (archive,), count=chance.randint(0, 1))]
+    for at in range(25, 25 + 30 * chance.randint(1, 3), 30):
+        count = chance.choice((9, 40, 150))
+        faults.append(Fault("burst", at, 0, (chance.choice(buses),), count=count))
+        ends_at = round(at + chance.uniform(0.1, 1) * count / 20, 2)
+        faults.append(Fault(chance.choice(("kill", "kill", "stop")), ends_at, chance.choice((0.5, 3)), (archive,)))
+    return replace(plan, journals=(archive,), faults=tuple(faults))
+
+
+LATER_FAMILIES: Final[tuple[Callable[[int, str, random.Random], Plan], ...]] = (
+    _paused_machines,
+    _wrong_clocks,
+    _unrelated_evictions,
+    _journaled_consumer,
 )

@@ -36,6 +36,8 @@ if TYPE_CHECKING:
 
 MEETING_S: Final = 60.0
 """So long after the last fault, all running members must be one group."""
+TRAVEL_S: Final = 1.0
+"""Between connected processes, a message or the end of a connection arrives within this time."""
 RECONNECTING_S: Final = 5.0
 """An absence may seem so much longer than its cut: a member was last heard before it, and is dialled after it."""
 SETTLING_S: Final = 15.0
@@ -63,7 +65,7 @@ class _Separation:
     """The counts of the run at its beginning."""
     ended: float = math.inf
     was_outside: bool = False
-    """Whether the process was outside every majority at some moment of it."""
+    """Whether the process was outside every majority at some moment of it, before the others had given the peer up."""
 
 
 class Reach:
@@ -77,6 +79,8 @@ class Reach:
         self.kept_s = KEPT_S.get(plan.system, math.inf if plan.has_peers else GRACE_S)
         self._spans: defaultdict[frozenset[Life], list[list[float]]] = defaultdict(list)
         """For each pair, from when to when both have run and could reach each other."""
+        self._troubles: list[list[float]] = []
+        """From when to when some running processes could not reach each other."""
         self._outside: set[Life] = set()
         self._separations: dict[tuple[Life, Life | None], _Separation] = {}
         """By a process, and the other process or `None` for the majority."""
@@ -104,6 +108,34 @@ class Reach:
     def have_met(self, one: Life, other: Life, since: float, until: float) -> bool:
         """Return whether two processes could reach each other at any moment of a time."""
         return any(began <= until and since <= ended for began, ended in self._spans[frozenset((one, other))])
+
+    def met_at(self, one: Life, other: Life) -> float:
+        """Return when two processes could first reach each other, or infinity."""
+        spans = self._spans[frozenset((one, other))]
+        return spans[0][0] if spans else math.inf
+
+    def parted_at(self, one: Life, other: Life, at: float) -> float | None:
+        """Return when two processes had last heard each other before a time. `None`: never, or they still did."""
+        spans = [each for each in self._spans[frozenset((one, other))] if each[0] <= at]
+        ends = [ended for began, ended in spans if ended - began > TRAVEL_S or began == spans[0][0]]
+        return ends[-1] if ends and ends[-1] <= at else None
+
+    def trouble_began(self, since: float, until: float) -> float | None:
+        """Return when the first network fault of a time began, if it had one. Faults in quick succession are one."""
+        found = None
+        for began, ended in reversed(self._troubles):
+            if began <= until and since <= ended:
+                found = began
+                since = min(since, began - SETTLING_S)
+        return found
+
+    def has_healed(self, since: float, until: float) -> bool:
+        """Return whether two running processes have reached each other again during a time, or for the first time."""
+        return any(
+            since <= began <= until and began > max(life.started_at for life in pair)
+            for pair, spans in self._spans.items()
+            for began, _ in spans
+        )
 
     def is_heard_by_all(self, life: Life) -> bool:
         """Return whether `life` has been connected with each running process for long enough to have a link."""
@@ -137,6 +169,11 @@ class Reach:
                 spans.append([now, math.inf])
         self._pairs = pairs
         is_whole = len(pairs) == math.comb(len(running), 2) and not any(life.is_frozen for life in running)
+        is_troubled = bool(self._troubles) and self._troubles[-1][1] == math.inf
+        if is_troubled and is_whole:
+            self._troubles[-1][1] = now
+        elif not is_troubled and (reset or not is_whole):
+            self._troubles.append([now, now if is_whole else math.inf])
         self._whole_since = min(self._whole_since, now) if is_whole else math.inf
         self._find_majorities([life for life in running if life.entered_at <= now], pairs)
 
@@ -240,7 +277,8 @@ class Reach:
             new = _Separation(now, self._record.published_bytes, self._ends())
             separation = self._separations.setdefault(key, new)
             separation.ended = math.inf
-            separation.was_outside |= key[0] in self._outside
+            is_settled = self.kept_s == GRACE_S and now > separation.began + GRACE_S + SETTLING_S
+            separation.was_outside |= key[0] in self._outside and not is_settled
         for key in self._separations.keys() - separated:
             self._separations[key].ended = min(self._separations[key].ended, now)
         self._pass_time()

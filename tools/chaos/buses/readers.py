@@ -1,21 +1,29 @@
 """This module judges what the subscriptions get, by guarantees 1 to 4 of docs/guide/bus.md.
 
 A gap announces the loss of what was published before it, and of nothing later. It excuses no duplicate, and no message
-that comes after its effects. A wrong clock may cost a gap, or a message that a former process has handled.
+that comes after its effects. A wrong clock by itself excuses nothing, and neither does the reason that a gap gives.
 """
 
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
+from functools import reduce
+from operator import or_
+from typing import TYPE_CHECKING, Final
 
-from chaos.buses.reach import MEETING_S
+from chaos.buses.fence_limits import FenceLimits
+from chaos.buses.reach import MEETING_S, SETTLING_S
 from chaos.buses.record import READ_TOPICS
+from chaos.buses.successors import Successors
 from chaos.groups.plan import OVERLAYS
 
 if TYPE_CHECKING:
     from chaos.buses.reach import Reach
-    from chaos.buses.record import Life, Record
+    from chaos.buses.record import Life, Publication, Record
+
+OLDER_MESSAGE: Final = "a subscriber has started while older messages were held up"
+FENCED_MESSAGE: Final = "a message was held up beside an eviction or a pause"
+REPLACED_PARTITION: Final = "the members of the other partition were replaced"
 
 
 @dataclass(eq=False)
@@ -43,16 +51,22 @@ class Readers:
     def __init__(self, record: Record, reach: Reach) -> None:
         self._record = record
         self._reach = reach
+        self._fence_limits = FenceLimits(record, reach)
+        self._successors = Successors(record, reach)
+        self.admissions: set[str] = set()
+        """The documented causes that the gaps of this run may have had."""
         self.lasting: list[Reader] = []
         """For each bus, the subscription that it keeps until its end."""
         self._archives: list[Reader] = []
-        self._archived_ids: set[str] = set()
+        self._archived_ids: set[tuple[str, str]] = set()
+        """The name of each archive, with each id that it has got."""
 
     def begin(self, life: Life, topics: tuple[str, ...], *, is_lasting: bool) -> Reader:
         """Record that a subscription was entered."""
         reader = Reader(life, topics, self._record.now(), self._record.everything)
         if is_lasting:
             self.lasting.append(reader)
+            self._fence_limits.subscribed(life)
         return reader
 
     def begin_archive(self, life: Life) -> Reader:
@@ -69,9 +83,15 @@ class Readers:
             record.fail("topic", f"{reader} got {record.describe(bit)} as a message of {topic}")
         if bit & reader.got:
             record.fail("twice", f"{reader} got {record.describe(bit)} again")
-        elif message_id in self._archived_ids and not bit & reader.life.handled_before:
+        elif bit & reader.life.handled_before:
+            record.counts["duplicates from a journal"] += 1
+            if self._has_archive_stayed():
+                record.fail(
+                    "journal repeats", f"{reader} got {record.describe(bit)}, which a former process has handled"
+                )
+        elif (reader.life.name, message_id) in self._archived_ids:
             record.fail("id", f"{reader} got {record.describe(bit)} with the id {message_id} of another message")
-        self._archived_ids.add(message_id)
+        self._archived_ids.add((reader.life.name, message_id))
         reader.got |= bit
         reader.life.got |= bit
 
@@ -88,8 +108,10 @@ class Readers:
             record.fail("twice", f"{reader} got {record.describe(bit)} again")
         elif bit & reader.known:
             record.fail("order", f"{reader} got {record.describe(bit)} after a message that depends on it")
-        if bit & life.handled_before and not record.has_wrong_clocks:
-            record.fail("old message", f"{reader} got {record.describe(bit)}, which a former process has handled")
+        if bit & life.handled_before:
+            record.counts["duplicates after a restart"] += not bit & life.got
+            if not self._fence_limits.may_repeat(life, number):
+                record.fail("old message", f"{reader} got {record.describe(bit)}, which a former process has handled")
         if causes := publication.past & self._lacking(reader) & ~reader.announced:
             what = f"{record.describe(bit)}, and before it neither a gap nor {record.describe(causes)}"
             record.fail("answer first", f"{reader} got {what}")
@@ -100,13 +122,29 @@ class Readers:
         life.seen[order] = life.seen.get(order, 0) | publication.past | bit
 
     def took_gap(self, reader: Reader, reason: str, *, has_overflowed: bool) -> None:
-        """Judge a gap. It needs a full queue, a message without a holder, or a process in doubt that it concerns."""
+        """Judge a gap. It needs a full queue, a message without a holder, or a process in doubt that it concerns.
+
+        Any other gap counts as needless, and fails the run unless the manual admits it.
+        """
         record = self._record
         record.counts["gaps"] += 1
         record.note(f"{reader} got a gap: {reason}")
-        if not (has_overflowed or record.has_wrong_clocks or self._may_lack_something(reader)):
-            record.fail("needless gap", f"{reader} got a gap: {reason}")
+        admissions = self._admissions(reader)
+        self.admissions |= admissions
+        if not (has_overflowed or self._may_lack_something(reader)):
+            record.counts["needless gaps"] += 1
+            if not admissions:
+                record.fail("needless gap", f"{reader} got a gap: {reason}")
         reader.announced = record.everything
+
+    def _admissions(self, reader: Reader) -> set[str]:
+        unread = self._record.in_topics(reader.topics) & ~reader.got
+        cases = {
+            OLDER_MESSAGE: self._fence_limits.may_report_old(reader.life, unread),
+            FENCED_MESSAGE: self._fence_limits.droppable(reader.life, self._lacking(reader)),
+            REPLACED_PARTITION: self._successors.allow_a_gap(reader.life),
+        }
+        return {name for name, holds in cases.items() if holds}
 
     def joined_again(self, life: Life) -> None:
         """Judge that the bus of `life` has been out of its group."""
@@ -114,6 +152,7 @@ class Readers:
         if life not in self._reach.in_doubt():
             self._record.fail("evicted", f"{life.label} had to join again, although nobody had a reason to give it up")
         self._reach.joined_again()
+        self._fence_limits.evicted(life)
 
     def judge_losses(self, overflowed: set[Reader]) -> None:
         """Judge what the running processes lack, when nothing is on its way any more."""
@@ -124,11 +163,17 @@ class Readers:
             if reader.life.end:
                 continue
             lacking = self._lacking(reader)
-            is_spared = reader.life not in doubted and reader not in overflowed and not record.has_wrong_clocks
-            if is_spared and lacking & steady:
-                what = record.describe(lacking & steady)
+            dropped = lacking & steady if reader.life not in doubted and reader not in overflowed else 0
+            record.counts["needless drops"] += dropped.bit_count()
+            if dropped := dropped & ~self._fence_limits.droppable(reader.life, dropped):
+                what = record.describe(dropped)
                 record.fail("majority", f"{reader} lacks {what}, although neither could have been given up")
-            for bit, publication in record.each(lacking & ~reader.announced):
+            unreported = lacking & ~reader.announced
+            record.counts["unreported losses"] += unreported.bit_count()
+            if unreported and (owed := unreported & self._successors.owed_a_gap(reader.life)):
+                what = f"{record.describe(owed)}, although it has met the successors of the other partition"
+                record.fail("silent deploy", f"{reader} got neither a gap nor {what}")
+            for bit, publication in record.each(unreported):
                 ends = {life.end for life in record.lives if life is publication.life or life.got & bit}
                 if "" in ends:
                     record.fail(
@@ -137,6 +182,21 @@ class Readers:
                 elif ends == {"quiet"}:
                     what = f"{record.describe(bit)}, and all that had it have closed quietly"
                     record.fail("silent close", f"{reader} got neither a gap nor {what}")
+        for name in {each.life.name for each in self._archives if self._has_archive_stayed()}:
+            readers = [each for each in self._archives if each.life.name == name]
+            lacking = record.in_topics(READ_TOPICS) & steady & ~reduce(or_, (each.got for each in readers))
+            if lost := sum(bit for bit, each in record.each(lacking) if self._was_archived(readers[0], each)):
+                record.fail("journal loses", f"no process of {name} got {record.describe(lost)}")
+
+    def _was_archived(self, first: Reader, publication: Publication) -> bool:
+        """Return whether the sender of `publication` had had time to learn of the archive's first subscription."""
+        since = max(first.entered_at, publication.life.entered_at)
+        is_known = self._reach.stayed_together(first.life, publication.life, since, since + SETTLING_S / 3)
+        return is_known and publication.at > since + SETTLING_S / 3
+
+    def _has_archive_stayed(self) -> bool:
+        """Return whether no member with a journal can have been evicted, or have been in a second group."""
+        return not any(life.has_journal for life in self._reach.ever_in_doubt)
 
     def judge_probes(self, probes: int) -> None:
         """Judge that every running process has got `probes`. A gap is no excuse."""

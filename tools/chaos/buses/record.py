@@ -44,6 +44,10 @@ class Life:
     has_journal: bool = False
     is_frozen: bool = False
     woke_at: float = -math.inf
+    paused_at: float = math.inf
+    paused_s: float = 0
+    """When its machine was first paused, and for how long in all."""
+    clock_set_at: float = -math.inf
     handled_before: int = 0
     """What the former processes of its name have got."""
     own: int = 0
@@ -73,7 +77,6 @@ class Record:
         self.plan = plan
         self.now = now
         self.has_one_order = protocols.stack(plan.stack).orders_plain_topics
-        self.has_wrong_clocks = any(fault.kind == "wrong-clock" for fault in plan.faults)
         self.lives: list[Life] = []
         self.publications: list[Publication] = []
         self.in_topic = dict.fromkeys(TOPICS, 0)

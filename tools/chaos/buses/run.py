@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import logging
 import random
 import tempfile
 import time
 import traceback
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, cast
 
@@ -15,10 +17,10 @@ from causalcast.testing import Cluster
 from causalcast.testing.process import CURRENT
 from chaos.buses.faults import Faults
 from chaos.buses.members import World
+from chaos.buses.pauses import NetworkLoop, own_clocks, true_time
 from chaos.buses.programs import QUEUE
-from chaos.buses.reach import MEETING_S
+from chaos.buses.reach import MEETING_S, TRAVEL_S
 from chaos.buses.record import READ_TOPICS, Record
-from chaos.buses.verdicts import TRAVEL_S
 from chaos.groups.run import TIME_OF_DAY, Result, note_uncaught
 from chaos.sites.probes import HITS
 from harness.limits import set_limits_by_path
@@ -34,7 +36,7 @@ FIXED_LIMITS: Final[dict[str, float]] = {
     "runtime.limits.SUBSCRIPTION_MESSAGES": QUEUE,
     "runtime.limits.QUICK_EVENTS_AT_ONCE": QUEUE // 3,
 }
-"""Every run has these, so that a reader which is stuck can reach its bound."""
+"""With these, a reader that is stuck can reach its bound. They also make batches very short."""
 BUSY_S: Final = 30.0
 """The programs go on publishing for so long after the last fault."""
 PROBE_S: Final = 5.0
@@ -52,14 +54,15 @@ class _Log(logging.Handler):
     def emit(self, record: logging.LogRecord) -> None:
         for process in self._world.processes:
             if process.process is CURRENT.get():
-                self.lines.append((self._world.loop.time(), f"    {record.levelname} {record.getMessage()}"))
+                self.lines.append((self._world.record.now(), f"    {record.levelname} {record.getMessage()}"))
                 if record.levelno >= logging.WARNING:
                     process.warnings.append(record.getMessage())
 
 
 def simulate(plan: Plan) -> Result:
     """Run a plan. This changes the limits of this process for good."""
-    set_limits_by_path(FIXED_LIMITS | plan.limits)
+    needs_long_batches = any(fault.kind == "slow-archive" for fault in plan.faults)
+    set_limits_by_path(({} if needs_long_batches else FIXED_LIMITS) | plan.limits)
     return run_world(plan)[0]
 
 
@@ -69,9 +72,16 @@ def run_world(plan: Plan, timing: int = 0, at_rest: Callable[[World], None] = la
     `at_rest` is called when the recovery has been judged, before the buses close.
     """
     began = time.process_time()
-    with tempfile.TemporaryDirectory() as folder, Cluster(plan.seed + timing, time_of_day=TIME_OF_DAY) as cluster:
+    has_pauses = any(fault.kind == "pause" for fault in plan.faults)
+    with (
+        own_clocks() if has_pauses else contextlib.nullcontext(),
+        tempfile.TemporaryDirectory() as folder,
+        Cluster(plan.seed + timing, time_of_day=TIME_OF_DAY) as cluster,
+    ):
         loop = cast("VirtualLoop", cluster.network.loop)
-        record = Record(plan, loop.time)
+        if has_pauses:
+            loop.network.loop = cast("VirtualLoop", NetworkLoop(loop))
+        record = Record(plan, partial(true_time, loop))
         world = World(record, loop, Path(folder))
         loop.network.observer = lambda *_: record.counts.update(writes=1)
         log = _Log(world)

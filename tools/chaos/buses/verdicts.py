@@ -9,7 +9,7 @@ from __future__ import annotations
 import math
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from chaos.buses.reach import GRACE_S, RECONNECTING_S, SETTLING_S
+from chaos.buses.reach import GRACE_S, RECONNECTING_S, SETTLING_S, TRAVEL_S
 from chaos.buses.record import READ_TOPICS
 from chaos.groups.plan import OVERLAYS
 
@@ -17,8 +17,6 @@ if TYPE_CHECKING:
     from chaos.buses.reach import Reach
     from chaos.buses.record import Life, Record
 
-TRAVEL_S: Final = 1.0
-"""Between connected processes, a message or the end of a connection arrives within this time."""
 PROMPT_S: Final = 4.0
 """A call that waits for nobody takes less. One that waits in vain takes at least 5 s."""
 

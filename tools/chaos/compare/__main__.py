@@ -26,6 +26,7 @@ from typing import TYPE_CHECKING, get_args
 from chaos.compare.comparing import Comparison, compare, player
 from chaos.compare.outcome import Kind
 from chaos.compare.runs import kept_runs, trials_of
+from chaos.groups.plan import FRESH_SEEDS
 from harness.releases import LAST_RELEASE, environment_of
 
 if TYPE_CHECKING:
@@ -54,7 +55,7 @@ def _runs(options: argparse.Namespace) -> Iterator[str]:
     yield from (run for run in kept_runs() if run.partition(":")[0] in kinds)
     drawn = [kind for kind in kinds if kind in {"groups", "buses"}]
     deadline = time.monotonic() + options.seconds
-    for seed in itertools.count(secrets.randbelow(10**9)):
+    for seed in itertools.count(secrets.choice(FRESH_SEEDS)):
         if not drawn or time.monotonic() >= deadline:
             return
         yield from (f"{kind}:{seed}" for kind in drawn)

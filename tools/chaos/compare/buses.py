@@ -27,6 +27,7 @@ def play(plan: Plan, timing: int) -> Outcome:
     result, world = run_world(replace(plan, limits={}), timing, at_rest)
     history = world.record.history
     outcome = Outcome(result.failures, errors=history.errors, waits=history.waits, costs=costs, cpu_s=result.cpu_s)
+    outcome = replace(outcome, circumstances=sorted(world.readers.admissions))
     return _with_warnings(_with_messages(outcome, world), world)
 
 

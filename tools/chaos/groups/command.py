@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 import msgspec
 
 from chaos.forking import fix_hash_seed
-from chaos.groups.plan import SYSTEMS, Plan, named
+from chaos.groups.plan import FRESH_SEEDS, SYSTEMS, Plan, named
 from chaos.groups.run import run_each, shrink
 
 if TYPE_CHECKING:
@@ -61,7 +61,7 @@ class Command(NamedTuple):
 
         if not (options.runs or options.stdin):
             deadline = time.monotonic() + options.seconds
-            seeds = itertools.count(secrets.randbelow(10**9))
+            seeds = itertools.count(secrets.choice(FRESH_SEEDS))
             yield from map(of_seed, itertools.takewhile(lambda _: time.monotonic() < deadline, seeds))
         for run in map(str.strip, sys.stdin) if options.stdin else options.runs:
             yield from named(run, of_seed)
