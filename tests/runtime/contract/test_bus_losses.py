@@ -28,6 +28,24 @@ async def test_a_deploy_behind_a_partition_is_a_gap(scene):
 
 
 @promise()
+async def test_one_restart_behind_a_partition_is_no_gap_whoever_is_heard_first(scene):
+    a, b, _, d = await start(scene, "abcd")
+    async with d.subscribe(ROOM) as messages:
+        await asyncio.sleep(5)
+        scene.network.divide({"d": 1})
+        await asyncio.sleep(15)
+        await b.close(0)
+        await start(scene, "b", "abcd")
+        await asyncio.sleep(10)
+        scene.network.divide({"b": 1, "d": 1})
+        await asyncio.sleep(3)
+        scene.network.divide({})
+        await asyncio.sleep(40)
+        await publish(a, [1])
+        assert await rest(messages) == [1]
+
+
+@promise()
 async def test_neither_a_reboot_nor_two_killed_members_of_five_give_a_gap(scene):
     a, *_ = await start(scene, "abcde")
     async with a.subscribe(ROOM) as messages:

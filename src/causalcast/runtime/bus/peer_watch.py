@@ -8,7 +8,7 @@ import time
 from itertools import islice
 from typing import TYPE_CHECKING, Final
 
-from causalcast.runtime.bus.suspects import Suspects
+from causalcast.runtime.bus.suspects import RETURN_S, Suspects
 from causalcast.runtime.transport.identity import member_name
 from causalcast.runtime.transport.port_probes import PROBED_PORTS, PortProbes
 
@@ -34,6 +34,8 @@ class PeerWatch:
         self._table = table
         self._suspects = Suspects()
         self._probing: set[asyncio.Task[None]] = set()
+        self._verdicts: dict[str, asyncio.TimerHandle] = {}
+        """By the name of a successor, the timer after which `Suspects.is_lost` is asked."""
 
     def readings(self) -> BusClocks:
         """Return the clocks for a hello."""
@@ -50,9 +52,14 @@ class PeerWatch:
             started_at = now - readings.age / 1e9
             self.first_peer_start = min(self.first_peer_start, started_at)
             self._fence.learn(readings, has_subscription=self._table.has_subscription)
-            if self._suspects.meet(name, readings.bus, started_at, now):
-                reason = f"{name} has terminated while it was unreachable, so its last messages may be lost"
-                self._table.announce_gap("", reason)
+            if self._suspects.meet(name, readings.bus, started_at, now) and name not in self._verdicts:
+                self._verdicts[name] = asyncio.get_running_loop().call_later(RETURN_S, self._judge, name)
+
+    def _judge(self, name: str) -> None:
+        del self._verdicts[name]
+        if self._suspects.is_lost(name):
+            reason = f"{name} has terminated while it was unreachable, so its last messages may be lost"
+            self._table.announce_gap("", reason)
 
     def note(self, event: MembershipChanged, host: BaseHost) -> None:
         """Take note of an event of `host`."""
@@ -81,7 +88,9 @@ class PeerWatch:
         self._suspects.acquit_all()
 
     def stop(self) -> list[asyncio.Task[None]]:
-        """Cancel all probes, and return their tasks."""
+        """Cancel all timers and probes, and return the tasks of the probes."""
+        for timer in self._verdicts.values():
+            timer.cancel()
         for task in self._probing:
             task.cancel()
         return [*self._probing]

@@ -5,7 +5,8 @@ process of its name comes instead, nobody may be left to do either. But a machin
 so does a killed container. So the successor causes a gap only if the silence had the marks of a partition:
 
 1. Members on at least two hosts were suspected within `TOGETHER_S` of each other.
-2. None of these members was heard again, has left, or had a port that refused connections.
+2. None of these members was heard again, has left, or had a port that refused connections. When a partition heals, the
+   successor may be the first to be heard, so the others have `RETURN_S` more.
 3. They were at least as many as the members that this bus still reached, itself included.
 4. The successor is first heard more than `RESTART_S` after the suspicion.
 
@@ -13,7 +14,7 @@ A member of an overlay watches only its neighbours. When it loses the last one, 
 that it knows of to be unreachable, until it meets any process that was running at that time.
 
 For example, a subscriber is unreachable for a minute, while the other two members publish, flush and are deployed. It
-gets a gap when it meets the first successor. If two of ten members are killed and restarted, nobody gets one.
+gets a gap soon after it meets the first successor. If two of ten members are killed and restarted, nobody gets one.
 
 This class is pure. `tests/runtime/bus/test_suspects.py` checks it on all small fleets.
 """
@@ -28,6 +29,11 @@ TOGETHER_S: Final = 15.0
 """The longest time between the suspicions of two members that fell silent together."""
 RESTART_S: Final = HANDSHAKE_S
 """A successor that is heard so soon may have taken the port before a probe could see it refuse."""
+RETURN_S: Final = 2 * HANDSHAKE_S
+"""The time from a successor's hello to the verdict. A dial that hung in the partition is repeated by then.
+
+No message that comes meanwhile depends on a lost one, since its sender would hold that message or announce its loss.
+"""
 KNOWN_NAMES: Final = SESSIONS
 """The most names whose process is remembered, and the most suspects. The latest ones are kept."""
 
@@ -47,12 +53,14 @@ class Suspects:
         self._processes: dict[str, int] = {}
         """The id of the bus that has last sent a hello under each name."""
         self._suspects: dict[str, _Suspect] = {}
+        self._replaced: dict[str, _Suspect] = {}
+        """The suspects that have a successor, and await their verdict."""
 
     def suspect(self, name: str, host: str, partition_size: int, now: float, *, is_presumed: bool = False) -> None:
         """Note that a member on `host` has fallen silent, and that `partition_size` members remain."""
         self._suspects.setdefault(name, _Suspect(now, host, partition_size, is_presumed))
         _trim(self._suspects)
-        for other, each in self._together_with(now).items():
+        for other, each in _together_with(now, self._suspects).items():
             self._suspects[other] = each._replace(partition_size=min(each.partition_size, partition_size))
 
     def acquit(self, name: str) -> None:
@@ -62,9 +70,10 @@ class Suspects:
     def acquit_all(self) -> None:
         """Forget all suspects, because the subscriptions get a gap for another reason."""
         self._suspects.clear()
+        self._replaced.clear()
 
     def meet(self, name: str, process: int, started_at: float, now: float) -> bool:
-        """Note the hello of the bus `process`, and return whether the subscriptions must get a gap."""
+        """Note the hello of the bus `process`, and return whether `is_lost` must be asked after `RETURN_S`."""
         known = self._processes.pop(name, None)
         self._processes[name] = process
         _trim(self._processes)
@@ -76,16 +85,27 @@ class Suspects:
             return False
         if known == process or (known is None and started_at < found.since):  # it is no successor
             return False
-        others = self._together_with(found.since)
-        together = (found, *others.values())
-        if len({each.host for each in together}) == 1 or len(together) < found.partition_size:
-            return False
-        for other in others:  # one gap stands for them all
-            del self._suspects[other]
+        self._replaced.setdefault(name, found)
+        _trim(self._replaced)
         return True
 
-    def _together_with(self, since: float) -> dict[str, _Suspect]:
-        return {name: each for name, each in self._suspects.items() if abs(each.since - since) <= TOGETHER_S}
+    def is_lost(self, name: str) -> bool:
+        """Return whether the subscriptions must get a gap for the predecessor of the process that has this name."""
+        if (found := self._replaced.pop(name, None)) is None:
+            return False
+        silent = _together_with(found.since, self._suspects)
+        replaced = _together_with(found.since, self._replaced)
+        together = (silent | replaced | {name: found}).values()
+        if len({each.host for each in together}) == 1 or len(together) < found.partition_size:
+            return False
+        for table, others in (self._suspects, silent), (self._replaced, replaced):  # one gap stands for them all
+            for other in others:
+                del table[other]
+        return True
+
+
+def _together_with(since: float, table: dict[str, _Suspect]) -> dict[str, _Suspect]:
+    return {name: each for name, each in table.items() if abs(each.since - since) <= TOGETHER_S}
 
 
 def _trim[T](table: dict[str, T]) -> None:
