@@ -42,6 +42,7 @@ SITE_LIMITS = {
     "commands.clients.tracking.MAX_PREFIXES": "Prefixes that one client tracks with BCAST.",
     "commands.types.streams.MAX_FOLLOWED_STREAMS": "Streams whose late entries XREAD returns on one connection.",
     "commands.types.stream_groups.MAX_DELIVERED_BYTES": "The write of one XREADGROUP: about 30,000 entries.",
+    "engine.keys.held_keys.MAX_HELD_BYTES": "Expired keys that wait for an absent site. The oldest are then removed.",
     "engine.homes.directory.MAX_LISTED": "Sites of one home.",
     "engine.homes.key_uses.MAX_PREFIXES": "Prefixes of CAUSAL PREFIXES. Beyond that, its advice gets coarser.",
     "engine.homes.contention.MAX_NOTED_KEYS": "Keys that a site tracks per minute to detect missing homes.",

@@ -321,7 +321,7 @@ PLANTED: Final = (
     Planted(
         "expiry-removes-nothing",
         "store/engine/keys/expiry.py",
-        "                db.remove_expired(key_of(name))\n",
+        "            self._databases.of(name).remove_expired(key_of(name))\n",
         "",
         ("expiry",),
         ("cut",),

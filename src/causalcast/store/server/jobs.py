@@ -30,6 +30,8 @@ logger = logging.getLogger("causalcast")
 
 MEASURED_BYTES: Final = 16 * 1024
 """The links are measured after so many bytes of batches. Fewer fill no link, and a probe would double their cost."""
+NEARLY_FULL: Final = 0.9
+"""Above this share of `maxmemory`, a site keeps no expired key for an absent site."""
 
 
 class MemoryJob:
@@ -138,8 +140,10 @@ class AnnouncementsJob:
 class WritesJob:
     """Makes the writes that go on while the backlog is full: removals, the votes of homes, and the ends of epochs."""
 
-    def __init__(self, engine: Engine) -> None:
+    def __init__(self, engine: Engine, probes: Probes, unsettled: UnsettledMemory) -> None:
         self._engine = engine
+        self._probes = probes
+        self._unsettled = unsettled
         self._sites = engine.sites
         self._replica = engine.replica
         self._expiry = engine.expiry
@@ -153,7 +157,9 @@ class WritesJob:
             return
         replica = self._replica
         self._engine.pass_backlog(not self._sites.has_room())
-        tick.is_busy |= self._expiry.sweep(KEYS_PER_TURN)
+        tick.is_busy |= self._expiry.sweep(KEYS_PER_TURN, is_short_of_memory=self._is_short_of_memory())
+        if self._expiry.takes_probe():
+            self._probes.repeat_soon()
         self._large_moves.remove_abandoned()
         # A pause of this process is no silence of the others.
         elapsed = min(time.monotonic() - self._homes_ticked, 2 * TICK_S)
@@ -166,6 +172,12 @@ class WritesJob:
 
     def is_idle(self) -> bool:
         return not (self._homes.are_used or self._expiry.has_due(time.time_ns() // 1_000_000))
+
+    def _is_short_of_memory(self) -> bool:
+        """Return whether expired keys must go before they cause an eviction, or a refusal of writes."""
+        core = self._engine.core
+        is_near_maxmemory = 0 < NEARLY_FULL * core.config.maxmemory < core.databases.used_memory
+        return is_near_maxmemory or 2 * self._unsettled.bytes > self._unsettled.limit
 
 
 class ReviewJob:

@@ -24,6 +24,7 @@ from causalcast.store.data.forms import counters, packed
 from causalcast.store.data.forms.counters import Adder
 from causalcast.store.data.forms.key import Deadline, Key
 from causalcast.store.data.forms.packed import Packer
+from causalcast.store.data.keys.announced import AnnouncedExpiries
 from causalcast.store.data.keys.large import MAX_REMOVED_AT_ONCE, LargeKeys
 from causalcast.store.data.keys.pushes import LongPushes, stamp_unseen
 from causalcast.store.data.keys.shards import SHARDS, Shards
@@ -119,6 +120,7 @@ class Keyspace:
         self.timers: list[tuple[int, Name]] = []
         """A heap with an entry for each deadline, no later than it. Stale entries are left to the reader."""
         self._timer_limit = _SPARE_TIMERS
+        self.announced = AnnouncedExpiries()
         self.field_timers = Timers()
         self.expiring = self.field_timers.times
         """The hashes whose fields have deadlines."""
@@ -640,6 +642,11 @@ class Keyspace:
         if isinstance(found, bytes):
             return rows.compact_timestamp(found) if found[IS_COMPACT] else packed.head(found)
         return max(self.keys[name].heads, default=(b"", ""))[0]
+
+    def size_of(self, name: Name) -> int:
+        """Return the bytes that `size` counts for a shown key."""
+        found = self.shard(name)[name]
+        return STRING_OVERHEAD + len(name) + len(found) if isinstance(found, bytes) else self.keys[name].size
 
     def find(self, name: Name) -> Key | None:
         """Return the `Key` of a name, or `None` if the name is absent or `is_one_row`.

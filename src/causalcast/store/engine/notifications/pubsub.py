@@ -10,12 +10,14 @@ from __future__ import annotations
 import contextlib
 import itertools
 import logging
+import re
 import sys
 from collections import deque
 from typing import TYPE_CHECKING, Final
 
 from causalcast import member_name
-from causalcast.store.data.operations import Publish
+from causalcast.store.data.keys.keyspace import DATABASES
+from causalcast.store.data.operations import NEVER, Publish, name_of
 from causalcast.store.data.replication.replica import BATCH_BYTES
 from causalcast.store.engine.notifications.subscriber_counts import SubscriberCounts
 from causalcast.store.errors import TooLargeError
@@ -38,6 +40,7 @@ MAX_MESSAGE_AGE_MS: Final = 60_000
 MAX_DELAYED_BYTES: Final = 32 * 2**20
 """Beyond so many bytes of delayed messages, the oldest are dropped."""
 _DELAYED_OVERHEAD: Final = 200
+_KEYSPACE_CHANNEL: Final = re.compile(rb"__key(space|event)@(\d\d?)__:")
 
 
 class Outbox:
@@ -225,10 +228,24 @@ class PubSub:
     def hear(self, publish: Publish, origin: str, wall_ms: int) -> None:
         """Deliver a message that was published at that time of its origin's clock, unless it is too old."""
         self.outbox.count(publish)
+        if publish.channel.startswith(b"__key"):
+            self._note_expiry(publish, wall_ms)
         if self._replica.now + self._peers.clock_offsets.get(member_name(origin), 0) - wall_ms <= MAX_MESSAGE_AGE_MS:
             self.deliver(publish)
         else:
             self.outbox.dropped += 1
+
+    def _note_expiry(self, publish: Publish, wall_ms: int) -> None:
+        """If another site announces the expiry of a key that it has yet to remove, do not announce it again here."""
+        if (found := _KEYSPACE_CHANNEL.match(publish.channel)) is None or int(found[2]) >= DATABASES:
+            return
+        suffix = publish.channel[found.end() :]
+        event, key = (suffix, publish.message) if found[1] == b"event" else (publish.message, suffix)
+        if event == b"expired":
+            keyspace = self._replica.keyspace
+            name = name_of(int(found[2]), key)
+            if (deadline := keyspace.deadlines[name[0]].get(name, NEVER)) < wall_ms:
+                keyspace.announced.add(name, deadline)
 
     def deliver(self, publish: Publish) -> int:
         """Make a message due for the subscribers here; returns their number."""
