@@ -28,6 +28,7 @@ nav:
       - Choosing: start/choosing.md
   - Guides:
       - Publish and subscribe: guide/bus.md
+      - Services: guide/services.md
       - WebSockets without Redis: guide/websockets.md
       - Groups: guide/groups.md
       - Failures: guide/failures.md

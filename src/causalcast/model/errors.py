@@ -40,11 +40,28 @@ class NoRoomError(CausalcastError, RuntimeError):
 
 
 class CallError(CausalcastError, ConnectionError):
-    """A `Group.call` got no reply. Unless `delivered` is false, the handler may have run."""
+    """A `Group.call` or a `Bus.request` got no reply. Unless `delivered` is false, the handler may have run.
+
+    For a request, `delivered` is always false: no responder has read it, so it is safe to send it again.
+    """
 
     def __init__(self, text: str, *, delivered: bool = True) -> None:
         super().__init__(text)
         self.delivered = delivered
+
+
+class ServiceError(CausalcastError):
+    """A responder has read the request, and has answered it with `Request.fail`."""
+
+    def __init__(self, topic: str, reason: str) -> None:
+        super().__init__(topic, reason)
+        self.topic = topic
+        """The topic of the service."""
+        self.reason = reason
+        """The text that the responder has given."""
+
+    def __str__(self) -> str:
+        return f"a request to {self.topic!r} has failed: {self.reason}"
 
 
 class ApplyError(CausalcastError, RuntimeError):

@@ -18,6 +18,12 @@ SUFFIX_BITS: Final = 32
 """The size of the random number that tells two starts of one name apart."""
 _NO_SUFFIXES: Final[Mapping[ProcessId, int]] = {}
 _SEPARATOR = re.compile(r"[\s,=/]")
+_SUFFIX: Final = re.compile(r"(?<=.)\+[0-9a-f]{8}\Z")
+
+
+def member_name(identity: ProcessId) -> str:
+    """Return the name that a member was opened with: `paris` for the identities `paris` and `paris+1f0c9a3e`."""
+    return _SUFFIX.sub("", identity) if "+" in identity else identity
 
 
 def is_name(text: str) -> bool:
@@ -98,6 +104,10 @@ class Roster:
     def has_forgotten(self, name: ProcessId, known_in: Roster | None = None) -> bool:
         """Whether `name`, which this roster lacks, is a former member; `known_in` is a roster that has it."""
         return False
+
+    def name_of(self, origin: ProcessId) -> str:
+        """Return the name that the member `origin` was opened with."""
+        return member_name(origin)
 
     def unique_name(self, origin: ProcessId) -> str:
         """Return the name in the ids of the messages of `origin` whose tags have this roster."""

@@ -1,11 +1,12 @@
 """A model of buses around the real `Fence`, on the weakest protocol that keeps its own guarantee.
 
-    python -m tests.runtime.bus.fence_model exhaustive BUSES MESSAGES EVICTIONS [small]
+    python -m tests.runtime.bus.fence_model exhaustive BUSES MESSAGES EVICTIONS DIRECT_FRAMES [small]
     python -m tests.runtime.bus.fence_model seeded FIRST COUNT
 
 The protocol may give a member any message that it has not passed yet. That passes the causes which the sender's member
 knew, so they come first or never. This one rule covers joins, unread topics, losses and any delay. An eviction makes
 the protocol forget everything. With `per_topic`, both the protocol and the guarantee hold only within a topic.
+A direct frame passes all that its sender's member has passed, and gives its receiver the sender's causal past.
 
 | Check | What must hold |
 |---|---|
@@ -78,15 +79,21 @@ class State(NamedTuple):
     sent: tuple[tuple[bytes, int, int], ...] = ()
     """Each message's envelope, what the protocol orders before it, and its causes."""
     evictions: int = 0
+    frames: int = 0
     fenced: int = 0
     """The pasts of the evicted buses. It is -1, which is all messages, once one of them had missed a cause."""
 
 
-class Search:
-    """Visits every state of rules 1 to 3, with clocks that stand still."""
+def with_bus(buses, place, bus):
+    return (*buses[:place], bus, *buses[place + 1 :])
 
-    def __init__(self, buses, messages, evictions, limits, mutant=None):
+
+class Search:
+    """Visits every state of rules 1 to 3 and 7, with clocks that stand still."""
+
+    def __init__(self, buses, messages, evictions, frames, limits, mutant=None):
         self.module = load(limits, mutant)
+        self.frames = frames
         self.messages = messages
         self.evictions = evictions
         self.fences = []
@@ -104,8 +111,9 @@ class Search:
             for place in range(len(state.buses)):
                 if place and state.buses[place - 1] == self.start.buses[place - 1]:
                     break  # unused buses are alike
-                for bus, changes in self._steps(state, state.buses[place]):
-                    after = state._replace(buses=(*state.buses[:place], bus, *state.buses[place + 1 :]), **changes)
+                for bus, changes in (*self._steps(state, state.buses[place]), *self._direct_steps(state, place)):
+                    after = state._replace(**changes)
+                    after = after._replace(buses=with_bus(after.buses, place, bus))
                     if after not in seen:
                         seen.add(after)
                         stack.append(after)
@@ -120,7 +128,7 @@ class Search:
             yield BusState(after, passed | bit, past | bit, own | bit), {"sent": (*sent, (envelope, passed, past))}
         if state.evictions < self.evictions and past:
             after, _ = self.call(fence, "member_was_evicted")
-            missed = any(own >> index & 1 and causes & ~own for index, (_, _, causes) in enumerate(sent))
+            missed = past & ~own
             changes = {"evictions": state.evictions + 1, "fenced": -1 if missed else state.fenced | past}
             yield BusState(after, 0, past, own), changes
         for index, (envelope, ordered, causes) in enumerate(sent):
@@ -135,9 +143,21 @@ class Search:
                 require(state.fenced & bit, "unrelated")
                 yield BusState(after, passed | ordered | bit, past, own), {}
 
-    def _call(self, number, method, *arguments):
+    def _direct_steps(self, state, place):
+        """Yield the results of a direct frame from each other bus to the bus at `place`."""
+        receiver = state.buses[place]
+        for other, sender in enumerate(state.buses):
+            if other != place and sender.past and state.frames < self.frames:
+                sender_after, header = self.call(sender.fence, "header", SINGLE, 1, is_direct=True)
+                after, verdict = self.call(receiver.fence, "judge", header, is_direct=True)
+                require(verdict is self.module.Verdict.DELIVER, "mute")
+                bus = BusState(after, receiver.passed | sender.passed, receiver.past | sender.past, receiver.own)
+                buses = with_bus(state.buses, other, sender._replace(fence=sender_after))
+                yield bus, {"buses": buses, "frames": state.frames + 1}
+
+    def _call(self, number, method, *arguments, **named):
         fence = copy.deepcopy(self.fences[number])
-        result = getattr(fence, method)(*arguments)
+        result = getattr(fence, method)(*arguments, **named)
         fence.must_lift = False  # it changes no verdict
         return self._intern(fence), result
 
@@ -200,7 +220,7 @@ class Sent(NamedTuple):
 class World:
     """One seeded execution. Each has its own mixture of faults, so that some are free of the excuses."""
 
-    def __init__(self, module, seed):
+    def __init__(self, module, seed, *, has_frames):
         self.module = module
         self.chance = chance = random.Random(seed)
         self.is_small = chance.random() < 0.4
@@ -214,6 +234,9 @@ class World:
         self.error_ns = chance.choice((0, 0, 5 * SECOND, YEAR))
         faults = {"evict": 6, "restart": 5, "hello": 12, "pause": 3, "sleep": 3, "set_clock": 2}
         self.weights = {"send": 25, "receive": 50} | {kind: chance.choice((0, most)) for kind, most in faults.items()}
+        if has_frames and not self.per_topic:
+            self.weights |= {"send_frame": 15, "receive_frame": 15}
+        self.frames = []
         self.ids = count(1)
         self.now = 0
         self.messages = []
@@ -299,6 +322,19 @@ class World:
             is_excused = not self.is_exact or self.now > self.module.FOLD_NS or self.per_topic
             require(message.bit & self.fenced or is_excused, "unrelated")
         return verdict is kinds.DELIVER
+
+    def send_frame(self, bus):
+        self.frames.append((bus.fence.header(SINGLE, 1, is_direct=True), bus.passed, bus.past[0], bus))
+
+    def receive_frame(self, bus):
+        if choices := [each for each in self.frames if each[3] is not bus]:
+            header, context, causes, _ = self.chance.choice(choices)
+            for each in self.messages:
+                if each.bit & context and not each.bit & bus.passed and self.chance.random() >= self.skips:
+                    self.deliver(bus, each)
+            require(bus.fence.judge(header, is_direct=True) is self.module.Verdict.DELIVER, "mute")
+            bus.passed |= context
+            bus.past[0] |= causes
 
     def evict(self, bus):
         bus.fence.member_was_evicted()
@@ -406,23 +442,23 @@ class World:
             require(self.deliver(new, late), "mute")
 
 
-def play(seeds, mutant=None):
+def play(seeds, mutant=None, *, has_frames=False):
     """Play an execution for each seed. Raises `ViolationError`, with the seed."""
     module = load({}, mutant)
     for seed in seeds:
         try:
-            World(module, seed).run()
+            World(module, seed, has_frames=has_frames).run()
         except ViolationError as violation:
             raise ViolationError(f"{violation}, seed {seed}") from None
 
 
 if __name__ == "__main__":
     match sys.argv[1:]:
-        case ["exhaustive", buses, messages, evictions, *small]:
-            search = Search(int(buses), int(messages), int(evictions), SMALL if small else {})
+        case ["exhaustive", buses, messages, evictions, frames, *small]:
+            search = Search(int(buses), int(messages), int(evictions), int(frames), SMALL if small else {})
             print(f"{search.run():,} states have no violation")
         case ["seeded", first, number]:
-            play(range(int(first), int(first) + int(number)))
+            play(range(int(first), int(first) + int(number)), has_frames=True)
             print(f"{int(number):,} executions have no violation")
         case _:
             sys.exit(__doc__)

@@ -1,7 +1,6 @@
 """A subscription can change its topics, and can have its gaps reported to a function. Both hold on all five systems."""
 
 import asyncio
-import runpy
 import threading
 
 import pytest
@@ -10,7 +9,6 @@ import causalcast
 from causalcast import SyncBus
 from causalcast.protocols import stack as stack_named
 from harness.ports import free_ports
-from harness.processes import ROOT
 from tests.runtime.contract.buses import start
 from tests.runtime.contract.readers import GAP, ROOM, publish, rest
 from tests.runtime.contract.scene import SYSTEMS, promise
@@ -152,12 +150,6 @@ async def test_a_call_of_on_gap_outlives_cancelled_reads_and_ends_with_the_block
         await asyncio.sleep(1)
     assert await reading == "ended"
     assert seen == ["began", "began", "began", "cancelled"]
-
-
-@promise()
-async def test_the_example_with_wildcards_and_replies_runs(scene):
-    example = runpy.run_path(str(ROOT / "examples/bus/subjects.py"))
-    assert await example["talk"](*await start(scene, "ab")) == ["press.7.heat is 81", "press 7 is running"]
 
 
 @pytest.mark.parametrize("stack", SYSTEMS[:5])

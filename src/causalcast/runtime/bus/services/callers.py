@@ -1,0 +1,49 @@
+"""`Callers` has a `Caller` for each topic to which a bus has lately sent a request, and counts the outcomes."""
+
+from __future__ import annotations
+
+import math
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+from causalcast.model import CallError
+from causalcast.runtime.bus.services.caller import Caller
+
+if TYPE_CHECKING:
+    from causalcast.runtime.bus.services.carrier import Carrier
+
+MOST_SERVICES: Final = 4096
+"""The most topics for which a bus has a caller. An idle one makes room for a further topic."""
+
+
+class Callers:
+    """The callers of one bus. The bus itself raises the counters, which spares each request a coroutine."""
+
+    def __init__(self, carrier: Carrier) -> None:
+        self.requests = 0
+        self.errors = 0
+        self.timeouts = 0
+        self._carrier = carrier
+        self._by_topic: dict[str, Caller] = {}
+
+    def caller_for(self, topic: str, payload: bytes, timeout: float) -> Caller:
+        """Check the arguments of a request, and return the caller of `topic`."""
+        self._carrier.check_payload(payload)
+        if not (isinstance(timeout, (int, float)) and 0 < timeout < math.inf):
+            raise ValueError(f"the timeout of a request is a positive and finite number of seconds, not {timeout!r}")
+        caller = self._by_topic.get(topic) if isinstance(topic, str) else None
+        if caller is None:
+            if len(self._by_topic) >= MOST_SERVICES:
+                self._stop_idle_caller()
+            caller = Caller(self._carrier, topic, on_stop=partial(self._by_topic.pop, topic))
+            self._by_topic[topic] = caller
+        return caller
+
+    def _stop_idle_caller(self) -> None:
+        idle = next((caller for caller in self._by_topic.values() if not caller.requests), None)
+        if idle is None:
+            raise CallError(
+                f"this bus waits for replies in {MOST_SERVICES:,} topics, which is its limit; use fewer topics",
+                delivered=False,
+            )
+        idle.stop()
