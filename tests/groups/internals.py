@@ -8,9 +8,12 @@ from unittest.mock import patch
 
 from msgspec.structs import replace
 
-from causalcast import Bus, LastHolderError
+from causalcast import Bus, CallError, LastHolderError, Request
+from causalcast.protocols.handover import Attempts, Offer
 from causalcast.runtime.bus.fence import Fence
 from causalcast.runtime.bus.history import History
+from causalcast.runtime.bus.services import caller
+from causalcast.runtime.bus.services.direct import DirectPath
 from causalcast.runtime.bus.subscription import Subscription
 from causalcast.runtime.bus.suspects import Suspects
 from causalcast.runtime.bus.topics import TopicTable
@@ -66,6 +69,15 @@ CONSUMER_IS_KILLED = replace(
 (SHORT_OUTAGE,) = named(str(KEPT_PLANS / "two_buses_rejoin_while_a_third_is_briefly_cut_off.json"))
 WRONG_CLOCK = Fault("offset-clock", 0, 0, ("m0",), count=-600)
 
+SERVING = replace(with_faults(Fault("burst", 60, 0, ("m0",), count=9)), has_services=True)
+NOBODY_SERVES = replace(SERVING, seed=89)
+SERVING_IN_A_CUT = replace(with_faults(Fault("partition", 20, 20, ("m2",))), has_services=True)
+SERVING_BESIDE_A_BROKEN_LINK = replace(
+    with_faults(*(Fault("one-way", at, 6, ("m2", "m1")) for at in range(20, 120, 10))), has_services=True
+)
+
+withdraw = Offer.withdraw
+is_due = DirectPath._is_due
 hand_out = TopicTable.hand_out
 publish = Bus.publish
 close = Bus.close
@@ -142,7 +154,43 @@ async def close_in_silence(bus, timeout=None):
         await close(bus, 0 if timeout is None else timeout)
 
 
+def withdraw_as_unread(offer):
+    withdraw(offer)
+    return {}
+
+
+def raise_call_error(*_):
+    raise CallError("for no reason", delivered=False)
+
+
+def overtaking(is_request):
+    """Return a rule by which the direct requests, or the replies, do not wait for their causes."""
+    return lambda path, sender, parcel: (parcel.frames[0].timeout > 0) == is_request or is_due(path, sender, parcel)
+
+
 BUS_FAULTS = {
+    "a withdrawal forgets what was read": Planted(
+        "read twice", SERVING, in_place_of(Offer, "withdraw", withdraw_as_unread)
+    ),
+    "a timeout is a CallError": Planted(
+        "false call error", SERVING_IN_A_CUT, in_place_of(caller.Caller, "_raise", raise_call_error)
+    ),
+    "a failure is a reply": Planted(
+        "wrong answer", SERVING, in_place_of(Request, "fail", lambda request, text: request.reply(text.encode()))
+    ),
+    "no handover": Planted("request fails", SERVING, in_place_of(Attempts, "unread", lambda *_: [])),
+    "a caller waits for offers until its timeout": Planted(
+        "slow call error", NOBODY_SERVES, in_place_of(caller, "ANSWER_S", 1000)
+    ),
+    "no offer is heard": Planted(
+        "no service", SERVING_IN_A_CUT, in_place_of(caller.Caller, "receive", lambda *_: None)
+    ),
+    "a request overtakes its cause": Planted(
+        "request first", SERVING_BESIDE_A_BROKEN_LINK, in_place_of(DirectPath, "_is_due", overtaking(is_request=True))
+    ),
+    "a reply overtakes its cause": Planted(
+        "answer first", SERVING_BESIDE_A_BROKEN_LINK, in_place_of(DirectPath, "_is_due", overtaking(is_request=False))
+    ),
     "no notice of lost publications": Planted(
         "answer first", LONG_CUT, in_place_of(History, "lost_topics", lambda *_: set())
     ),

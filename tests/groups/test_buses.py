@@ -9,9 +9,11 @@ import sys
 import pytest
 
 from chaos import bus_deploys
+from chaos.buses import with_services
 from chaos.buses.plan import FAULTS, KEPT_PLANS, LATER_FAULTS, SURROUNDINGS, draw
 from chaos.groups.plan import SYSTEMS, Fault, Plan, named
 from harness.processes import ROOT
+from tests.effort import examples
 from tests.groups.internals import BUS_FAULTS
 from tests.groups.runs import BUS_PLANS, BUS_SEEDS
 from tests.sites.simulator import simulating
@@ -33,6 +35,13 @@ def check(outcome):
 @pytest.mark.parametrize("seed", BUS_SEEDS, ids=lambda seed: f"{seed}-{SYSTEMS[seed % len(SYSTEMS)]}")
 def test_buses_keep_their_promises_under_random_faults(outcome_of, seed):
     check(outcome_of(draw(seed)))
+
+
+@pytest.mark.parametrize("seed", range(examples(gate=20, full=200)))
+def test_services_keep_their_guarantees_under_random_faults(outcome_of, seed):
+    outcome = outcome_of(with_services.draw(seed))
+    check(outcome)
+    assert outcome["counts"]["requests"] > 0
 
 
 @pytest.mark.parametrize("name", BUS_PLANS)

@@ -148,7 +148,7 @@ class Search:
         receiver = state.buses[place]
         for other, sender in enumerate(state.buses):
             if other != place and sender.past and state.frames < self.frames:
-                sender_after, header = self.call(sender.fence, "header", SINGLE, 1, is_direct=True)
+                sender_after, header = self.call(sender.fence, "direct_header")
                 after, verdict = self.call(receiver.fence, "judge", header, is_direct=True)
                 require(verdict is self.module.Verdict.DELIVER, "mute")
                 bus = BusState(after, receiver.passed | sender.passed, receiver.past | sender.past, receiver.own)
@@ -253,6 +253,8 @@ class World:
             getattr(self, kind)(chance.choice(self.buses))
         self.check_at_rest()
         self.check_unnoticed_pauses()
+        if "send_frame" in self.weights:
+            self.check_chains_of_frames()
 
     def new_bus(self, error=None):
         bus = Process(
@@ -324,7 +326,7 @@ class World:
         return verdict is kinds.DELIVER
 
     def send_frame(self, bus):
-        self.frames.append((bus.fence.header(SINGLE, 1, is_direct=True), bus.passed, bus.past[0], bus))
+        self.frames.append((bus.fence.direct_header(), bus.passed, bus.past[0], bus))
 
     def receive_frame(self, bus):
         if choices := [each for each in self.frames if each[3] is not bus]:
@@ -440,6 +442,35 @@ class World:
             late = self.send(publisher)
             self.now += 20 * SECOND * (seconds == 60)
             require(self.deliver(new, late), "mute")
+
+    def check_chains_of_frames(self):
+        """A cause that a bus gains between two frames is fenced behind their receiver, and the frames fence nothing."""
+        self.skips = 1
+        for way in ("sent", "read", "by a frame"):
+            self.buses = origin, relay, evicted, reader = [self.new_bus() for _ in range(4)]
+            self.pass_frame(relay, evicted)
+            cause = self.send(relay if way == "sent" else origin, has_room=True)
+            if way == "read":
+                self.deliver(relay, cause)
+            elif way == "by a frame":
+                self.pass_frame(origin, relay)
+            self.pass_frame(relay, evicted)
+            self.evict(evicted)
+            self.deliver(reader, self.send(evicted, has_room=True))
+            self.deliver(reader, cause)
+        self.buses = origin, caller, evicted, reader = [self.new_bus() for _ in range(4)]
+        unrelated = self.send(origin, has_room=True)
+        self.now += SECOND
+        self.pass_frame(caller, reader)
+        self.deliver(evicted, self.send(caller, has_room=True))
+        self.evict(evicted)
+        self.deliver(reader, self.send(evicted, has_room=True))
+        require(self.deliver(reader, unrelated) or self.is_small, "unrelated")
+
+    def pass_frame(self, sender, receiver):
+        self.frames = []
+        self.send_frame(sender)
+        self.receive_frame(receiver)
 
 
 def play(seeds, mutant=None, *, has_frames=False):

@@ -23,6 +23,7 @@ from tests.runtime.contract.recipes import (
     CONSUMER,
     HELLO,
     PUBLISHER,
+    REGISTER,
     THREADS,
     TOPIC_READER,
     TRANSFER,
@@ -225,3 +226,18 @@ async def test_the_reader_of_a_topic_prints_only_that_topic_and_catches_up(scene
         assert printed == [payload for payload in sent if b"news" in payload]
         await scene.kill("r.b")
         sent += await publish(scene, sender.broadcast, "meanwhile")
+
+
+def test_the_register_keeps_the_last_value_of_each_concurrent_burst(causal_cluster):
+    a, b = causal_cluster.bus("a"), causal_cluster.bus("b")
+
+    async def main():
+        names = {"values": []}
+        async with a.subscribe("t") as messages:
+            for bus, number in itertools.product((a, b), range(5)):
+                await bus.publish("t", b"%s%d" % (bus.name.encode(), number))
+            for _ in range(10):
+                await run(REGISTER, names, message=await anext(messages))
+        return [each.payload for each in names["values"]]
+
+    assert causal_cluster.run(main()) == [b"a4", b"b4"]

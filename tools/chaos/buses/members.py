@@ -19,6 +19,7 @@ from chaos.buses.proxies import Proxies
 from chaos.buses.reach import Reach
 from chaos.buses.readers import Readers
 from chaos.buses.record import Life
+from chaos.buses.services import Requests
 from chaos.buses.verdicts import Verdicts
 
 if TYPE_CHECKING:
@@ -119,6 +120,7 @@ class World:
         self.proxies = Proxies(loop.network)
         self.reach = Reach(record, loop.network, self.proxies)
         self.readers = Readers(record, self.reach)
+        self.requests = Requests(record)
         self.verdicts = Verdicts(record, self.reach)
         self.members = {name: Member(self, name) for name in self.plan.names}
         self.processes: dict[Process, Member] = {}

@@ -1,4 +1,4 @@
-"""The program of one process. It uses only the public interface that the bus has in the last release.
+"""The program of one process. It uses only the public interface of the last release, unless the plan has services.
 
 What it does depends on its name and on the time alone, so that a message has the same key on two releases.
 """
@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any, Final
 import causalcast
 from causalcast.testing.process import VirtualMachine, VirtualProcess
 from chaos.buses.record import READ_TOPICS, TOPICS
+from chaos.buses.services import ServiceProgram
 from chaos.buses.verdicts import Call
 
 if TYPE_CHECKING:
@@ -54,6 +55,7 @@ class Process:
         """Whether its lasting subscription has been entered."""
         self.is_job = False
         self.warnings: list[str] = []
+        self.services: ServiceProgram | None = None
         self._world = world
         self._record = world.record
         self._member = member
@@ -74,6 +76,8 @@ class Process:
     async def serve(self) -> None:
         """Be a server: publish at the member's pace, and perhaps have visitors."""
         await self._enter()
+        if self._record.plan.has_services:
+            self.services = ServiceProgram(self._world, self)
         chance = random.Random(f"program {self._record.plan.seed} {self._member.name}")
         pace_s = chance.choice(PACES_S)
         topics = chance.choice((READ_TOPICS, TOPICS))
@@ -183,16 +187,21 @@ class Process:
                     await self._member.until(lambda: not self._member.stuck)
                     message = await anext(messages)
                 except causalcast.GapError as gap:
-                    self._took_gap(reader, gap.reason, is_lasting=is_lasting)
+                    self.took_gap(reader, gap.reason, is_lasting=is_lasting)
                     if answers_gaps and not world.is_at_rest:
                         self.do(self.publish(READ_TOPICS[0]))
                 else:
-                    token = message.payload[: message.payload.index(b"\n") + 1]
-                    world.readers.took(reader, world.numbers[token], message.topic)
+                    self.took(reader, message)
         finally:
             await messages.__aexit__()
 
-    def _took_gap(self, reader: Reader, reason: str, *, is_lasting: bool) -> None:
+    def took(self, reader: Reader, message: causalcast.Message) -> None:
+        """Have a message judged that `reader` has got."""
+        token = message.payload[: message.payload.index(b"\n") + 1]
+        self._world.readers.took(reader, self._world.numbers[token], message.topic)
+
+    def took_gap(self, reader: Reader, reason: str, *, is_lasting: bool) -> None:
+        """Have a gap judged that `reader` has got."""
         world = self._world
         unread = self._record.in_topics(reader.topics) & ~reader.got & ~reader.earlier
         has_overflowed = "behind" in reason and unread.bit_count() >= QUEUE and self._member.was_stuck
@@ -219,6 +228,8 @@ class Process:
 
     async def close(self) -> str:
         """End the program, close the bus, and return the verdict."""
+        if self.services is not None:
+            await self.services.finish()
         self.look_for_rejoins()
         for task in self._tasks:
             task.cancel()

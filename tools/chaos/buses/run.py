@@ -140,6 +140,8 @@ async def _judge_group(world: World) -> None:
             process.look_for_rejoins()
     world.readers.judge_probes(record.everything & ~earlier)
     world.readers.judge_losses(world.overflowed)
+    if probing := [each.do(each.services.probe()) for each in world.processes if each.services is not None]:
+        await asyncio.wait(probing)
     record.counts["recoveries judged"] += 1
 
 

@@ -1,4 +1,4 @@
-"""A price service with a cache that is never stale, and a monitor of all changes. Usage: services.py [STACK]
+"""A price service with a cache that is never stale, and a monitor of all changes. Usage: prices.py [STACK]
 
 The three buses run in one process here. STACK is TCB, pc, cptcast or locamu, on which all topics share one order.
 """

@@ -1,0 +1,24 @@
+"""Run buses with callers and responders under random faults. The seeds and options are those of `chaos.buses`."""
+
+from __future__ import annotations
+
+import sys
+from typing import TYPE_CHECKING
+
+from msgspec.structs import replace
+
+from chaos.buses import plan
+from chaos.buses.run import simulate
+from chaos.groups.command import Command
+
+if TYPE_CHECKING:
+    from chaos.groups.plan import Plan
+
+
+def draw(seed: int, kinds: tuple[str, ...] = ()) -> Plan:
+    """Return the plan of a seed, in which each server also makes requests, and most answer them."""
+    return replace(plan.draw(seed, kinds), has_services=True)
+
+
+if __name__ == "__main__":
+    sys.exit(Command("chaos.buses.with_services", __doc__, "services", plan.FAULTS, draw, simulate).main())
