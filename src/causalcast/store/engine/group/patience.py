@@ -14,8 +14,16 @@ if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable
 
     from causalcast import LinkHealth
+    from causalcast.store.config import Config
     from causalcast.store.engine.group.sites import SiteGroup
 
+ANSWERED_SHARE: Final = 0.8
+"""The share of `home-timeout` after which a client gets an error.
+
+redis-py repeats a command after 5 s without a reply, which is the default of that setting. The error must come first.
+"""
+LAST_SHARE: Final = 1 / 8
+"""In this last share of its time a write is not sent any more, since its client would be left in doubt."""
 LOOK_S: Final = 0.25
 """How often a wait looks at the links. A quicker answer costs no look, and no probe."""
 BULK_BYTES: Final = 64 * 1024
@@ -24,6 +32,11 @@ MAX_EXTENSION_S: Final = 120.0
 """The most by which congestion extends one wait. A link can stay full for ever."""
 _TIMER_SLACK_S: Final = 0.001
 """The event loop may run a timer a little early."""
+
+
+def request_s(config: Config) -> float:
+    """Return the seconds for which a client's request waits for other sites, over all its attempts."""
+    return ANSWERED_SHARE * config.home_timeout / 1000
 
 
 def is_congested(link: LinkHealth) -> bool:

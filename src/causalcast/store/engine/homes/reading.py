@@ -36,7 +36,6 @@ from causalcast.store.data.operations import LogId, Position, key_of
 from causalcast.store.data.types.kinds import KINDS
 from causalcast.store.engine.client import Wait
 from causalcast.store.engine.group import patience
-from causalcast.store.engine.homes.asking import RETRIED_SHARE
 from causalcast.store.engine.homes.changes import CHANGING
 from causalcast.store.engine.remote import calls
 from causalcast.store.errors import ReplyError, StaleReadError
@@ -219,7 +218,7 @@ class ExactReads:
     async def _barrier(self) -> str:
         """Wait until this site has applied every entry that was decided before. Returns why not, or an empty text."""
         try:
-            async with patience.timeout(self._sites, RETRIED_SHARE * self._config.home_timeout / 1000), self._slots:
+            async with patience.timeout(self._sites, patience.request_s(self._config)), self._slots:
                 self._next = None
                 while not await self._attempt():
                     self._nearest = []

@@ -15,7 +15,7 @@ cdef tuple _answer(ClientConnection client, requests, bytearray output)
 cdef class ClientConnection(Client):
     cdef public Py_ssize_t deferred_bytes
     cdef public bint pipeline_wrote
-    cdef object _site, _replies, _loop, _task, _timer, _waits_in
+    cdef object _site, _replies, _loop, _task, _timer, _waits_in, _waits_since
     cdef public object _transport, _requests
     cdef object _config, _users, _clients, _waiting, _writer
     cdef SiteReplica _replica

@@ -1,0 +1,36 @@
+"""A forwarded write reports its doubt before a client with redis-py's defaults would repeat it."""
+
+import asyncio
+
+import pytest
+import redis.asyncio
+
+from causalcast.testing import Cluster
+
+RULES = {"PLACEDOWN": ("--place", "eu:*=paris,london"), "HOMEDOWN": ("--home", "eu:*=paris")}
+
+
+@pytest.mark.parametrize("error", RULES)
+@pytest.mark.parametrize("command", [["incr", "eu:n"], ["eval", "return redis.call('incr', KEYS[1])", 1, "eu:n"]])
+def test_one_increment_counts_once_although_the_link_stalls(error, command):
+    with Cluster(seed=1) as cluster:
+        paris, _, tokyo = (cluster.site(name, *RULES[error]) for name in ("paris", "london", "tokyo"))
+        for holder in "paris", "london":
+            cluster.link(holder, "tokyo", round_trip=0.2)
+        cluster.advance(5)
+
+        def stall():
+            for holder in "paris", "london":
+                cluster.stall(holder, "tokyo", 7)
+
+        async def increment():
+            async with redis.asyncio.Redis(host=tokyo.host, port=tokyo.port) as client:
+                await client.set("eu:n", 0)
+                asyncio.get_running_loop().call_later(0.15, stall)
+                with pytest.raises(redis.ResponseError, match=f"{error}.*may have run"):
+                    await client.execute_command(*command)
+                await asyncio.sleep(20)
+                return await client.incr("eu:n")  # the next request has its own time
+
+        assert cluster.run(increment()) == 2
+        assert paris.client().get("eu:n") == b"2"
