@@ -21,14 +21,16 @@ cdef class ClientConnection(Client):
     cdef SiteReplica _replica
     cdef Statistics _statistics
     cdef RequestParser _parser
-    cdef bytearray _input, _output
+    cdef bytearray _input, _output, _unsent
+    cdef Py_ssize_t _handed_bytes
     cdef object _cut_short, _dismissal
-    cdef bint _closing, _congested, _ended, _finite, _paused, _scheduled, _timed_out
+    cdef bint _closing, _congested, _ended, _finite, _paused, _scheduled, _stalled, _timed_out
     @cython.locals(statistics=Statistics, waiting=Py_ssize_t, is_behind=bint)
     cpdef data_received(self, bytes data)
-    @cython.locals(statistics=Statistics, may_run=bint, now=object)
+    @cython.locals(may_run=bint, now=object)
     cpdef _run(self)
     cdef _execute(self)
     cpdef bytes take_output(self)
-    @cython.locals(statistics=Statistics)
     cpdef write(self, bytes data)
+    @cython.locals(statistics=Statistics)
+    cdef _send(self, bytes data)
