@@ -225,3 +225,17 @@ def test_two_sites_in_one_folder_keep_a_backup_each(tmp_path):
         paris.client.save()
         assert b"eu:user" in keys_in(tmp_path / "dump.rdb")
         assert keys_in(tmp_path / "dump-tokyo.rdb") == {b"visits": b"3"}
+        names = [site.client.config_get("dbfilename")["dbfilename"] for site in (paris, tokyo)]
+        assert names == ["dump.rdb", "dump-tokyo.rdb"]
+
+
+def test_a_successor_in_the_folder_of_a_dead_site_keeps_the_usual_backup_fresh(tmp_path):
+    for name in "london", "berlin":
+        with Cluster(tmp_path, direct=True) as cluster:
+            client = cluster.add(name).client
+            assert client.config_get("dbfilename") == {"dbfilename": "dump.rdb"}
+            for _ in range(4 if name == "berlin" else 1):
+                client.set("site", name)
+                client.save()
+    assert keys_in(tmp_path / "dump.rdb") == {b"site": b"berlin"}
+    assert [keys_in(each) for each in tmp_path.glob("dump-predecessor-*.rdb")] == [{b"site": b"london"}]

@@ -105,11 +105,14 @@ def _monitor(client: Client, _args: Arguments) -> Reply:
 
 @command("config|get", -3, _ADMIN, NO_KEYS)
 def _config_get(client: Client, args: Arguments) -> Reply:
-    return {
+    found = {
         name.encode(): text.encode("latin-1", "replace")
         for name, text in client.engine.config.texts().items()
         if any(matcher(pattern.lower())(name.encode()) for pattern in args[2:])
     }
+    if b"dbfilename" in found:  # backup jobs copy the file of this name, and another site may have the configured one
+        found[b"dbfilename"] = os.fsencode(client.engine.backups.file_name())
+    return found
 
 
 @command("config|set", -4, _ADMIN, NO_KEYS)

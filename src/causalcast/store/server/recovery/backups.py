@@ -15,7 +15,6 @@ import asyncio
 import contextlib
 import errno
 import gc
-import hashlib
 import logging
 import math
 import os
@@ -28,16 +27,16 @@ from functools import partial
 from itertools import takewhile
 from pathlib import Path
 from typing import IO, TYPE_CHECKING, Any, Final, NamedTuple, NoReturn
-from urllib.parse import quote
 
 from causalcast.store.data.exchange.digests import Digests
 from causalcast.store.data.exchange.snapshot import SEGMENT_BYTES, BackupSnapshot, Merge
 from causalcast.store.errors import ReplyError
 from causalcast.store.migration.rules import BackupRules, listed
-from causalcast.store.rdb.writing import HEADER_BYTES, SITE, SITE_HEADER_BYTES, is_of_another_site, is_own
+from causalcast.store.rdb.writing import HEADER_BYTES, SITE, is_own
 from causalcast.store.resp import Reply, Several
 from causalcast.store.server.recovery import group_memory
-from causalcast.store.server.recovery.restore_record import is_restored_file, publish_backup
+from causalcast.store.server.recovery.backup_names import BackupNames
+from causalcast.store.server.recovery.restore_record import publish_backup
 from causalcast.support.waiting import poll_until, result_of
 
 if TYPE_CHECKING:
@@ -91,8 +90,7 @@ class Backups:
         self._replica = core.replica
         self._config = core.config
         self._name = core.name
-        self._mark = hashlib.sha256(core.name.encode()).hexdigest()[:16].encode()
-        """Tells this site's backups from those of others, without naming it in a file that may be passed on."""
+        self._names = BackupNames(core.name, journal)
         self._statistics = core.statistics
         self._places = places
         self._databases = core.databases
@@ -120,7 +118,8 @@ class Backups:
         self.saved_s = 0
         """When the last backup was made, in seconds since 1970; 0 if there is none."""
         with contextlib.suppress(OSError):
-            if not _is_foreign(path := self._own_path(self._path)):
+            path = self._names.path_for(self._path)
+            if not (_is_foreign(path) or self._names.is_anothers(path)):
                 found = path.stat()
                 self.saved_s = int(found.st_mtime)
                 self._bytes = found.st_size
@@ -130,22 +129,17 @@ class Backups:
     def _path(self) -> Path:
         return Path(self._config.dir, self._config.dbfilename)
 
-    def _own_path(self, path: Path) -> Path:
-        """Return `path`, or a name of this site's own if another site in that directory has it. Blocks.
-
-        The own name stays in use once its file exists, so that a backup which is moved away does not swap the names.
-        """
-        own = path.with_stem(f"{path.stem}-{quote(self._name, safe='')}")
-        if os.path.exists(own):
-            return own
-        with contextlib.suppress(FileNotFoundError), path.open("rb") as file:
-            is_anothers = is_of_another_site(file.read(SITE_HEADER_BYTES), self._mark)
-            return own if is_anothers and not is_restored_file(self._journal, path) else path
-        return path
+    def file_name(self) -> str:
+        """Return the name of the file that the next backup gets. This reads the beginning of that file."""
+        with contextlib.suppress(OSError):  # the backup itself reports that
+            return self._names.path_for(self._path).name
+        return self._config.dbfilename
 
     def _write(self, path: Path, pieces: Iterable[bytes]) -> Path:
         """Write a backup, and return its path. Blocks, and raises `OSError`."""
-        path = self._own_path(path)
+        path = self._names.path_for(path)
+        if kept := self._names.set_aside(path):
+            logger.warning("%s was the backup of a site that does not run any more, and is now %s", path, kept)
         publish_backup(self._journal, path, pieces, self._config.backups_kept)
         return path
 
@@ -203,7 +197,16 @@ class Backups:
 
     async def run(self) -> None:
         """Make the backups that are asked for or due, until cancelled."""
+        try:
+            if self.saved_s:
+                self._names.lock(self._path.with_name(self.file_name()))
+            await self._make_backups()
+        finally:
+            self._names.unlock()
+
+    async def _make_backups(self) -> None:
         while True:
+            self._names.unlock_if_deleted()
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(TICK_S):
                     await self._wanted.wait()
@@ -234,8 +237,9 @@ class Backups:
                     errno.EEXIST, "no site wrote that file; move it elsewhere, or set dbfilename or dir"
                 )
             async with self._spooled(path.parent) as (merge, moment):
-                pieces = merge.pieces(moment.second, {SITE: self._mark} | moment.rules.fields())
+                pieces = merge.pieces(moment.second, {SITE: self._names.mark} | moment.rules.fields())
                 path = await _in_thread(partial(self._write, path), pieces)
+            self._names.lock(path)
             self._bytes = path.stat().st_size
         except Exception as error:  # a backup that fails must not end the site
             self._failed_at = time.monotonic()
