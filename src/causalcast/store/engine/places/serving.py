@@ -10,6 +10,7 @@ from causalcast.store.data.operations import LACKS_SCRIPT, Forward
 from causalcast.store.engine.client import Block, Wait
 from causalcast.store.engine.group import patience
 from causalcast.store.engine.places.session import PlaceSession
+from causalcast.store.engine.places.watches import GuestWatches
 from causalcast.store.engine.remote import calls
 from causalcast.store.engine.remote.calls import CLIENT_GONE, MOVED, Execute, Result
 from causalcast.store.engine.remote.execution import RemoteClient, load_scripts
@@ -56,6 +57,7 @@ class Guest(RemoteClient):
         self.id = next(runner.client_ids)
         self.followed_streams = calls.load_followed(execute.followed)
         self.placed = PlaceSession(guest_of=execute.holders)
+        self.takes_tokens = execute.watches_there
         self._args: Arguments = []
         self._woken: asyncio.Future[Reply] | None = None
 
@@ -113,7 +115,7 @@ class PlaceServing:
         self._core = core
         self._runner = runner
         self._config = core.config
-        self._databases = core.databases
+        self._watches = GuestWatches(core, runner)
         self._waiting = core.waiting
         self._writer = core.writer
         self._scripts = remote.scripts
@@ -172,13 +174,14 @@ class PlaceServing:
         return Result(replies=replies, followed=followed, deadlines=guest.deadlines)
 
     async def _run(self, guest: Guest, request: Forward, replies: list[bytes]) -> None:
-        """Run a prefix of a request's commands, and add their replies. After a WATCH come the digests of its keys."""
-        first = guest.first_command(request, lambda name, seen: self._databases.of(name).digest(name) != seen)
+        """Run a prefix of a request's commands, and add their replies. After a WATCH come the tokens of its keys."""
+        first = guest.first_command(request, self._watches.has_changed)
         for name in request.watched or ():
             self._waiting.watch(guest, name)  # the transaction may have to wait
         replies.append(await guest.run(first))
         if first[0].lower() == b"watch":
-            replies += (guest.db.digest(guest.db.name(key)) for key in first[1:] if guest.watched)
+            for name in map(guest.db.name, first[1:] if guest.watched else ()):
+                replies.append(self._watches.watch(name, guest.user) if guest.takes_tokens else guest.db.digest(name))
         size = len(replies[0])
         turn_ends = time.monotonic() + TURN_S
         for unit in request.more:
