@@ -1,4 +1,6 @@
-"""A WATCH at a site that does not hold its key sees every write to that key, and no other."""
+"""A WATCH whose transaction runs at another site sees every write to that key, and no other."""
+
+import contextlib
 
 import pytest
 import redis
@@ -72,3 +74,20 @@ def test_a_transaction_succeeds_again_when_the_first_holder_has_gone(cluster):
 
     assert not succeeds(cluster, meanwhile)
     assert succeeds(cluster, lambda: None)
+
+
+@pytest.mark.parametrize(("written", "is_run"), [("lock:a", False), ("lock:ab", True)])
+def test_a_home_with_one_site_sees_a_change_that_is_undone_while_exec_is_on_its_way(written, is_run):
+    with Cluster(seed=1) as cluster:
+        paris, tokyo = (cluster.site(name, "--home", "lock:*=paris").client() for name in ("paris", "tokyo"))
+        cluster.link("paris", "tokyo", round_trip=0.4)
+        cluster.advance(2)
+        tokyo.set("lock:a", 1)
+        with tokyo.pipeline() as watcher:
+            watcher.watch("lock:a")
+            paris.incr(written)
+            paris.decr(written)
+            watcher.multi()
+            with contextlib.suppress(redis.WatchError):
+                watcher.set("lock:a", 3).execute()
+        assert paris.get("lock:a") == (b"3" if is_run else b"1")

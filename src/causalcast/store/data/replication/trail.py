@@ -1,14 +1,17 @@
-"""This module keeps the latest messages, so that a flush finds the keys it has not seen without reading all keys."""
+"""This module keeps the latest messages, so that a flush finds the keys it has not seen without reading all keys.
+
+A home with one site also looks here for the writes that a forwarded WATCH has not seen.
+"""
 
 from __future__ import annotations
 
 from collections import deque
 from typing import TYPE_CHECKING, Final
 
-from causalcast.store.data.operations import HomeEntry, Move, Name, Put, Write, unpack
+from causalcast.store.data.operations import HomeEntry, ListPush, Move, Name, Put, Write, unpack
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Collection, Iterable, Mapping
 
     from causalcast.datatypes.core.timeline import Context
 
@@ -32,6 +35,20 @@ class Trail:
             origin, self._before[origin], oldest = self._batches.popleft()
             self._size -= len(oldest) + _MESSAGE_OVERHEAD
 
+    def has_write(self, names: Collection[Name], missed: Mapping[str, int]) -> bool:
+        """Return whether one of the kept batches writes one of `names`, of those beyond the counts in `missed`."""
+        pending = dict(missed)
+        encoded = [name.encode() for name in names]
+        for origin, counter, payload in reversed(self._batches):
+            if not pending:
+                break
+            if counter <= pending.get(origin, counter):
+                pending.pop(origin, None)
+            # Searching the bytes costs a fraction of decoding them.
+            elif any(each in payload for each in encoded) and writes_any(unpack(payload, origin).operations, names):
+                return True
+        return False
+
     def unseen(self, context: Context) -> set[Name] | None:
         """Return the names that were written by batches which `context` has not seen, or `None` if it cannot tell."""
         missed = context.missed
@@ -45,3 +62,8 @@ class Trail:
                 elif isinstance(operation, HomeEntry):  # a home's writes
                     return None
         return names
+
+
+def writes_any(operations: Iterable[object], names: Collection[Name]) -> bool:
+    """Return whether an operation writes one of `names`."""
+    return any(isinstance(each, Put | Write | ListPush | Move) and each.name in names for each in operations)

@@ -208,7 +208,10 @@ class HomeServing:
             return ForwardAnswer(origin, request.number, LACKS_SCRIPT, None, [])
         with self._as_home(request):
             client = RemoteClient(self._runner, request, origin)
-            reply = self._run(client, client.first_command(request, self._staging.has_changed))
+            first = client.first_command(request, self._staging.has_changed)
+            if request.watched and request.applied is not None and not client.disturbed:
+                client.disturbed = self._replica.has_unseen_write(request.watched, origin, request.applied)
+            reply = self._run(client, first)
             self._staging.require_own(mark)
             if isinstance(reply, Block):
                 answer.block = reply[:3]
