@@ -189,7 +189,7 @@ BUS_FAULTS = {
         "request first", SERVING_BESIDE_A_BROKEN_LINK, in_place_of(DirectPath, "_is_due", overtaking(is_request=True))
     ),
     "a reply overtakes its cause": Planted(
-        "answer first", SERVING_BESIDE_A_BROKEN_LINK, in_place_of(DirectPath, "_is_due", overtaking(is_request=False))
+        "reply first", SERVING_BESIDE_A_BROKEN_LINK, in_place_of(DirectPath, "_is_due", overtaking(is_request=False))
     ),
     "no notice of lost publications": Planted(
         "answer first", LONG_CUT, in_place_of(History, "lost_topics", lambda *_: set())

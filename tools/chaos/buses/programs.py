@@ -66,6 +66,11 @@ class Process:
     def _open(self, options: dict[str, Any]) -> Any:
         return causalcast.Bus(self.life.name, **options)
 
+    @property
+    def was_stuck(self) -> bool:
+        """Whether a fault has ever kept the readers of its member from reading."""
+        return self._member.was_stuck
+
     def do(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         """Run `work` as a part of this program, which ends before the bus is closed."""
         self._tasks.append(self._world.loop.create_task(work, context=self.process.context()))

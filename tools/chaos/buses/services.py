@@ -6,12 +6,10 @@
 | `false call error` | A request was read, although its caller got `CallError`. |
 | `wrong answer` | The caller got another reply or error than the responder gave. |
 | `request first` | A request came before a message that its caller had seen, and before any gap. |
+| `reply first` | The same for a reply, and a message that its responder had seen. |
 | `request fails` | The network was healthy, nobody was killed, and a responder ran throughout. |
 | `slow call error` | In such a plan, `CallError` took until the timeout. |
 | `no service` | A minute after all faults, a running responder cannot be reached. |
-
-A reply adds its responder's past to the caller's, and the caller may publish at once. So the oracle of the readers
-notices a reply that has overtaken a message.
 """
 
 from __future__ import annotations
@@ -81,8 +79,7 @@ class Requests:
         request.read_by = life
         self._judge_refusal(number)
         if reader is not None:
-            lacking = record.in_topics(reader.topics) & ~reader.earlier & ~reader.got & ~reader.announced
-            if causes := request.past & lacking:
+            if causes := request.past & self._owed(reader):
                 record.fail("request first", f"{reader} got {self._name(number)} before {record.describe(causes)}")
             reader.known |= request.past
             life.seen[""] = life.seen.get("", 0) | request.past
@@ -99,6 +96,12 @@ class Requests:
         if answer != request.answer:
             self._record.fail("wrong answer", f"{self._name(number)} got {answer!r} in place of {request.answer!r}")
         request.caller.seen[""] = request.caller.seen.get("", 0) | request.answer_past
+
+    def judge_order_of_answer(self, number: int, reader: Reader) -> None:
+        """Judge a reader of the caller, once it has taken all that was queued before the answer."""
+        if causes := self._requests[number].answer_past & self._owed(reader):
+            what = f"the answer to {self._name(number)} before {self._record.describe(causes)}"
+            self._record.fail("reply first", f"{reader} got {what}")
 
     def failed(self, number: int, error: Exception) -> None:
         """Judge a `CallError` or a `TimeoutError`."""
@@ -117,6 +120,9 @@ class Requests:
     def has_responder(self, since: float) -> bool:
         """Return whether one responder has run from a time until now."""
         return any(each.since <= since and each.until == math.inf and not each.life.end for each in self.offers)
+
+    def _owed(self, reader: Reader) -> int:
+        return self._record.in_topics(reader.topics) & ~reader.earlier & ~reader.got & ~reader.announced
 
     def _judge_refusal(self, number: int) -> None:
         request = self._requests[number]
@@ -183,6 +189,10 @@ class ServiceProgram:
             self._requests.failed(number, error)
             return False
         self._requests.answered(number, answer)
+        await asyncio.sleep(0.001)
+        for reader in self._world.readers.lasting:
+            if reader.life is self._process.life and not self._process.was_stuck:
+                self._requests.judge_order_of_answer(number, reader)
         return True
 
     async def _serve_in_turns(self) -> None:
@@ -202,7 +212,7 @@ class ServiceProgram:
         reader = world.readers.begin(life, READ_TOPICS, is_lasting=False) if world.record.has_one_order else None
         self._service = service
         self._requests.offers.append(_Offer(life, world.record.now()))
-        timer = world.loop.call_later(self._chance.choice((7, 25, 1000)), lambda: world.is_at_rest or self._stop())
+        timer = world.loop.call_later(self._chance.choice((7, 25, 1000)), self._stop_unless_at_rest)
         if self._is_finishing:
             self._stop()
         try:
@@ -224,9 +234,9 @@ class ServiceProgram:
             self._requests.read(int(item.payload), self._process.life, reader)
             self._answering.add(task := self._process.do(self._answer(item)))
             task.add_done_callback(self._answering.discard)
-            if self._chance.random() < 0.02 and not self._world.is_at_rest:
+            if self._chance.random() < 0.02:
                 await asyncio.sleep(1)  # so that the handover has unread requests
-                self._stop()
+                self._stop_unless_at_rest()
         elif item is not None and reader is not None:
             self._process.took(reader, item)
         return item is not None
@@ -238,6 +248,10 @@ class ServiceProgram:
         is_failure = self._chance.random() < 0.1
         self._requests.answer(number, self._process.life, b"failure " * is_failure + text.encode())
         await (request.fail(text) if is_failure else request.reply(text.encode()))
+
+    def _stop_unless_at_rest(self) -> None:
+        if not self._world.is_at_rest:
+            self._stop()
 
     def _stop(self) -> None:
         if self._service is not None:

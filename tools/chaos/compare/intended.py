@@ -9,6 +9,8 @@ from __future__ import annotations
 import re
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from chaos.buses.readers import OLDER_MESSAGE, REPLACED_PARTITION
+
 if TYPE_CHECKING:
     from collections.abc import Callable
 
@@ -27,7 +29,20 @@ class Change(NamedTuple):
     """Words of its line in the section "From LAST_RELEASE" of the page on upgrading."""
 
 
-CHANGES: Final[tuple[Change, ...]] = ()
+CHANGES: Final = (
+    Change(
+        "a gap for older messages",
+        r"\S+ gets GapError",
+        lambda _, new: OLDER_MESSAGE in new.circumstances,
+        "starts during a partition",
+    ),
+    Change(
+        "a gap for a deploy behind a partition",
+        r"\S+ gets GapError",
+        lambda _, new: REPLACED_PARTITION in new.circumstances,
+        "are deployed while it is unreachable",
+    ),
+)
 
 
 def changes_behind(what: str, old: Outcome, new: Outcome) -> list[str]:
