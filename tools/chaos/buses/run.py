@@ -18,6 +18,7 @@ from causalcast.testing.process import CURRENT
 from chaos.buses.faults import Faults
 from chaos.buses.members import World
 from chaos.buses.pauses import NetworkLoop, own_clocks, true_time
+from chaos.buses.plan import SMALL_BOUNDS
 from chaos.buses.programs import QUEUE
 from chaos.buses.reach import MEETING_S, TRAVEL_S
 from chaos.buses.record import READ_TOPICS, Record
@@ -57,6 +58,11 @@ class _Log(logging.Handler):
                 self.lines.append((self._world.record.now(), f"    {record.levelname} {record.getMessage()}"))
                 if record.levelno >= logging.WARNING:
                     process.warnings.append(record.getMessage())
+
+
+def find_limits() -> None:
+    """Import the modules that have the limits of these runs, so that no forked run spends its time on that."""
+    set_limits_by_path(FIXED_LIMITS | SMALL_BOUNDS, assign=lambda *_: None)
 
 
 def simulate(plan: Plan) -> Result:

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from msgspec.structs import replace
 
 from chaos.buses import plan
-from chaos.buses.run import simulate
+from chaos.buses.run import find_limits, simulate
 from chaos.groups.command import Command
 
 if TYPE_CHECKING:
@@ -21,4 +21,5 @@ def draw(seed: int, kinds: tuple[str, ...] = ()) -> Plan:
 
 
 if __name__ == "__main__":
+    find_limits()
     sys.exit(Command("chaos.buses.with_services", __doc__, "services", plan.FAULTS, draw, simulate).main())
