@@ -58,7 +58,8 @@ class IntendedInPlan(NamedTuple):
     upgrading: str
 
 
-INTENDED = ()
+OLDER_MESSAGES = "starts during a partition"
+INTENDED = tuple(IntendedInPlan(f"buses:{seed}", r"\S+ gets GapError", OLDER_MESSAGES) for seed in (20, 22, 27))
 """Entries of both kinds."""
 
 
