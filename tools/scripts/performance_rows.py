@@ -110,6 +110,21 @@ PROTOCOLS = [
     ]),
 ]
 
+REQUESTS = [
+    Source("requests", "bench_requests", [
+        Row(f"`{interface}`, {case}", f"{case}: {interface}", "cpu_us", "nats-py", f"{case}: nats-py")
+        for interface, case in (
+            ("Bus", "2 members, 100 B, sequential"),
+            ("Bus", "32 members, 100 B, sequential"),
+            ("Bus", "2 members, 100 B, 64 in flight"),
+            ("Bus", "32 members, 100 B, 64 in flight"),
+            ("Bus", "2 members, 500 kB, sequential"),
+            ("SyncBus", "2 members, 100 B, sequential"),
+            ("SyncBus", "2 members, 100 B, 64 in flight"),
+        )
+    ]),
+]
+
 CHANNEL_LAYER = [
     Source("bus_channels", "bench_bus", _times("channels_redis", "us_a_group_send", "times_channels_redis", {
         "3 workers, a burst to 3 consumers": "3 consumers",
@@ -264,6 +279,7 @@ SIMULATION = [
 
 COMPONENTS = {
     "protocols": PROTOCOLS,
+    "requests": REQUESTS,
     "the channel layer": CHANNEL_LAYER,
     "MQTT": MQTT,
     "data types": DATA_TYPES,
