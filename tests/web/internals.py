@@ -66,6 +66,11 @@ def count_receivers(layer, channel):
     return layer._inboxes[os.getpid()].named.count_receivers(channel, time.monotonic())
 
 
+def count_held(layer):
+    """How many jobs wait in a layer for a receiver."""
+    return len(layer._inboxes[os.getpid()].named.held)
+
+
 def has_all_acknowledged(layer):
     """Whether another process is known to have all that a layer has sent."""
 

@@ -5,6 +5,7 @@ import random
 import msgspec
 import pytest
 
+from causalcast.web import held_jobs
 from causalcast.web.named_channels import LEASE_S, NamedChannels
 from tests.effort import SEED
 
@@ -16,7 +17,7 @@ class Process:
 
     def __init__(self, log, name):
         self.log = log
-        self.named = NamedChannels(name)
+        self.named = NamedChannels(name, expiry=60)
         self.got = set(range(len(log)))  # a subscription begins now
         self.unread = []
 
@@ -44,7 +45,7 @@ def settle(processes, chance, now=0):
 
 def start(log, name, *, receives, now=0):
     process = Process(log, name)
-    (process.named.begin("mail", now) if receives else process.named.ask(now))
+    (process.named.begin("mail", now) if receives else process.named.ask())
     process.flush(now)
     return process
 
@@ -70,10 +71,10 @@ def deploy(seed):
         for step in range(30):
             if step == 15:
                 leaver = receivers.pop(chance.randrange(len(receivers)))
-                leaver.named.withdraw("mail", leaver.unread, 0)
+                leaver.named.leave({"mail": leaver.unread}, 0)
                 leaver.flush()
             sender = chance.choice([*senders, *receivers])
-            assert sender.named.send("mail", job(sent), 0)
+            sender.named.send("mail", job(sent), 0)
             sender.flush()
             sent += 1
             for process in chance.choices([*receivers, *senders], k=3):
@@ -132,17 +133,37 @@ def test_the_jobs_of_a_long_outage_are_taken_once(number):
     start(log, "on the sender's machine", receives=False, now=now)
     settle([sender], chance, now)
     for each in range(10):
-        assert sender.named.send("mail", job(each), now)
+        sender.named.send("mail", job(each), now)
     sender.flush(now)
+    for each in receivers:
+        each.named.beat(now)
+        each.flush(now)
     settle([*receivers, sender], chance, now)
     assert sorted(msgspec.msgpack.decode(content) for each in receivers for content in each.unread) == [*range(10)]
 
 
-def test_an_only_receiver_that_is_silent_is_not_addressed_since_it_may_have_a_successor():
+def test_the_successor_of_a_killed_receiver_gets_the_jobs_that_were_sent_in_between():
+    chance = random.Random(SEED)
     log = []
-    processes = [start(log, "killed", receives=True), start(log, "sender", receives=False)]
-    settle(processes, random.Random(SEED))
-    assert not processes[1].named.send("mail", job(0), LEASE_S)
+    killed, sender = start(log, "killed", receives=True), start(log, "sender", receives=False)
+    settle([killed, sender], chance)
+    sender.named.send("mail", job(0), LEASE_S)
+    successor = start(log, "successor", receives=True, now=LEASE_S)
+    settle([sender, successor], chance, LEASE_S)
+    assert successor.unread == [job(0)]
+
+
+def test_held_jobs_are_bounded_and_expire_and_a_flooded_channel_displaces_no_other(limits):
+    limits(held_jobs, HELD_JOBS=10, HELD_BYTES=100)
+    named = NamedChannels("holder", expiry=60)
+    for number in range(15):
+        named.send("flooded", job(number), 0)
+    named.send("mail", job(0), 30)
+    assert named.held.losses == {("flooded", held_jobs.OVERFLOWED): 6}
+    named.beat(61)
+    assert (named.held.channels, named.held.losses["flooded", held_jobs.EXPIRED]) == (["mail"], 9)
+    named.send("mail", job(bytes(100)), 61)
+    assert (len(named.held), named.held.losses["mail", held_jobs.OVERFLOWED]) == (1, 1)
 
 
 def test_a_channel_for_each_reply_costs_no_more_as_they_accumulate():
@@ -176,29 +197,31 @@ def test_a_sender_that_has_not_yet_learned_of_a_deploy_loses_no_job(replaced, no
         running = [*running, start(log, f"new {each}", receives=True, now=now)]
         settle(running, chance, now)
     for each in old if replaced == "withdrawn" else ():
-        each.named.withdraw("mail", [], now)
+        each.named.leave({}, now)
         each.flush(now)
         settle(running, chance, now)
     sender.named.note_links((), sees_all=True)
     for each in range(20):
         if each == 10:
             settle([*running, sender], chance, now)
-        assert sender.named.send("mail", job(each), now)
+        sender.named.send("mail", job(each), now)
         sender.flush(now)
     settle([*running, sender], chance, now)
     assert sorted(msgspec.msgpack.decode(content) for each in running for content in each.unread) == [*range(20)]
 
 
-def test_a_busy_receiver_that_has_withdrawn_takes_the_jobs_of_its_killed_heirs():
+def test_a_busy_receiver_that_returns_takes_the_jobs_that_were_sent_after_the_others_were_killed():
     chance = random.Random(SEED)
     log = []
     processes = [start(log, name, receives=name != "sender") for name in ("busy", "sender", "one", "two")]
     busy, sender = processes[:2]
     settle(processes, chance)
-    busy.named.withdraw("mail", [], 0)
+    busy.named.end("mail", [], 0)
+    busy.named.beat(0)
     busy.flush()
     settle(processes, chance)
-    assert sender.named.send("mail", job(0), LEASE_S)
-    sender.flush(LEASE_S)
-    settle([busy], chance, LEASE_S)
+    sender.named.send("mail", job(0), LEASE_S)
+    busy.named.begin("mail", LEASE_S)
+    busy.flush(LEASE_S)
+    settle([busy, sender], chance, LEASE_S)
     assert len(busy.unread) == 1
