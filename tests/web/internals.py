@@ -71,6 +71,16 @@ def count_held(layer):
     return len(layer._inboxes[os.getpid()].named.held)
 
 
+def lose_messages(user, topic=""):
+    """Tell the bus of a layer or manager that messages of a topic, or of all, are lost, as a loss notice does."""
+
+    async def announce():
+        member.bus._table.announce_gap(topic, "planted")
+
+    member = member_of(user)
+    member.wait(announce)
+
+
 def has_all_acknowledged(layer):
     """Whether another process is known to have all that a layer has sent."""
 

@@ -22,6 +22,11 @@ class AnnouncingBus(WorkerBus):
 
     _closing_rules = ClosingRules(quiet_keys=frozenset({ANNOUNCEMENTS}))
 
+    def _begin_anew(self) -> None:
+        super()._begin_anew()
+        # A gap ends the clients' connections. The next beat replaces a lost announcement, so that is no reason for one.
+        self._table.keys_without_gaps = frozenset({ANNOUNCEMENTS})
+
     async def publish(self, topic: str, payload: bytes) -> None:
         """See `Bus.publish`. An announcement gives `flush` and `close` nothing to wait for, unless it names an heir."""
         is_dispensable = topic == ANNOUNCEMENTS and not names_an_heir(payload) and self._closing.is_all_acknowledged
