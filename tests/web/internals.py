@@ -101,6 +101,12 @@ def note_link(layer, member):
     layer._inboxes[os.getpid()].named.note_links({member}, sees_all=False)
 
 
+def forget_senders_without_a_trace(monkeypatch):
+    """Plant a fault: a withdrawal no longer tells that the process may have seen the jobs of unlisted senders."""
+    target = "causalcast.web.named_channels.NamedChannels._forget_sender"
+    monkeypatch.setattr(target, lambda named, sender: named._seen.pop(sender))
+
+
 def silence_receivers(monkeypatch):
     """Let no layer announce itself or ask any more."""
     monkeypatch.setattr("causalcast.web.named_channels.NamedChannels._announce", lambda *_, **__: None)

@@ -13,6 +13,7 @@ import msgspec
 import pytest
 
 from causalcast.web.named_channels import LEASE_S, RECENT_S, NamedChannels
+from tests.web.internals import forget_senders_without_a_trace
 
 decode = msgspec.msgpack.Decoder(tuple[int, str, msgspec.Raw]).decode
 
@@ -176,7 +177,7 @@ def test_a_job_runs_at_most_once_however_long_messages_are_delayed(case):
 
 
 def test_the_check_finds_a_receiver_that_denies_the_jobs_of_a_forgotten_sender(monkeypatch):
-    monkeypatch.setattr(NamedChannels, "_forget_sender", lambda self, sender: vars(self)["_seen"].pop(sender))
+    forget_senders_without_a_trace(monkeypatch)
     assert (0, 0) in outcomes(*PARTITIONS["a receiver forgets a sender"])
 
 
