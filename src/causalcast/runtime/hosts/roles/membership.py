@@ -91,6 +91,8 @@ class Membership(ABC):
         event = host.inbox.queue[0] if host.inbox.queue else None
         if isinstance(event, MembershipChanged) and self.identity in event.joined:
             host.take()
+            if host.storage.undone is not None:
+                host.storage.undone.append(event)  # at once, since a snapshot may follow before the member has entered
             return event
         return None
 
