@@ -35,6 +35,7 @@ class VirtualNode:
     """A machine whose host name is the node's name."""
 
     stack = "locamu"
+    port = 7400
 
     def __init__(self, name, folder, network, files):
         self.name = name
@@ -50,12 +51,17 @@ class VirtualNode:
     async def serve(self):
         journal = self.machine.disk.folder / "journal"
         options = {"join": [f"{self.contact}:7400"] if self.contact else [], "journal": journal, "redeliver": True}
-        group = causalcast.open(self.name, listen=f"{self.name}:7400", stack=self.stack, **options)
-        GroupInternals(group).set_interest(interest_of(self.settings.prefix))
-        async with group:
-            self.group = group
-            self.server = MqttServer(group, self.settings, MqttAccess(*self.files), journal)
-            await self.server.run()
+        while True:
+            group = causalcast.open(self.name, listen=f"{self.name}:{self.port}", stack=self.stack, **options)
+            GroupInternals(group).set_interest(interest_of(self.settings.prefix))
+            async with group:
+                self.group = group
+                self.server = MqttServer(group, self.settings, MqttAccess(*self.files), journal)
+                await self.server.run()
+            if not self.server.must_rejoin:
+                return
+            self.server = None
+            options["join"] = GroupInternals(group).set_journal_aside()
 
     def launch(self):
         self.server = None

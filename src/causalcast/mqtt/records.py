@@ -30,6 +30,10 @@ class SavedNode(msgspec.Struct):
     """The node's prefix. The broadcasts since the last save are repeated with it, whatever the settings say."""
     prefixes: list[bytes] = []
     """The prefixes that the node has been told, the latest last."""
+    started_at: str = ""
+    """The address of the node's last start."""
+    accepted_at: str = ""
+    """The address at which the tree has last accepted the node, or to which an operator has moved its journal."""
 
 
 class SavedSession(msgspec.Struct, array_like=True):
@@ -42,6 +46,23 @@ class SavedSession(msgspec.Struct, array_like=True):
     received: set[int]
     position: int
     user: str | None = None
+
+
+class SavedWill(msgspec.Struct, array_like=True):
+    """The will of a clean session, if it is not retained."""
+
+    name: str
+    user: str | None
+    will: WillRequest
+    connected_ns: int
+
+
+class UnsentBroadcast(msgspec.Struct, array_like=True):
+    """A publication that the tree has refused together with the journal of `origin`."""
+
+    origin: str
+    topic: str
+    payload: bytes
 
 
 class SavedDelivery(NamedTuple):
@@ -69,3 +90,6 @@ class BrokerRecords(msgspec.Struct):
     """By topic, in the order of arrival."""
     amended: list[MqttPublication] = []
     """Retained values that replace their records in place. Only changes have them."""
+    wills: dict[int, SavedWill | None] = {}
+    unsent: dict[int, UnsentBroadcast | None] = {}
+    """In the order in which they were published."""

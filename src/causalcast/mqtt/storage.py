@@ -20,7 +20,7 @@ from causalcast import CausalcastError
 from causalcast.mqtt.earlier import upgrade_file
 from causalcast.mqtt.messages import MqttPublication, encode
 from causalcast.mqtt.packets import SubscriptionOptions
-from causalcast.mqtt.records import BrokerRecords, SavedDelivery, SavedNode, SavedSession
+from causalcast.mqtt.records import BrokerRecords, SavedDelivery, SavedNode, SavedSession, SavedWill, UnsentBroadcast
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -65,6 +65,8 @@ class MqttStorage:
         """
         self._path = path
         self._unwritten: list[Statement] = []
+        self._needs_sync = False
+        """Whether `_unwritten` has a save, and not only wills."""
         self._database: sqlite3.Connection | None = None
         self._thread = ThreadPoolExecutor(1, "causalcast mqtt")
         if path is None:
@@ -93,21 +95,32 @@ class MqttStorage:
             database.execute("DELETE FROM messages WHERE message NOT IN (SELECT message FROM deliveries)")
             if version < FORMAT:
                 upgrade_file(database)
+            # These need no new format, since 0.11.0 works without them.
+            database.execute("CREATE TABLE IF NOT EXISTS wills (will INTEGER PRIMARY KEY, state BLOB)")
+            database.execute("CREATE TABLE IF NOT EXISTS unsent (position INTEGER PRIMARY KEY, broadcast BLOB)")
 
     def add(self, changes: BrokerRecords) -> None:
         """Encode `changes` now, for the next `write`."""
         if self._database is not None:
             self._unwritten += _statements(changes)
+            self._needs_sync = True
+
+    def add_wills(self, wills: dict[int, SavedWill | None]) -> None:
+        """Encode `wills` for the next `write`. They cause no sync, so until a save only a power failure undoes them."""
+        if self._database is not None:
+            self._unwritten += (_change("wills", will, will=row) for row, will in wills.items())
 
     async def write(self) -> None:
         """Bring all that was added to the disk. Raises `MqttStorageError`; the next call then tries again."""
         if self._unwritten:
             await asyncio.get_running_loop().run_in_executor(self._thread, self._write, self._unwritten)
             self._unwritten = []
+            self._needs_sync = False
 
     def _write(self, statements: list[Statement]) -> None:
         assert self._database is not None
         try:
+            self._database.execute(f"PRAGMA synchronous = {'FULL' if self._needs_sync else 'NORMAL'}")
             with self._database:
                 for statement in statements:
                     self._database.execute(*statement)
@@ -140,6 +153,10 @@ def _read(database: sqlite3.Connection) -> BrokerRecords:
     for (data,) in database.execute("SELECT publication FROM retained ORDER BY rowid"):
         publication = _decode_publication(data)
         records.retained[publication.topic] = publication
+    for row, data in database.execute("SELECT * FROM wills ORDER BY 1"):
+        records.wills[row] = msgspec.msgpack.decode(data, type=SavedWill)
+    for row, data in database.execute("SELECT * FROM unsent ORDER BY 1"):
+        records.unsent[row] = msgspec.msgpack.decode(data, type=UnsentBroadcast)
     return records
 
 
@@ -161,6 +178,8 @@ def _statements(changes: BrokerRecords) -> Iterator[Statement]:
         yield _change("messages", publication, message=row)
     for topic, publication in changes.retained.items():
         yield _change("retained", publication, topic=topic)
+    for row, broadcast in changes.unsent.items():
+        yield _change("unsent", broadcast, position=row)
     for publication in changes.amended:
         yield "UPDATE retained SET publication = ? WHERE topic = ?", (encode(publication), publication.topic)
 

@@ -54,6 +54,8 @@ class LoCaMuMembership(DurableMembership):
         self.lifecycle = Lifecycle()
         self.ending_links: dict[ProcessId, int] = {}
         """The peers whose links end at the next `look`, each with the code that tells the peer why."""
+        self.advice_if_outdated = ""
+        """What the log says of a journal that is too old, if the application replaces that journal itself."""
         self._root_asks = (-math.inf, -math.inf)
         """When a new root has first asked to join here, and when last."""
         self._admitted_by: ProcessId = ""
@@ -323,6 +325,8 @@ class LoCaMuMembership(DurableMembership):
     @property
     def _way_back(self) -> str:
         host = self._host
+        if self.advice_if_outdated and host.tree.view.phase != "gone":
+            return self.advice_if_outdated
         step = (
             "start it again"
             if host.storage.recorder is None or self.must_join_anew
