@@ -66,6 +66,7 @@ class SyncReader[T](ABC):
         self._on_gap = checked_on_gap(on_gap)
         self._thread = thread
         self._reader = reader
+        self._was_entered = False
         self._taken: deque[T] = deque()
         """The items on their way to `receive`."""
 
@@ -102,18 +103,26 @@ class SyncReader[T](ABC):
 
     def remove(self, topic: str | Prefix, *topics: str | Prefix) -> None:
         """Unsubscribe from these topics, as `Subscription.remove` does. Any thread may call this."""
-        self._call(lambda: self._reader.remove(topic, *topics))
+
+        async def remove() -> None:
+            self._reader.remove(topic, *topics)
+
+        with suppress(GroupClosedError):
+            self._thread.wait_in_order(remove)
 
     def stop(self) -> None:
         """Stop as a `Subscription` or a `Service` does. Any thread or signal handler may call this."""
-        self._call(self._reader.stop)
 
-    def _call(self, function: Callable[[], None]) -> None:
-        async def call() -> None:
-            function()
+        async def stop() -> None:
+            if self._thread.outbox is not None:
+                await self._thread.outbox.settled()
+            self._reader.stop()
 
+        if not self._was_entered:
+            raise RuntimeError("a subscription or a service can be stopped only after its `with` block has begun")
+        # This must not wait. A signal may have interrupted a call that holds a lock which the bus's thread needs.
         with suppress(GroupClosedError):
-            self._thread.wait_in_order(call)
+            self._thread.submit(stop)
 
     def __iter__(self) -> Self:
         return self
@@ -130,6 +139,7 @@ class SyncReader[T](ABC):
         except KeyboardInterrupt:  # entering may have succeeded in the bus's thread
             self.__exit__()
             raise
+        self._was_entered = True
         return self
 
     def __exit__(self, *_: object) -> None:

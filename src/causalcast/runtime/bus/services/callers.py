@@ -26,9 +26,8 @@ class Callers:
         self._carrier = carrier
         self._by_topic: dict[str, Caller] = {}
 
-    def caller_for(self, topic: str, payload: bytes, timeout: float) -> Caller:
+    def caller_for(self, topic: str, timeout: float) -> Caller:
         """Check the arguments of a request, and return the caller of `topic`."""
-        self._carrier.check_payload(payload)
         if not (isinstance(timeout, (int, float)) and 0 < timeout < math.inf):
             raise ValueError(f"the timeout of a request is a positive and finite number of seconds, not {timeout!r}")
         caller = self._by_topic.get(topic) if isinstance(topic, str) else None
