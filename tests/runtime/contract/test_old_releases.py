@@ -7,8 +7,8 @@ import pytest
 from msgspec.structs import replace
 
 import causalcast
+from causalcast import member_name
 from causalcast.runtime.transport import channel, versions
-from causalcast.runtime.transport.identity import member_name
 from tests.runtime.contract.buses import bus_of, end_all, warnings, ways_in
 from tests.runtime.contract.scene import NAMES, got, promise, until
 

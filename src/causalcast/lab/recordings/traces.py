@@ -16,7 +16,7 @@ from causalcast.audit.events import BROADCAST, DELIVER, SUBSCRIBE
 from causalcast.audit.reading import reader
 from causalcast.audit.reading.sources import find_inputs
 from causalcast.lab.recordings.builder import RecordingBuilder
-from causalcast.runtime.transport.identity import member_name
+from causalcast.model.roster import member_name
 from causalcast.simulation import InvalidModelError
 
 if TYPE_CHECKING:

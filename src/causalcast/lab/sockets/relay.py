@@ -11,8 +11,8 @@ import contextlib
 import time
 from typing import TYPE_CHECKING, Final
 
+from causalcast.model.roster import member_name
 from causalcast.runtime.transport.frames import LinkError, read_hello
-from causalcast.runtime.transport.identity import member_name
 from causalcast.support.servers import close_servers
 
 if TYPE_CHECKING:

@@ -25,8 +25,8 @@ import time
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from causalcast.model import MembershipChanged
+from causalcast.model.roster import member_name
 from causalcast.runtime.limits import MISSED_S
-from causalcast.runtime.transport.identity import member_name
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -8,8 +8,8 @@ import time
 from itertools import islice
 from typing import TYPE_CHECKING, Final
 
+from causalcast.model.roster import member_name
 from causalcast.runtime.bus.suspects import RETURN_S, Suspects
-from causalcast.runtime.transport.identity import member_name
 from causalcast.runtime.transport.port_probes import PROBED_PORTS, PortProbes
 
 if TYPE_CHECKING:

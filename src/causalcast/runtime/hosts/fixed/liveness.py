@@ -10,6 +10,7 @@ from __future__ import annotations
 import logging
 from typing import TYPE_CHECKING
 
+from causalcast.model.roster import member_name
 from causalcast.protocols.vcube.state import CubeStack
 from causalcast.protocols.vcube.topology.hypercube import everyone
 from causalcast.protocols.vcube.topology.waves import members_of
@@ -19,7 +20,6 @@ from causalcast.runtime.hosts.fixed.sparse_mesh import SparseMesh
 from causalcast.runtime.hosts.fixed.suspicion import Detector
 from causalcast.runtime.journal.inputs import Suspected, Trusted
 from causalcast.runtime.limits import RESEND_FRAMES
-from causalcast.runtime.transport.identity import member_name
 
 if TYPE_CHECKING:
     from collections.abc import Collection

@@ -8,9 +8,9 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from causalcast.model import EvictedError, ProcessId
+from causalcast.model.roster import member_name
 from causalcast.protocols.vcube.state import CubeStack
 from causalcast.runtime.hosts.durable.membership import DurableMembership
-from causalcast.runtime.transport.identity import member_name
 
 if TYPE_CHECKING:
     from collections.abc import Collection

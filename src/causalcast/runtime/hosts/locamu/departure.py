@@ -11,6 +11,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, cast
 
 from causalcast.model import Lost, MembershipChanged, ProcessId
+from causalcast.model.roster import member_name
 from causalcast.protocols.locamu.leaving import able_to_take_over, is_handed_over, owed_counts
 from causalcast.protocols.locamu.locamu import UNKNOWN
 from causalcast.protocols.locamu.messages import Children, Copy, Refresh, Row
@@ -19,7 +20,6 @@ from causalcast.runtime.hosts.roles.departure import Departure
 from causalcast.runtime.journal import inputs
 from causalcast.runtime.links.mesh import PROBED_PEERS
 from causalcast.runtime.transport.address import Address, InvalidAddressError
-from causalcast.runtime.transport.identity import member_name
 from causalcast.support.waiting import SLOW_POLL_S
 
 if TYPE_CHECKING:

@@ -15,6 +15,7 @@ import math
 from typing import TYPE_CHECKING, Final
 
 from causalcast.model import EvictedError, MembershipChanged, ProcessId
+from causalcast.model.roster import member_name
 from causalcast.protocols.locamu.orphans import NAMED_BEYOND
 from causalcast.protocols.locamu.shape import is_within, parent
 from causalcast.runtime.hosts.durable.membership import DurableMembership
@@ -24,7 +25,7 @@ from causalcast.runtime.journal.journal import JournalError
 from causalcast.runtime.journal.lifecycle import Lifecycle
 from causalcast.runtime.limits import GRACE_S, JOIN_S, SUSPECT_S
 from causalcast.runtime.transport.frames import EARLY, EVICTED, OUTDATED, PARTED, REFUSED, Hello, LinkError
-from causalcast.runtime.transport.identity import member_name, new_suffix
+from causalcast.runtime.transport.identity import new_suffix
 from causalcast.runtime.transport.joining import NOT_IN_YET, ContactLostError, JoinError
 
 if TYPE_CHECKING:

@@ -15,9 +15,9 @@ import math
 import time
 from typing import TYPE_CHECKING, Final
 
+from causalcast.model.roster import member_name
 from causalcast.protocols.deployments import namesake_reason, twin_conflict
 from causalcast.runtime.limits import DISPUTE_S
-from causalcast.runtime.transport.identity import member_name
 
 if TYPE_CHECKING:
     from causalcast.model import ProcessId

@@ -22,12 +22,12 @@ import contextlib
 import logging
 from typing import TYPE_CHECKING, Final
 
+from causalcast.model.roster import member_name
 from causalcast.protocols.locamu.shape import fork, is_within, on_way
 from causalcast.runtime.hosts.locamu.questions import Locate, TunnelEnds
 from causalcast.runtime.hosts.locamu.tunnel import CHUNK, Chunk
 from causalcast.runtime.limits import RESTING_S
 from causalcast.runtime.transport.frames import EARLY, LinkError
-from causalcast.runtime.transport.identity import member_name
 from causalcast.support.waiting import Backoff
 
 if TYPE_CHECKING:

@@ -13,9 +13,9 @@ import time
 from collections import deque
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from causalcast.model.roster import member_name
 from causalcast.protocols import WireMessage
 from causalcast.runtime.limits import MISSED_S
-from causalcast.runtime.transport.identity import member_name
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterator

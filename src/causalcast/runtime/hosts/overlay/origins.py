@@ -21,9 +21,8 @@ from typing import TYPE_CHECKING, Any, Final
 
 from msgspec.structs import replace
 
-from causalcast.model.roster import SUFFIX_BITS, RunRoster
+from causalcast.model.roster import SUFFIX_BITS, RunRoster, member_name
 from causalcast.runtime.limits import ORIGIN_RUNS, TOLD_NAMES
-from causalcast.runtime.transport.identity import member_name
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping

@@ -25,8 +25,8 @@ from array import array
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from causalcast.model import Gap
+from causalcast.model.roster import member_name
 from causalcast.protocols import WireMessage
-from causalcast.runtime.transport.identity import member_name
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator

@@ -10,8 +10,8 @@ from abc import ABC, abstractmethod
 from typing import TYPE_CHECKING
 
 from causalcast.model import EvictedError, MembershipChanged, NotAMemberError, ProcessId
+from causalcast.model.roster import member_name
 from causalcast.protocols.registry import refusal, require
-from causalcast.runtime.transport.identity import member_name
 from causalcast.runtime.transport.joining import JoinError
 
 if TYPE_CHECKING:

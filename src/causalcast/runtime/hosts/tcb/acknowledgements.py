@@ -8,9 +8,10 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from causalcast.model.roster import member_name
 from causalcast.runtime.hosts.tcb.ack_requests import AckRequests
 from causalcast.runtime.hosts.tcb.ack_waiters import AckWaiters
-from causalcast.runtime.transport.identity import is_expected_back, member_name
+from causalcast.runtime.transport.identity import is_expected_back
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable

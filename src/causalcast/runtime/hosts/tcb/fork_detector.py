@@ -28,6 +28,7 @@ import msgspec
 from msgspec.structs import replace
 
 from causalcast.model import NotAMemberError
+from causalcast.model.roster import member_name
 from causalcast.protocols.giving_way import RIVAL_S
 from causalcast.protocols.tcb.forks import Findings, ForkVerdict, HistorySummary, verdict
 from causalcast.protocols.wire import UNDECODABLE
@@ -46,7 +47,6 @@ from causalcast.runtime.limits import (
 from causalcast.runtime.links.rpc import ANSWER, AskRival, Compare, PeerAnswer, Question, Resync
 from causalcast.runtime.transport.address import Address
 from causalcast.runtime.transport.frames import LinkError
-from causalcast.runtime.transport.identity import member_name
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterable

@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from causalcast.model import MembershipChanged
-from causalcast.runtime.transport.identity import member_name
+from causalcast.model.roster import member_name
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence

@@ -21,6 +21,7 @@ from typing import TYPE_CHECKING, Final
 import msgspec
 
 from causalcast.model import LastHolderError, TopicError
+from causalcast.model.roster import member_name
 from causalcast.protocols.tcb.multicast.holders import COMING, GOING, HOLDING
 from causalcast.protocols.tcb.multicast.layer import TopicCut
 from causalcast.runtime.hosts.state import TableCopy
@@ -29,7 +30,6 @@ from causalcast.runtime.journal.inputs import HoldingStep, Installed
 from causalcast.runtime.limits import ABSENT_S, ASK_AGAIN_S, ASK_S, CUT_S, SILENCE_S, STATE_CHUNK_BYTES
 from causalcast.runtime.links.rpc import ROWS, FetchTopic, PeerAnswer, Question
 from causalcast.runtime.transport.frames import LinkError
-from causalcast.runtime.transport.identity import member_name
 from causalcast.support.waiting import poll_until
 
 if TYPE_CHECKING:

@@ -23,8 +23,8 @@ from typing import TYPE_CHECKING, Final
 from msgspec.structs import replace
 
 from causalcast.model import Dot, Lost
+from causalcast.model.roster import member_name
 from causalcast.protocols.tcb.wire.digests import Fate
-from causalcast.runtime.transport.identity import member_name
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterator, Mapping

@@ -18,13 +18,13 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
+from causalcast.model.roster import member_name
 from causalcast.runtime.hosts.tcb.lost import with_unconfirmed
 from causalcast.runtime.journal.inputs import Revived
 from causalcast.runtime.limits import ASK_AGAIN_S, JOIN_S, REDIAL_FIRST_S
 from causalcast.runtime.links.rpc import PeerAnswer
 from causalcast.runtime.transport.address import Address
 from causalcast.runtime.transport.frames import LinkError
-from causalcast.runtime.transport.identity import member_name
 from causalcast.support.waiting import Backoff
 
 if TYPE_CHECKING:

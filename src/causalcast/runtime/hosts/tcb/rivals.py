@@ -33,13 +33,14 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from msgspec.structs import replace
 
+from causalcast.model.roster import member_name
 from causalcast.protocols.deployments import ListedForeigners, namesake_reason, twin_conflict
 from causalcast.protocols.giving_way import RIVAL_S, Claimant, gives_way
 from causalcast.runtime.journal.inputs import Ousted
 from causalcast.runtime.limits import ASK_S, CALL_BACK_S, DISPUTE_S, SEARCHED_ADDRESSES, SEED_CALL_S, SESSIONS
 from causalcast.runtime.links.rpc import ANSWER, ANY_NAME, AskRival, GroupStanding, start_of
 from causalcast.runtime.transport.frames import LinkError
-from causalcast.runtime.transport.identity import is_replaceable, member_name
+from causalcast.runtime.transport.identity import is_replaceable
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -11,9 +11,9 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
+from causalcast.model.roster import member_name
 from causalcast.runtime.hosts.fixed.liveness import FixedLiveness
 from causalcast.runtime.hosts.vcube.slow_subscribers import SlowSubscribers
-from causalcast.runtime.transport.identity import member_name
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterator, Mapping

@@ -20,7 +20,7 @@ import time
 from typing import TYPE_CHECKING, Final, Literal, cast
 
 from causalcast.model import EvictedError, MembershipChanged, ProcessId
-from causalcast.model.roster import SUFFIX_BITS
+from causalcast.model.roster import SUFFIX_BITS, member_name
 from causalcast.protocols.vcube.incarnations import column_of, origin_of
 from causalcast.protocols.vcube.recovery.claim import Claim
 from causalcast.runtime.hosts.fixed.membership import FixedMembership
@@ -28,7 +28,6 @@ from causalcast.runtime.hosts.vcube.messages import FramesLost
 from causalcast.runtime.journal.inputs import EpochBegan, EpochEnded, Lapsed, Noticed, Reopened, Trusted
 from causalcast.runtime.limits import JOIN_S, SUBSCRIBE_S, SUSPECT_S
 from causalcast.runtime.transport.frames import OUTDATED, LinkError
-from causalcast.runtime.transport.identity import member_name
 from causalcast.runtime.transport.joining import JoinError
 
 if TYPE_CHECKING:

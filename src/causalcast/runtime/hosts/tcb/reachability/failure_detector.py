@@ -18,6 +18,7 @@ import logging
 import math
 from typing import TYPE_CHECKING
 
+from causalcast.model.roster import member_name
 from causalcast.protocols.unattended import given_up_together
 from causalcast.runtime.journal.inputs import Suspected, Voted, Withdrawn
 from causalcast.runtime.limits import (
@@ -29,7 +30,7 @@ from causalcast.runtime.limits import (
     DETECTIONS,
     SILENCE_S,
 )
-from causalcast.runtime.transport.identity import is_expected_back, is_stateless, member_name
+from causalcast.runtime.transport.identity import is_expected_back, is_stateless
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Mapping

@@ -36,6 +36,7 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
+from causalcast.model.roster import member_name
 from causalcast.protocols.tcb.wire.messages import member_of
 from causalcast.runtime.journal.inputs import Relayed
 from causalcast.runtime.limits import (
@@ -53,7 +54,6 @@ from causalcast.runtime.limits import (
 from causalcast.runtime.links.rpc import OpenRelay, PeerAnswer, Question
 from causalcast.runtime.transport.address import Address, InvalidAddressError
 from causalcast.runtime.transport.frames import LinkError
-from causalcast.runtime.transport.identity import member_name
 from causalcast.support.waiting import SLOW_POLL_S, Backoff, poll_until
 
 if TYPE_CHECKING:
