@@ -1,7 +1,6 @@
 """Stores and MQTT trees keep their command lines while they are upgraded under load, and while one member goes back.
 
-Without `--journal`, the last release keeps no journal and this one does, so each member changes its kind too. A
-member that goes back must then be given that journal, as the manual says.
+They have their default journals.
 """
 
 import asyncio
@@ -21,7 +20,6 @@ from tests.clock import until
 from tests.waiting import PATIENCE_S
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(300)]
-with_and_without_journals = pytest.mark.parametrize("has_journal", [True, False], ids=["--journal", "no option"])
 TREE = ("hq", "hq.hub", "hq.hub.oslo", "hq.hub.rome")
 
 
@@ -31,20 +29,16 @@ def steps(members, old):
     yield from [(first, None), (second, None), (second, old), *((each, None) for each in others), (second, None)]
 
 
-@with_and_without_journals
-def test_a_store_loses_no_acknowledged_write(tmp_path, monkeypatch, last_release, has_journal):
+def test_a_store_loses_no_acknowledged_write(tmp_path, monkeypatch, last_release):
     monkeypatch.setattr(SiteProcess, "journal_options", lambda _: [])
 
     def restart(site, environment):
         site.end()
         site.environment = environment
-        site.line += [f"--journal={site.name}.journal"] * (environment is not None and not has_journal)
         site.start()
 
-    with Cluster(tmp_path, "--home=queue=paris,tokyo,lima", direct=True, journaled=has_journal) as cluster:
+    with Cluster(tmp_path, "--home=queue=paris,tokyo,lima", direct=True, journaled=False) as cluster:
         sites = [cluster.add(name, environment=last_release) for name in ("paris", "tokyo", "lima")]
-        # Without a journal and without a contact, the first site would bootstrap an empty store at any restart.
-        sites[0].line += [] if has_journal else ["--join", sites[1].address]
         workload = Workload(sites, random.Random(1))
         cluster.converge()
         for step in steps(sites, last_release):
@@ -64,7 +58,7 @@ def test_a_store_loses_no_acknowledged_write(tmp_path, monkeypatch, last_release
 class Plant:
     """A tree of brokers, each with one client that publishes with QoS 1 and reads everything."""
 
-    def __init__(self, folder, has_journal):
+    def __init__(self, folder):
         addresses = {name: free_address() for name in TREE}
         self.nodes = {}
         self.clients = {}
@@ -75,7 +69,6 @@ class Plant:
             line = [sys.executable, "-m", "causalcast", "node", name, "--group", "plant", "--stack", "locamu"]
             line += ["--listen", addresses[name], "--mqtt", f"{HOST}:{port}"]
             line += ["--join", addresses[name.rpartition(".")[0]]] if "." in name else []
-            line += ["--journal", f"{name}.journal"] * has_journal
             self.nodes[name] = BrokerChild(name, line, folder, port)
             self.clients[name] = PahoClient("c", port, "t", lambda each, name=name: self.got[name].add(each.payload))
 
@@ -99,12 +92,10 @@ class Plant:
         return len(self.sent)
 
 
-@with_and_without_journals
 @pytest.mark.parametrize("order", [TREE, TREE[::-1]], ids=["from the root", "from the leaves"])
-def test_an_mqtt_tree_loses_no_message_of_a_session(tmp_path, monkeypatch, last_release, has_journal, order):
+def test_an_mqtt_tree_loses_no_message_of_a_session(tmp_path, monkeypatch, last_release, order):
     monkeypatch.chdir(tmp_path)
-    plant = Plant(tmp_path, has_journal)
-    forgetful = set() if has_journal else set(TREE)  # these have their sessions only in memory
+    plant = Plant(tmp_path)
 
     async def main():
         async with contextlib.AsyncExitStack() as exits:
@@ -114,26 +105,21 @@ def test_an_mqtt_tree_loses_no_message_of_a_session(tmp_path, monkeypatch, last_
                 exits.callback(asyncio.create_task(plant.clients[name].run()).cancel)
             load = asyncio.create_task(plant.keep_publishing())
             exits.callback(load.cancel)
-            owed_from = dict.fromkeys(TREE, await plant.wait_for_traffic())
+            owed_from = await plant.wait_for_traffic()
             for name, environment in steps(order, last_release):
                 node = plant.nodes[name]
                 await node.terminate()
                 node.environment = environment
-                if environment is not None and not has_journal:
-                    node.add_options("--journal", f"{name}.journal")
                 await node.start()
-                count = await plant.wait_for_traffic()
-                if name in forgetful:
-                    forgetful.remove(name)
-                    owed_from[name] = count
+                await plant.wait_for_traffic()
             load.cancel()
 
             def missing():
-                return {name: sorted({*plant.sent[start:]} - plant.got[name]) for name, start in owed_from.items()}
+                return {name: sorted({*plant.sent[owed_from:]} - plant.got[name]) for name in TREE}
 
             with contextlib.suppress(TimeoutError):
                 await until(lambda: not any(missing().values()), PATIENCE_S)
             assert missing() == {name: [] for name in TREE}
 
     asyncio.run(main())
-    assert [each.sessions_begun for each in plant.clients.values()] == [1 if has_journal else 2] * len(TREE)
+    assert [each.sessions_begun for each in plant.clients.values()] == [1] * len(TREE)
