@@ -72,7 +72,7 @@ def test_a_joiner_sends_its_requests_over_one_connection_while_that_lasts(contac
 
             async def one_request(self, rpc):
                 served.append(rpc.peer)
-                await self._reply(rpc, await rpc.read(REQUEST))
+                await self.reply(rpc, await rpc.read(REQUEST))
 
             monkeypatch.setattr(RpcServer, "serve", one_request)
         joiner = keeper(cluster, "b")

@@ -116,3 +116,15 @@ def test_expired_keys_take_bounded_memory_in_a_partition(cluster, limits, bound)
     cluster.heal()
     cluster.advance(15)
     assert paris.dbsize() == 1
+
+
+def test_a_key_that_expired_under_a_wrong_clock_delays_the_removal_of_no_other(cluster):
+    paris, *_ = sites = clients_of(cluster)
+    paris.set("session", "ann", ex=3600)
+    cluster.advance(1)
+    cluster.set_clock("paris", 7200)
+    cluster.advance(5)
+    cluster.set_clock("paris", 0)
+    paris.set("brief", "x", ex=1)
+    cluster.advance(30)
+    assert [(site.dbsize(), site.get("session")) for site in sites] == [(1, b"ann")] * 3

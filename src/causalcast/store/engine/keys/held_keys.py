@@ -74,6 +74,12 @@ class HeldKeys:
                     del self._queues[holders]
                 return
 
+    def drop_unexpired(self, now_ms: int) -> None:
+        """Forget the oldest keys while they have not expired, as after a clock went back. They would block the rest."""
+        for queue in [*self._queues.values()]:
+            while queue and (key := next(iter(queue.values()))).deadline >= now_ms:
+                self.drop(key.name)
+
     def next_confirmed(self, others: Collection[str], heard: Mapping[str, tuple[int, int]]) -> HeldKey | None:
         """Return a key that no site can renew any more, unless it was written since it is held.
 
