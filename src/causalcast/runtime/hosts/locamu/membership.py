@@ -55,7 +55,7 @@ class LoCaMuMembership(DurableMembership):
         self.lifecycle = Lifecycle()
         self.ending_links: dict[ProcessId, int] = {}
         """The peers whose links end at the next `look`, each with the code that tells the peer why."""
-        self.advice_if_outdated = ""
+        self._advice_if_outdated = ""
         """What the log says of a journal that is too old, if the application replaces that journal itself."""
         self._root_asks = (-math.inf, -math.inf)
         """When a new root has first asked to join here, and when last."""
@@ -323,11 +323,15 @@ class LoCaMuMembership(DurableMembership):
             f"{host.name!r} is out of the tree {host.group!r}: {why}; {self._way_back}", host.departure.losses()
         )
 
+    def advise_if_outdated(self, advice: str) -> None:
+        """Log `advice` if the journal proves too old, in place of the step for an operator."""
+        self._advice_if_outdated = advice
+
     @property
     def _way_back(self) -> str:
         host = self._host
-        if self.advice_if_outdated and host.tree.view.phase != "gone":
-            return self.advice_if_outdated
+        if self._advice_if_outdated and host.tree.view.phase != "gone":
+            return self._advice_if_outdated
         step = (
             "start it again"
             if host.storage.recorder is None or self.must_join_anew
