@@ -101,7 +101,8 @@ def test_a_subscriber_elsewhere_finds_the_write_and_hears_its_expiry(clients):
         next(heard)
         paris.pipeline(transaction=False).set("k", "v").publish("news", "k").set("brief", 1, px=1).execute()
         assert tokyo.get(next(heard)["data"]) == b"v"
-        assert (next(heard)["channel"], tokyo.dbsize()) == (b"__keyevent@0__:expired", 1)
+        assert (next(heard)["channel"], tokyo.exists("brief")) == (b"__keyevent@0__:expired", 0)
+    until(lambda: tokyo.dbsize() == 1)  # the removal waits for the answers of the other sites
     paris.config_set("notify-keyspace-events", "")
 
 
