@@ -11,7 +11,7 @@ from causalcast.protocols.releases import CURRENT
 from causalcast.protocols.tcb.votes import Departure, Electorate
 from causalcast.simulation.world.steps import Receive, Restart
 from causalcast.simulation.world.world import World
-from tests.protocols.tcb.delivery.test_absence import member, settle_apart, vote_apart
+from tests.protocols.tcb.partitions import member, settle_apart, vote_apart
 from tests.protocols.tcb.worlds import STACK, others, through
 
 # ---------------------------------------------------------------------- the rule alone

@@ -13,6 +13,7 @@ from causalcast.protocols.tcb.state import backlog
 from causalcast.simulation.world.properties import Judge
 from causalcast.simulation.world.steps import CrashStep, JoinStep, LeaveStep, Receive, Restart, Suspect, Take
 from tests.effort import examples
+from tests.protocols.tcb.partitions import member, settle_apart, vote_apart
 from tests.protocols.tcb.worlds import (
     CHURN,
     SEEDS,
@@ -27,8 +28,6 @@ from tests.protocols.tcb.worlds import (
 )
 
 if TYPE_CHECKING:
-    from collections.abc import Collection
-
     from causalcast.simulation.world.world import World
 
 
@@ -38,22 +37,8 @@ def tiny_pages(limits) -> None:
     limits(SUPPLY_WEIGHT=2 * backlog.DOT_WEIGHT, PAGES_AT_ONCE=1)
 
 
-def member(run: World, name: str) -> Any:
-    return run.processes[name].membership  # type: ignore[attr-defined]
-
-
 def payloads(run: World, name: str) -> list[bytes]:
     return [entry.payload for entry in run.logs[name] if entry.kind == "deliver"]
-
-
-def settle_apart(run: World, side: Collection[str]) -> None:
-    """Run to rest while nothing passes between `side` and the others."""
-    while steps := [
-        step
-        for step in run.enabled(fifo=True)
-        if not isinstance(step, Receive) or (step.sender in side) == (step.receiver in side)
-    ]:
-        run.do(steps[0])
 
 
 def with_cat_away(messages: int, joiners: str = "") -> World:
@@ -225,14 +210,6 @@ def test_a_vote_that_is_taken_back_does_not_count() -> None:
     member(run, "ann").vote(["cat"])
     run.settle()
     assert state(run, "cat") == "member"
-
-
-def vote_apart(run: World, side: set[str]) -> None:
-    settle_apart(run, side)
-    for name in sorted(set(run.roster) - run.absent):
-        member(run, name).joins.go_ahead()
-        member(run, name).vote(other for other in run.roster if (other in side) != (name in side))
-    settle_apart(run, side)
 
 
 def test_two_sides_never_evict_each_other_whoever_was_joining_or_leaving() -> None:
