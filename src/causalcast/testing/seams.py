@@ -52,6 +52,7 @@ _PACKAGES: Final = (
     "causalcast.datatypes.",
     "causalcast.store.",
     "causalcast.mqtt.",
+    "causalcast.support.servers",
     "causalcast.support.waiting",
     "causalcast.support.whole_files",
 )
