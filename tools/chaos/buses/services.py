@@ -33,6 +33,8 @@ SERVICE: Final = "work@100%"
 TIMEOUT_S: Final = 8.0
 SETTLED_S: Final = 10.0
 """After so long on a healthy network, a caller and a responder must know each other."""
+LARGE_BURST: Final = 50
+"""Bursts of this size could overflow the short queue of a responder that pauses."""
 GRACEFUL: Final = {"rolling", "blue-green", "jobs", "burst", "quiet", "stuck", "wrong-clock", "offset-clock"}
 """The faults that excuse no failed request."""
 
@@ -144,6 +146,7 @@ class ServiceProgram:
         self._chance = random.Random(f"services {world.plan.seed} {process.life.label}")
         self._service: causalcast.Service | None = None
         self._is_finishing = False
+        self._may_pause = all(fault.count < LARGE_BURST for fault in world.plan.faults)
         self._answering: set[asyncio.Task[None]] = set()
         process.do(self._call())
         if self._chance.random() < 0.7:
@@ -234,7 +237,7 @@ class ServiceProgram:
             self._requests.read(int(item.payload), self._process.life, reader)
             self._answering.add(task := self._process.do(self._answer(item)))
             task.add_done_callback(self._answering.discard)
-            if self._chance.random() < 0.02:
+            if self._chance.random() < 0.02 and self._may_pause:
                 await asyncio.sleep(1)  # so that the handover has unread requests
                 self._stop_unless_at_rest()
         elif item is not None and reader is not None:
