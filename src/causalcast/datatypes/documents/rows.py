@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-import zlib
 from typing import TYPE_CHECKING, NamedTuple
+
+from zlib_ng.zlib_ng import crc32
 
 from causalcast.datatypes.core.base import encode
 from causalcast.datatypes.crdts.pieces import PiecedMap, merged
@@ -73,7 +74,7 @@ class CheckedRows:
 
 def checksum_of(row: str, content: bytes) -> int:
     """Return the checksum of one row."""
-    return zlib.crc32(content, zlib.crc32(row.encode()))
+    return crc32(content, crc32(row.encode()))
 
 
 class _StoredLayer(NamedTuple):

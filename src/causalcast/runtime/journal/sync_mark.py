@@ -11,8 +11,9 @@ at one instant, so the mark of a copy may be ahead of its tail.
 from __future__ import annotations
 
 import struct
-import zlib
 from typing import Final, NamedTuple
+
+from zlib_ng.zlib_ng import crc32
 
 _FIELDS: Final = struct.Struct("=QQQQ")
 _CHECKSUM: Final = struct.Struct("=I")
@@ -31,7 +32,7 @@ class SyncMark(NamedTuple):
     def encoded(self) -> bytes:
         """Return the bytes of this mark, which always have the same length."""
         fields = _FIELDS.pack(*self)
-        return fields + _CHECKSUM.pack(zlib.crc32(fields))
+        return fields + _CHECKSUM.pack(crc32(fields))
 
     @classmethod
     def decoded(cls, data: bytes) -> SyncMark | None:

@@ -11,9 +11,10 @@ import errno
 import mmap
 import struct
 import sys
-import zlib
 from contextlib import suppress
 from typing import Final
+
+from zlib_ng.zlib_ng import crc32
 
 from causalcast.runtime.journal.disk import write_at
 from causalcast.runtime.limits import TAIL_BYTES
@@ -125,7 +126,7 @@ class MappedVolume(_Extent):
         if end > self._last:
             return False
         words = self._words
-        checked = end, zlib.crc32(body, self._until(position))
+        checked = end, crc32(body, self._until(position))
         self._torn = True
         # An exception may have left a take there.
         words[position] = 0
@@ -160,7 +161,7 @@ class MappedVolume(_Extent):
         checked, checksum = self._checked
         if checked == position:
             return checksum
-        return zlib.crc32(self._bytes[checked * WORD : position * WORD], checksum)
+        return crc32(self._bytes[checked * WORD : position * WORD], checksum)
 
     def records(self) -> bytes:
         """Return the bytes of all records, to be kept in the journal's file under `number`."""
@@ -218,14 +219,14 @@ class WrittenVolume(_Extent):
     def take(self, time_ns: int) -> bool:
         """Add the record of a take, and return whether that worked."""
         word = _ONE_WORD.pack(TAKE | time_ns)
-        return self._append(word, b"", self._position + 1, zlib.crc32(word, self._checksum))
+        return self._append(word, b"", self._position + 1, crc32(word, self._checksum))
 
     def put(self, body: bytes) -> bool:
         """Add a record with `body`, which must not be empty, and return whether that worked."""
         end = self._position + PRELUDE + (len(body) + WORD - 1) // WORD
         if end > self._last:
             return False
-        checksum = zlib.crc32(body, self._checksum)
+        checksum = crc32(body, self._checksum)
         return self._append(_ONE_WORD.pack(len(body)), _ONE_WORD.pack(checksum) + body, end, checksum)
 
     def _append(self, first_word: bytes, rest: bytes, end: int, checksum: int) -> bool:
@@ -302,7 +303,7 @@ def piece_bytes(size: int) -> int:
 
 def checksum_seed(incarnation: int, volume: int) -> int:
     """Return the checksum from which that of the first record of a volume goes on."""
-    return zlib.crc32(struct.pack("=QQ", incarnation, volume))
+    return crc32(struct.pack("=QQ", incarnation, volume))
 
 
 def volume_word(incarnation: int, volume: int) -> int:
