@@ -350,8 +350,8 @@ def _point(plot: Plot, statistic: str, x: float | str, numbers: Sequence[float])
         below = (high - low) / 2
         above = below
     else:
-        mean = statistics.fmean(numbers)
-        below, above = map(abs, sorted((end - mean) * plot.scale for end in ends))
+        mean = statistics.fmean(scaled)
+        below, above = map(abs, sorted(end * plot.scale - mean for end in ends))
     return Point(x, statistics.fmean(scaled), below, above, len(scaled))
 
 

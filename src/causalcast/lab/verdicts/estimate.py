@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import itertools
+import re
 import statistics
 from math import sqrt
 from typing import TYPE_CHECKING, Final, NamedTuple
@@ -24,7 +25,11 @@ _STUDENT: Final = (
 """Student's t at 97.5 % for 1 to 30 degrees of freedom."""
 _NORMAL: Final = 1.960
 WHOLE_PERCENT: Final = 100.0
-_SHARES: Final = frozenset(metric.name for probe in PROBES.values() for metric in probe.metrics if metric.unit == "%")
+_UNITS: Final = {metric.name.partition(".")[0]: metric.unit for probe in PROBES.values() for metric in probe.metrics}
+"""The unit of each metric of the library, or of its family."""
+_SIGNED: Final = frozenset({"rmr", "rmr_acknowledged"})
+"""The library's metrics that are differences: the copies sent, less those needed."""
+_TIME_OR_SIZE: Final = re.compile(r"(?:.*_)?(?:ns|us|ms|s|seconds|bytes)")
 
 
 class NotMeasuredError(ValueError):
@@ -58,19 +63,39 @@ def estimate(check: Check, summary: Summary) -> Estimate:
         return Estimate(" or ".join(texts), None, tuple(each))
     numbers = [float(value) for value in each]
     is_plain = check.over is None and check.scale == 1 and check.fold in {None, "mean", "median", "min", "max"}
-    around = interval_of(check.metric, check.statistic, numbers) if is_plain else interval(numbers)
+    if is_plain:
+        around = interval_of(check.metric, check.statistic, numbers)
+    elif (check.over is None or check.relation == "ratio") and _is_amount(check.metric, check.statistic):
+        around = _interval_from_zero(numbers)
+    else:
+        around = interval(numbers)
     return Estimate(statistics.fmean(numbers), around, tuple(numbers))
 
 
 def interval_of(metric: str, statistic: str, values: Sequence[float]) -> tuple[float, float] | None:
-    """Return the `interval` of a statistic of a metric. That of a share ends at 0 and at 100 %.
+    """Return the `interval` of a statistic of a metric. That of an amount ends at 0, and that of a share also at 100 %.
 
     A share is a statistic such as `percent <=50`, a metric of the library in %, or one whose name ends in `percent`.
+    For a difference between cells, which may be negative, take `interval`.
     """
-    around = interval(values)
-    is_in_percent = (metric in _SHARES or metric.endswith("percent")) and not statistic.startswith(("sum", "count"))
+    around = _interval_from_zero(values) if _is_amount(metric, statistic) else interval(values)
+    has_percent = _UNITS.get(metric.partition(".")[0]) == "%" or metric.endswith("percent")
+    is_in_percent = has_percent and not statistic.startswith(("sum", "count"))
     is_share = (is_in_percent or statistic.startswith("percent")) and all(0 <= each <= WHOLE_PERCENT for each in values)
     return (max(around[0], 0.0), min(around[1], WHOLE_PERCENT)) if around and is_share else around
+
+
+def _is_amount(metric: str, statistic: str) -> bool:
+    """Return whether this is a time, a size or a count. A user's metric says so by its name, as in `wait_ns`."""
+    family = metric.partition(".")[0]
+    is_known = family in _UNITS and family not in _SIGNED
+    return is_known or statistic.startswith("count") or _TIME_OR_SIZE.fullmatch(family) is not None
+
+
+def _interval_from_zero(values: Sequence[float]) -> tuple[float, float] | None:
+    """Return the `interval`, cut off at 0 unless a negative value shows that the values are differences."""
+    around = interval(values)
+    return (max(around[0], 0.0), around[1]) if around and min(values) >= 0 else around
 
 
 def interval(values: Sequence[float]) -> tuple[float, float] | None:
