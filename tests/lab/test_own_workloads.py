@@ -3,8 +3,10 @@
 import asyncio
 import pickle
 import random
+import warnings
 from datetime import UTC, datetime
 
+import pandas as pd
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
@@ -15,6 +17,7 @@ from causalcast.lab.errors import ExperimentInvalidError
 from causalcast.lab.model.recording import shelved
 from causalcast.lab.recordings.files import shelve_file
 from causalcast.lab.sweeps import task
+from causalcast.simulation import InvalidModelError
 from causalcast.testing import Cluster
 from tests.lab.scenes import FIVE, REGIONS, S, measured, runs_of, saved
 
@@ -134,6 +137,70 @@ def test_any_table_is_sent_whole_and_in_its_causal_order(tmp_path, seed):
 )
 def test_a_table_as_people_save_it_is_the_same_workload(tmp_path, text, encoding):
     assert shelve_file(written(tmp_path, text, "other.CSV", encoding)) == shelve_file(written(tmp_path))
+
+
+@pytest.mark.parametrize(
+    ("separator", "times", "last_ns"),
+    [
+        (";", ("0", "1.305", "0.25"), 1_305_000_000),
+        (";", ("0", "1,305", "0,25"), 1_305_000_000),
+        (";", ("0", "1,305", "2"), 2 * S),
+        ("\t", ("0", "1,305", "0,25"), 1_305_000_000),
+        (";", ("0", "1.305", "900"), None),
+        (";", ("0", "1.305", "0,25"), None),
+        (";", ("0", "1,305", "0.25"), None),
+        ("\t", ("0", "1.305", "0,25"), None),
+    ],
+)
+def test_a_column_decides_its_decimal_mark_as_a_whole(tmp_path, separator, times, last_ns):
+    rows = [("time", "sender", "bytes"), *((time, "ann", "9") for time in times)]
+    file = written(tmp_path, "\n".join(map(separator.join, rows)))
+    if last_ns is None:
+        with pytest.raises(InvalidModelError, match=r"csv:3: '1.305' is ambiguous"):
+            shelve_file(file)
+    else:
+        assert shelved(shelve_file(file)).time_ns[-1] == last_ns
+
+
+@pytest.mark.parametrize("suffix", ["csv", "parquet"])
+@pytest.mark.parametrize(
+    ("others", "says"),
+    [
+        (("channel", "reply_to"), "ignored: 'channel', 'reply_to'. If one has them, call it `after` or `topic`"),
+        (("topic", "reply_to"), "no causes, and these columns are ignored: 'reply_to'"),
+        (("after", "channel"), "no topics, and these columns are ignored: 'channel'"),
+        (("topic", "after", "text"), None),
+        (("id",), None),
+    ],
+)
+def test_ignored_columns_are_named_if_they_may_have_the_causes_or_topics(tmp_path, suffix, others, says):
+    table = pd.DataFrame({"time": 1, "sender": "ann", "bytes": 9} | dict.fromkeys(others, ""), index=["first"])
+    getattr(table, f"to_{suffix}")(file := tmp_path / f"messages.{suffix}")
+    with warnings.catch_warnings(record=True, action="always", category=UserWarning) as caught:
+        shelve_file(file)
+    assert [says in str(each.message) for each in caught] == ([True] if says else [])
+
+
+@pytest.mark.parametrize(
+    ("workload", "more", "fits"),
+    [
+        ('"1001.csv"', "", False),
+        ('"1000.csv"', "", True),
+        ('"1001.csv"', "until_ns = 2_000_000_000_000", True),
+        ('"1001.csv"', "warmup_ns = 100_000_000_000", True),
+        ('{ workload = "broadcasts", messages = 1001, interval = "constant:3000" }', "", False),
+        ('{ workload = "broadcasts", messages = 1000, interval = "constant:3000" }', "", True),
+    ],
+)
+def test_a_timeline_is_refused_before_any_run_if_its_probe_would_fail(tmp_path, workload, more, fits):
+    for rows in (1000, 1001):
+        written(tmp_path, "\n".join(["time,sender,bytes", *(f"{3 * n},ann,9" for n in range(rows))]), f"{rows}.csv")
+    text = f'[run]\nstack = "vv"\nnodes = 2\nworkload = {workload}\n{more}\n[probes]\ntimeline = {{ every_ms = 1000 }}'
+    if fits:
+        assert any(name.startswith("latency_ns_at.") for name in task.measure(*runs_of(tmp_path, text)).measured)
+    else:
+        with pytest.raises(ExperimentInvalidError, match="more than 1,000 periods of 1,000 ms"):
+            runs_of(tmp_path, text)
 
 
 def test_parquet_is_the_same_workload(tmp_path):

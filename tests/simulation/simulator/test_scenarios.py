@@ -244,3 +244,17 @@ def test_a_process_that_raises_is_named() -> None:
     text = str(failure_text(raised.value))
     assert text.startswith("ZeroDivisionError: two (own_stacks.py, line ")
     assert text.endswith("process p1 of 'rumours' at 1.001000 s of virtual time, seed 7")
+
+
+@pytest.mark.parametrize(
+    ("read", "text"),
+    [
+        (read_churn, "time_s;process;event\n1.200;p0;crash\n2.5;p1;crash"),
+        (read_regions, ";a;b\na;0.5;1.200\nb;1.200;1"),
+        (read_regions, "0.5;1.200\n1.200;1"),
+    ],
+)
+def test_one_cell_shows_the_decimal_mark_of_the_others(read: Any, text: str, tmp_path: Path) -> None:
+    (tmp_path / "semicolons").write_text(text)
+    (tmp_path / "commas").write_text(text.replace(";", ","))
+    assert read(tmp_path / "semicolons") == read(tmp_path / "commas")

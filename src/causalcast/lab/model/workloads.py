@@ -16,6 +16,8 @@ from causalcast.model.loading import load
 from causalcast.simulation import Delay, InvalidModelError
 
 if TYPE_CHECKING:
+    from collections.abc import Iterator
+
     from causalcast.model import Event, ProcessId, Roster
     from causalcast.simulation import Application, SimulatedHost, Workload
 
@@ -77,6 +79,10 @@ class Recorded(_Supplied, frozen=True, tag="recorded"):
     def last_ns(self) -> int:
         """When the last message is due."""
         return self.begin_ns + shelved(self.digest).time_ns[-1]
+
+    def due_times_ns(self) -> Iterator[int]:
+        """Return the time at which each message is due, in order."""
+        return (self.begin_ns + time_ns for time_ns in shelved(self.digest).time_ns)
 
     @property
     def has_topics(self) -> bool:

@@ -8,13 +8,14 @@ from __future__ import annotations
 import csv
 import io
 import re
+import warnings
 from datetime import UTC, datetime, timedelta
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Final
 
 from causalcast.lab.recordings.builder import RecordingBuilder
 from causalcast.simulation import InvalidModelError
-from causalcast.simulation.model.csv_tables import MOST_TITLE_LINES, SEPARATORS, column_name, is_number, parse_time
+from causalcast.simulation.model.csv_tables import MOST_TITLE_LINES, SEPARATORS, TimeColumn, column_name, is_number
 from causalcast.support.decoding import UndecodableError, read_text
 
 if TYPE_CHECKING:
@@ -33,6 +34,7 @@ _ID: Final = re.compile(r"""[^\s,;|\[\]'"]+""")
 _WHOLE: Final = re.compile(r"([0-9]{1,18})(?:[.,]0{1,2})?")
 """A whole number, also as pandas writes it in a column that has empty cells."""
 _ROWS_AT_ONCE: Final = 50_000
+_PANDAS_INDEX: Final = "__index_level_"
 
 
 def read_csv(path: Path) -> Recording:
@@ -44,6 +46,7 @@ def read_csv(path: Path) -> Recording:
     for above, line in enumerate(islice(text, MOST_TITLE_LINES), 1):
         for separator in SEPARATORS:
             if is_header(header := next(csv.reader([line[:10_000]], delimiter=separator, skipinitialspace=True), [])):
+                _name_ignored_columns(path, header)
                 return _recording(path, header, _csv_rows(path, text, separator, above, len(header)), separator)
     raise InvalidModelError(f"{path}: the header {_NEEDED}")
 
@@ -65,6 +68,7 @@ def read_parquet(path: Path) -> Recording:
         titles = [name for name in table.schema.names if column_name(name) in (*_UNITS_NS, *_COLUMNS)]
         if not is_header(titles):
             raise InvalidModelError(f"{path} {_NEEDED}")
+        _name_ignored_columns(path, [name for name in table.schema.names if not name.startswith(_PANDAS_INDEX)])
         batches = table.to_batches(columns=titles, batch_size=_ROWS_AT_ONCE, use_threads=False)
         rows = (row for batch in batches for row in zip(*map(cells, batch.columns), strict=True))
         header = ["time" if pa.types.is_temporal(table.schema.field(name).type) else name for name in titles]
@@ -77,6 +81,19 @@ def is_header(titles: Iterable[str]) -> bool:
     """Return whether these are the titles of a table of messages."""
     names = set(map(column_name, titles))
     return {"sender", "bytes"} <= names and not names.isdisjoint(_UNITS_NS)
+
+
+def _name_ignored_columns(path: Path, titles: Sequence[str]) -> None:
+    """Warn if the table's causes or topics may stand in a column of another name, such as `reply_to`."""
+    names = set(map(column_name, titles))
+    ignored = [title for title in titles if column_name(title) not in ("", *_UNITS_NS, *_COLUMNS)]
+    lacking = {name: meaning for name, meaning in (("after", "causes"), ("topic", "topics")) if name not in names}
+    if ignored and lacking:
+        warnings.warn(
+            f"{path}: the messages have no {' and no '.join(lacking.values())}, and these columns are ignored: "
+            f"{', '.join(map(repr, ignored))}. If one has them, call it {' or '.join(f'`{name}`' for name in lacking)}",
+            stacklevel=2,
+        )
 
 
 def _text(value: object) -> str:
@@ -113,17 +130,19 @@ def _recording(
     positions = [names.index(name) if name in names else None for name in _COLUMNS]
     has_ids = "id" in names
     builder = RecordingBuilder(path)
+    numbers = TimeColumn(separator, most=_LATEST_NS)
     has_dates = None
     for number, (where, row) in enumerate(rows, 1):
         sender, size, topic, name, after = ("" if at is None else row[at] for at in positions)
         is_date = not is_number(row[time])
-        time_ns = _date_ns(row[time], where) if is_date else _number_ns(row[time], where, clocks[0], separator)
+        time_ns = _date_ns(row[time], where) if is_date else _number_ns(row[time], where, clocks[0], numbers)
         if is_date != (has_dates := is_date if has_dates is None else has_dates):
             raise InvalidModelError(f"{where}: {row[time]!r} mixes dates and numbers; write all times alike")
         if (whole := _WHOLE.fullmatch(size)) is None:
             raise InvalidModelError(f"{where}: {size!r} is no number of bytes; write digits alone")
         own = (_id(name) or None) if has_ids else str(number)
         builder.add(where, own, time_ns, sender, int(whole[1]), topic, [_id(each) for each in _ID.findall(after)])
+    numbers.check()
     numbered = "give it a row, or name its `id`" if has_ids else "without a column `id`, rows are numbered from 1"
     return builder.build(numbered)
 
@@ -132,8 +151,8 @@ def _id(word: str) -> str:
     return word[:-2] if word.endswith(".0") and word[:-2].isdecimal() else word
 
 
-def _number_ns(word: str, where: str, column: str, separator: str) -> int:
-    time_ns = round(parse_time(word, where, separator, most=_LATEST_NS) * _UNITS_NS[column])
+def _number_ns(word: str, where: str, column: str, numbers: TimeColumn) -> int:
+    time_ns = round(numbers.parse(word, where) * _UNITS_NS[column])
     if time_ns > _LATEST_NS:
         raise InvalidModelError(
             f"{where}: {word} is too large for the column {column}; call it time_ms, time_us or time_ns, after its unit"

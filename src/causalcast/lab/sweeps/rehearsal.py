@@ -1,8 +1,9 @@
-"""Finds out before a run until when its workload sends, by running each application alone, without a protocol."""
+"""Finds out before a run when its workload sends, by running each application alone, without a protocol."""
 
 from __future__ import annotations
 
 import itertools
+import math
 from functools import partial
 from heapq import heappop, heappush
 from typing import TYPE_CHECKING, Any, Final
@@ -12,7 +13,7 @@ from causalcast.model import Roster, Subscribed
 from causalcast.simulation import NS_PER_MS, Broadcasts, Publications, Stream, process_names
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
+    from collections.abc import Callable, Iterable, Iterator, Sequence
 
     from causalcast.lab.model.spec import RunSpec
     from causalcast.model import ProcessId
@@ -29,17 +30,25 @@ def last_broadcast_ns(spec: RunSpec, seeds: Sequence[int], enough_ns: int) -> in
     """
     if isinstance(spec.workload, Recorded):
         return spec.workload.last_ns
-    if not isinstance(spec.workload, Broadcasts | Publications | Stream):
-        return None
-    members = Roster(process_names(spec.nodes))
-    start_ns = JOINING_NS + spec.nodes * NS_PER_MS if spec.simulated_stack().session_links else 0
-    last_ns = -1
-    for seed, name in itertools.product(seeds, members):
-        application = spec.workload.application(name, members, seed)
-        last_ns = max(last_ns, _LoneHost(name, application, start_ns).run(enough_ns))
+    last_ns = None
+    for time_ns in itertools.chain.from_iterable(broadcast_times_ns(spec, seed) for seed in seeds):
+        last_ns = max(last_ns or 0, time_ns)
         if last_ns >= enough_ns:
             break
-    return last_ns if last_ns >= 0 else None
+    return last_ns
+
+
+def broadcast_times_ns(spec: RunSpec, seed: int, until_ns: float = math.inf) -> Iterator[int]:
+    """Yield the time of each broadcast up to `until_ns`, in no order, as far as it is known before the run."""
+    timetables: Iterable[Iterator[int]] = ()
+    if isinstance(workload := spec.workload, Recorded):
+        timetables = [workload.due_times_ns()]
+    elif isinstance(workload, Broadcasts | Publications | Stream):
+        members = Roster(process_names(spec.nodes))
+        start_ns = JOINING_NS + spec.nodes * NS_PER_MS if spec.simulated_stack().session_links else 0
+        timetables = (_LoneHost(name, workload.application(name, members, seed), start_ns).run() for name in members)
+    for timetable in timetables:
+        yield from itertools.takewhile(lambda time_ns: time_ns <= until_ns, timetable)
 
 
 class _LoneHost:
@@ -51,17 +60,19 @@ class _LoneHost:
         self.name = name
         self._application: Any = application
         self._now_ns = start_ns
-        self._last_ns = -1
+        self._has_sent = False
         self._calls: list[tuple[int, int, Callable[[], None]]] = []
         self._numbers = itertools.count()
 
-    def run(self, enough_ns: int) -> int:
-        """Return the time of the last broadcast, or of the first from `enough_ns` on; -1 without one."""
-        self._application.start(self)
-        while self._calls and self._last_ns < enough_ns:
+    def run(self) -> Iterator[int]:
+        """Yield the times at which the application broadcasts, in order."""
+        self.call_after(0, partial(self._application.start, self))
+        while self._calls:
             self._now_ns, _, call = heappop(self._calls)
+            self._has_sent = False
             call()
-        return self._last_ns
+            if self._has_sent:
+                yield self._now_ns
 
     def now_ns(self) -> int:
         return self._now_ns
@@ -73,7 +84,7 @@ class _LoneHost:
         return b""
 
     def broadcast(self, payload: bytes, topic: str = "") -> None:
-        self._last_ns = self._now_ns
+        self._has_sent = True
 
     def subscribe(self, topic: str) -> None:
         self.call_after(0, partial(self._application.receive, self, Subscribed(topic)))

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Final
 import msgspec
 
 from causalcast.simulation.model.cities import regions_at
-from causalcast.simulation.model.csv_tables import is_number, parse_time, read_rows, read_square
+from causalcast.simulation.model.csv_tables import is_number, parse_times, read_rows, read_square
 from causalcast.simulation.model.distributions import NS_PER_MS, NS_PER_US, Constant, InvalidModelError
 from causalcast.simulation.model.network import Link, Matrix, Regions
 
@@ -68,7 +68,7 @@ def read_matrix(path: str | os.PathLike[str]) -> Matrix:
     separator, rows = read_rows(path)
     baselines = []
     for where, row in rows:
-        times = [parse_time(word, where, separator) for word in row if is_number(word.replace("_", ""))]
+        times = parse_times([(where, [word for word in row if is_number(word.replace("_", ""))])], separator)[0]
         if len(times) < len(row) or any(time % 1 for time in times):
             raise InvalidModelError(f"{where}: not whole microseconds; for names or fractions, {_UNIT_ADVICE}")
         baselines.append(tuple(int(time) * NS_PER_US for time in times))
@@ -96,7 +96,7 @@ def read_links(
         if len(row) != 3 or not has_ends or not row[2][:1].isdecimal():
             line = separator.join(row)
             raise InvalidModelError(f"{where}: {line[:40]!r} is not FROM;TO;MILLISECONDS, such as 0;7;132.8")
-        time = parse_time(row[2], where, ",")  # this format has decimal points despite its semicolons
+        time = parse_times([(where, row[2:])], ",")[0][0]  # this format has decimal points despite its semicolons
         sender, receiver = int(row[0]), int(row[1])
         if max(sender, receiver) < len(names):
             kept = time if fractions == "keep" else int(time)
