@@ -136,15 +136,20 @@ def test_a_planted_change_of_a_default_is_a_break(old_player, tmp_path, limit, v
 
 
 @pytest.mark.parametrize(
-    ("added", "run", "expected"),
+    ("after", "added", "run", "expected"),
     [
-        ("await asyncio.sleep(1)", "buses:30", "waits to get in"),
-        ("self._ballast = [[] for _ in range(9999)]", "web:visitors_leave", "objects"),
+        ("self._prepare_to_enter()", "await asyncio.sleep(1)", "buses:30", "waits to get in"),
+        (
+            "self._table.attach(self._group)",
+            "self._ballast = [[] for _ in range(9999)]",
+            "web:visitors_leave",
+            "objects",
+        ),
     ],
     ids=["a slower start", "more objects"],
 )
-def test_a_planted_cost_of_a_bus_is_a_break(old_player, tmp_path, added, run, expected):
-    right = "        self._prepare_to_enter()\n"
+def test_a_planted_cost_of_a_bus_is_a_break(old_player, tmp_path, after, added, run, expected):
+    right = f"        {after}\n"
     plant(Planted(expected, "runtime/bus/bus.py", right, f"{right}        {added}\n", by=""), tmp_path)
     with comparing.player(environment_with(tmp_path)) as planted:
         assert any(expected in what for what in comparing.compare(trial_of(run), old_player, planted).breaks)

@@ -40,7 +40,7 @@ def run(folder, *arguments):
         ("shared_text.py", 0, "all agree: True\nthe draft was: Buy.\nwithout tokyo: Buy milk."),
         ("shopping_cart.py", 0, "tokyo ends with {'cups': 4, 'tea': 1}"),
         ("simulated.py", 0, "tcb: {'broadcast': 200, 'deliver': 600, 'stable': 800}"),
-        ("bus/prices.py", 0, "office has published changed.price\ntea costs 14\ncoffee: there is no such product"),
+        ("bus/subjects.py", 0, "press.7.heat"),
         ("tutorial/simulate.py causal traced", 0, "60 broadcasts, 120 messages sent, 120 deliveries"),
         ("tutorial/explore.py fifo P3", 1, "breaks P3"),
         ("tutorial/explore.py causal", 0, "P3"),

@@ -37,11 +37,9 @@ def test_a_parent_leaves_a_tree_without_detours(old, last_release, tmp_path):
             assert (await leave("r.g")).stdout == "it has left\n"
             line = group.say("r.g.a")
             await group.until(lambda: line in group.payloads("r.g.a"))
-            # A parent of the last release does not say who stays.
-            if "r.g" not in old:
-                orphan = await leave("r.g.a")
-                assert orphan.returncode == 2
-                assert "its last messages have not reached r, r.g.b, because" in orphan.stderr
+            orphan = await leave("r.g.a")
+            assert orphan.returncode == 2
+            assert "its last messages have not reached r, r.g.b, because" in orphan.stderr
             for name in sorted(group.running):
                 assert (await leave(name)).stdout == "it has left\n"
 

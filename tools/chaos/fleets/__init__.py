@@ -4,3 +4,7 @@ The world and the oracle are those of `chaos.groups`, without its excuses for ev
 out, `fleet` has what an operator does and the strict check, and `days` tells the stories. `meter` counts what an
 operation costs, and `growth` bounds these costs. `run` plays the days and compares them.
 """
+
+from chaos.fleets.moved_modules import alias_moved_modules
+
+alias_moved_modules()
