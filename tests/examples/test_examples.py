@@ -26,3 +26,10 @@ def test_the_example_runs_as_it_stands(name: str) -> None:
     assert (done.returncode, done.stderr) == (0, "")
     for line in SAID[name]:
         assert line in done.stdout
+
+
+def test_the_service_of_prices_is_never_stale() -> None:
+    line = [sys.executable, str(ROOT / "examples" / "bus" / "prices.py")]
+    done = subprocess.run(line, capture_output=True, text=True, timeout=60, check=False)
+    assert (done.returncode, done.stderr) == (0, "")
+    assert "office has published changed.price\ntea costs 14\ncoffee: there is no such product" in done.stdout

@@ -1,4 +1,4 @@
-"""The days also run on release 0.6.0, whose faults they must find, and in which some private modules had other paths."""
+"""The days must find the faults of release 0.6.0, in which some private modules had other paths."""
 
 import importlib
 import importlib.util
