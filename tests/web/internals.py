@@ -9,6 +9,11 @@ def channels_of(layer):
     return set(layer._inboxes[os.getpid()]._inboxes)
 
 
+def inboxes_of(layer):
+    """All that a layer keeps in this process."""
+    return layer._inboxes[os.getpid()]
+
+
 def stand_for_a_process(user):
     """Give a layer or manager a member of its own, by an option that equals no other and changes nothing."""
 

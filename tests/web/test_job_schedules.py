@@ -88,6 +88,8 @@ class World:
             case "leave":
                 named.leave({"mail": [*map(raw, process.unread)]}, process.now)
                 process.unread = []
+            case "return":
+                named.return_to_senders(process.now)
             case "pass":
                 named.pass_on_held(process.now)
             case "wait":
@@ -158,8 +160,11 @@ DEPLOYS = {
     "two receivers stop together": ("receiver leave exit", "receiver leave exit", "holder send"),
     "a receiver pauses": ("receiver run end begin", "receiver", "sender send exit"),
     "a receiver returns after it has left": ("receiver leave begin", "receiver send leave"),
+    "the last worker stops while its senders run": ("receiver run leave return exit", "sender send", "sender send"),
+    "the last worker stops as its successor starts": ("holder leave return exit", "sender begin", "sender send"),
 }
 PARTITIONS = {
+    "the last two workers stop together": ("holder leave return", "holder leave return", "sender send"),
     "the leases end": ("receiver wait run", "receiver wait run", "sender wait send"),
     "a receiver forgets a sender": ("receiver run wait leave", "receiver wait", "sender send"),
 }
@@ -184,3 +189,8 @@ def test_the_check_finds_a_receiver_that_denies_the_jobs_of_a_forgotten_sender(m
 def test_the_check_finds_an_heir_that_forgets_the_jobs_under_way(monkeypatch):
     monkeypatch.setattr("causalcast.web.named_channels.RECENT_JOBS", 0)
     assert () in outcomes(*DEPLOYS["the only receiver restarts"])
+
+
+def test_the_check_finds_a_sender_that_does_not_take_its_jobs_back(monkeypatch):
+    monkeypatch.setattr("causalcast.web.named_channels.RECENT_JOBS", 0)
+    assert () in outcomes("holder leave return exit", "sender send")

@@ -14,9 +14,11 @@ HELD_JOBS: Final = 16_384
 HELD_BYTES: Final = 64 * 2**20
 """Beyond either bound, the channel with the most jobs loses its newest one."""
 
-EXPIRED: Final = "no receiver has appeared within `expiry`; check that a worker runs for this channel"
-OVERFLOWED: Final = "too many are waiting for a receiver; check that a worker runs for this channel"
-ABANDONED: Final = "this process stops, and has found no other process that could hold them"
+EXPIRED: Final = "has lost %d messages: no receiver has appeared within `expiry`; check that a worker runs for it"
+OVERFLOWED: Final = "has lost %d messages: too many are waiting for a receiver; check that a worker runs for it"
+ABANDONED: Final = "has lost %d messages: this process stops, and has found no other process that could hold them"
+RETURNED: Final = "returns %d messages to senders, because the last worker stops; they are lost if those have ended"
+"""The reasons for which jobs are dropped. Each continues a warning that begins with the channel's name."""
 
 
 class HeldJob(msgspec.Struct, frozen=True):
