@@ -7,14 +7,21 @@ import redis.asyncio
 
 from causalcast.testing import Cluster
 
-RULES = {"PLACEDOWN": ("--place", "eu:*=paris,london"), "HOMEDOWN": ("--home", "eu:*=paris")}
+INCR = ["incr", "eu:n"]
+SCRIPT = ["eval", "return redis.call('incr', KEYS[1])", 1, "eu:n"]
 
 
-@pytest.mark.parametrize("error", RULES)
-@pytest.mark.parametrize("command", [["incr", "eu:n"], ["eval", "return redis.call('incr', KEYS[1])", 1, "eu:n"]])
-def test_one_increment_counts_once_although_the_link_stalls(error, command):
+@pytest.mark.parametrize(
+    ("error", "rule", "command"),
+    [
+        *(("PLACEDOWN", ("--place", "eu:*=paris,london"), command) for command in (INCR, SCRIPT)),
+        *(("HOMEDOWN", ("--home", "eu:*=paris"), command) for command in (INCR, SCRIPT)),
+        ("HOMEDOWN", ("--home", "eu:*=paris,london,tokyo"), INCR),
+    ],
+)
+def test_one_increment_counts_once_although_the_link_stalls(error, rule, command):
     with Cluster(seed=1) as cluster:
-        paris, _, tokyo = (cluster.site(name, *RULES[error]) for name in ("paris", "london", "tokyo"))
+        paris, _, tokyo = (cluster.site(name, *rule) for name in ("paris", "london", "tokyo"))
         for holder in "paris", "london":
             cluster.link(holder, "tokyo", round_trip=0.2)
         cluster.advance(5)
@@ -34,3 +41,19 @@ def test_one_increment_counts_once_although_the_link_stalls(error, command):
 
         assert cluster.run(increment()) == 2
         assert paris.client().get("eu:n") == b"2"
+
+
+def test_a_write_that_is_safe_to_repeat_gets_no_error_that_would_end_a_worker():
+    with Cluster(seed=1) as cluster:
+        names = "paris", "london", "tokyo"
+        *_, tokyo = (cluster.site(name, "--home", "eu:*=paris,london,tokyo") for name in names)
+        cluster.advance(5)
+
+        async def write():
+            async with redis.asyncio.Redis(host=tokyo.host, port=tokyo.port) as client:
+                await client.set("eu:n", 0)
+                for holder in "paris", "london":
+                    cluster.stall(holder, "tokyo", 7)
+                return await client.set("eu:n", 1)
+
+        assert cluster.run(write())
