@@ -1,56 +1,109 @@
-"""The mutants of deciding conditions: which there are, what their probes count, and the verdicts on harmless ones."""
+"""The command for mutants: which it makes, which tests it runs, and its verdicts on a small package."""
 
-import ast
-from collections import Counter
+import subprocess
 
-from chaos import conditions
-from chaos.buses.mutants import AREAS as BUS_AREAS
-from chaos.groups.mutants import AREAS, HARMLESS
-from chaos.sites import mutants, probes
+import pytest
 
-AREA = AREAS["conditions"]
-SOURCE = """
-def sort(size, is_old, kept):
+from chaos.mutants.__main__ import HARMLESS, main
+from chaos.mutants.mutations import mutants_of
+from chaos.mutants.selection import TESTS_OF_PACKAGES, in_diff, of_paths
+from chaos.mutants.survey import Project
+from chaos.mutants.trial import Bench
+from chaos.planting import PRODUCT
+from harness.processes import ROOT
+
+SOURCE = """\
+def keep(size, kept):
     if size is None or size > 9:
-        return
-    if size > 0 and not is_old:
-        kept.append(size)
+        raise ValueError(f"the größe {size} is wrong")
+    logger.info("keeps %d", size)
+    kept.append(size)
+"""
+SHOP = """\
+def add(cart, item):
+    cart.append(item)
+
+
+def empty(cart):
+    cart.clear()
+
+
+def order(cart):
+    cart.sort(key=len)
+"""
+TESTS = """\
+import subprocess, sys
+import shop.cart
+
+def test_an_order():
+    shop.cart.order([])
+
+def test_a_child_adds():
+    program = "import shop.cart; cart = []; shop.cart.add(cart, 'tea'); assert cart == ['tea']"
+    subprocess.run([sys.executable, "-c", program], check=True)
+
+def test_that_fails_anyway():
+    shop.cart.empty([])
+    assert False
 """
 
 
-def mutations(module):
-    return list(conditions.mutations(module, ast.parse(SOURCE).body[0]))
+@pytest.fixture
+def project(tmp_path):
+    package = tmp_path / "src" / "shop"
+    package.mkdir(parents=True)
+    (package / "__init__.py").touch()
+    (package / "cart.py").write_text(SHOP)
+    (tmp_path / "pytest.ini").write_text("[pytest]\naddopts = --disable-plugin-autoload -p timeout")
+    (tmp_path / "test_cart.py").write_text(TESTS)
+    return Project(tmp_path, package, tmp_path / "state")
 
 
-def test_each_operand_of_a_deciding_condition_is_inverted_and_dropped():
-    near_a_word = ["(not (size > 0))", "((size > 0) or True)", "(not (not is_old))", "((not is_old) or True)"]
-    assert [new for _, new in mutations("sizes")] == near_a_word
-    assert [new for _, new in mutations("admission")] == ["(not (size > 9))", "((size > 9) and False)", *near_a_word]
+def test_conditions_statements_and_arguments_are_mutated_but_no_text():
+    mutants = [*mutants_of("a.py", SOURCE)]
+    assert [each.name.removeprefix("a.py: keep: ").partition("(f")[0] for each in mutants] == [
+        *("(not (size > 9))", "((size > 9) and False)", "size > 9 -> size >= 9"),
+        *("raise ValueError", "kept.append(size) -> pass", "emptied(size)"),
+    ]
+    assert mutants[4].wrong == SOURCE.replace("kept.append(size)", "pass")
 
 
-def test_a_probe_changes_no_result_and_counts_a_dropped_condition_only_where_it_would_matter(monkeypatch):
-    wanted = ("((size > 9) and False)", "((size > 0) or True)", "(not (not is_old))")
-    chosen = {probes.span_of(node): (new, new) for node, new in mutations("admission") if new in wanted}
-    monkeypatch.setattr(probes, "HITS", Counter())
-    names = {}
-    exec(probes.probed(SOURCE, chosen), names)
-    kept = []
-    for size, is_old in ((10, False), (0, False), (-1, False), (1, True), (2, False), (3, False)):
-        names["sort"](size, is_old, kept)
-    assert kept == [2, 3]
-    assert [probes.HITS[each] for each in wanted] == [1, 2, 3]
+def test_the_command_judges_by_the_tests_that_reach_a_line_and_resumes(project, capfd, monkeypatch):
+    def verdicts():
+        status = main(["--tests", "test_cart.py", "--workers", "1"], project)
+        *lines, _ = capfd.readouterr().out.splitlines()
+        return status, [line.partition(": cart.py")[0] for line in lines], lines
+
+    status, outcomes, lines = verdicts()
+    assert (status, outcomes) == (1, ["found", "found", "SURVIVED", "SURVIVED", "no mutant"])
+    assert "test_a_child_adds" in lines[0]
+    assert "no test reaches it" in lines[2]
+
+    with monkeypatch.context() as patch:
+        patch.delattr(Bench, "try_mutant")
+        assert verdicts() == (status, outcomes, lines)
+
+    stronger = TESTS.replace("shop.cart.order([])", "cart = ['ab', 'c']; shop.cart.order(cart); assert cart[0] == 'c'")
+    (project.root / "test_cart.py").write_text(stronger)
+    assert verdicts()[1] == ["found", "found", "SURVIVED", "found", "no mutant"]
 
 
-def test_the_draw_for_buses_names_files_and_tests_that_exist():
-    for area in BUS_AREAS.values():
-        assert [each for each in area.files if not any(mutants.PRODUCT.glob(each))] == []
-        assert [each for each in area.tests if not (mutants.ROOT / "tests" / each).exists()] == []
+def test_a_diff_has_only_the_mutants_of_its_lines(project):
+    for command in "init -q", "add .", "-c user.name=a -c user.email=a@example.org commit -qm first":
+        subprocess.run(["git", *command.split()], cwd=project.root, check=True)
+    (project.package / "cart.py").write_text(f"import os\n{SHOP.replace('clear', 'reverse')}")
+    changed = in_diff(project.package, of_paths(project.package, [project.package]), "HEAD")
+    assert [each.name for each in changed] == ["cart.py: empty: cart.reverse() -> pass"]
 
 
-def test_each_verdict_names_a_mutant_that_compiles():
-    assert all((mutants.ROOT / "tests" / folder).is_dir() for folder in AREA.tests)
-    for name in HARMLESS:
-        file = mutants.PRODUCT / name.partition(":")[0]
-        faults = {each.fault.name: each.fault for each in mutants.mutants_of(file, BUS_AREAS["bus"])}  # all conditions
-        assert name in faults, "the condition has changed: renew or delete its verdict in harmless_mutants.toml"
-        compile(faults[name].wrong, file, "exec")
+def test_every_mutant_of_a_module_compiles():
+    for mutant in of_paths(PRODUCT, [PRODUCT / "runtime" / "bus" / "peer_watch.py"]):
+        assert mutant.wrong != mutant.right
+        compile(mutant.wrong, mutant.file, "exec")
+
+
+def test_each_harmless_mutant_and_each_directory_of_tests_exists():
+    assert all((ROOT / "tests" / name).is_dir() for names in TESTS_OF_PACKAGES.values() for name in names)
+    files = {PRODUCT / name.partition(":")[0] for name in HARMLESS}
+    gone = HARMLESS.keys() - {each.name for each in of_paths(PRODUCT, files)}
+    assert not gone, "the code has changed: renew or delete these entries of harmless.toml"

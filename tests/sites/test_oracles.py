@@ -1,11 +1,9 @@
 """What the simulator sends, and how it judges: the table of commands, the model of merges, and what faults excuse."""
 
-import ast
 import contextlib
 import inspect
 import math
 import random
-from collections import Counter
 
 import pytest
 from msgspec.structs import replace
@@ -15,7 +13,7 @@ from causalcast.store import commands as _handlers  # noqa: F401 - the import fi
 from causalcast.store.errors import ReplyError
 from causalcast.store.table import every_command, find
 from causalcast.testing import Cluster
-from chaos.sites import calls, examples, mutants, probes
+from chaos.sites import calls, examples
 from chaos.sites.commands import COUNT_THRESHOLDS, FORMS, GENERIC, NOT_DRAWN, Commands
 from chaos.sites.ledger import LAST_ROUND, Ledger
 from chaos.sites.merges import Change, merged
@@ -95,28 +93,6 @@ def test_xread_may_give_lower_ids_only_if_the_stream_was_replaced_after_a_read(e
     lower, higher = ["9-0", ["f", "1"]], ["11-0", ["f", "2"]]
     judged = followed.without_late_entries(["xread", "streams", "k", "10-0"], [["k", [lower, higher]]])
     assert judged == [["k", [higher] if is_excused else [lower, higher]]]
-
-
-def test_mutants_are_drawn_from_every_area_and_compile():
-    for area in mutants.AREAS.values():
-        assert all(any(mutants.PRODUCT.glob(pattern)) for pattern in area.files)
-        assert all((mutants.ROOT / "tests" / folder).is_dir() for folder in area.tests)
-    for mutant in mutants.draw_mutants([mutants.AREAS["merges"], mutants.AREAS["repair"]], 20, 1):
-        assert mutant.fault.wrong != mutant.fault.right
-        compile(mutant.fault.wrong, mutant.fault.file, "exec")
-
-
-def test_a_probe_changes_no_result_and_counts_only_the_steps_that_its_mutant_would_change(monkeypatch):
-    source = "def clip(low, high, seen):\n    seen.append(low)\n    return high - low if low < high else low == 9"
-    nodes = {ast.unparse(node): node for node in ast.walk(ast.parse(source).body[0]) if hasattr(node, "lineno")}
-    mutated = {"low < high": "low <= high", "high - low": "(low - high)", "low == 9": "low != 9"}
-    mutations = {probes.span_of(nodes[right]): (right, wrong) for right, wrong in mutated.items()}
-    monkeypatch.setattr(probes, "HITS", Counter())
-    names = {}
-    exec(probes.probed(source, mutations), names)
-
-    assert [names["clip"](low, 2, []) for low in (0, 1, 2, 9)] == [2, 1, False, True]
-    assert {**probes.HITS} == {"low < high": 1, "high - low": 2, "low == 9": 2}
 
 
 def test_every_method_of_the_data_types_is_called_and_succeeds():

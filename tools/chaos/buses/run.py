@@ -23,7 +23,6 @@ from chaos.buses.programs import QUEUE
 from chaos.buses.reach import MEETING_S, TRAVEL_S
 from chaos.buses.record import READ_TOPICS, Record
 from chaos.groups.run import TIME_OF_DAY, Result, note_uncaught
-from chaos.sites.probes import HITS
 from harness.limits import set_limits_by_path
 
 if TYPE_CHECKING:
@@ -100,7 +99,7 @@ def run_world(plan: Plan, timing: int = 0, at_rest: Callable[[World], None] = la
             cluster.run(_play(world, at_rest), timeout=10 * (plan.seconds + MEETING_S))
         except Exception as error:
             record.fail("exception", "".join(traceback.format_exception(error, limit=-6)))
-        counts = {**record.counts, **HITS, "seconds": round(loop.time())}
+        counts = {**record.counts, "seconds": round(loop.time())}
         return Result(
             plan, dict(record.failures), record.timeline, log.lines, counts, time.process_time() - began
         ), world

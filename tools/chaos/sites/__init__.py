@@ -12,6 +12,6 @@ last holder that is ready. Its partner in a cut is another site of the same home
 library replace no disk. A run counts how often it reaches what only large values cause: paged strings, trims, long
 writes and condensed transactions.
 
-`runner` gives each run a process of its own, and `shrink` cuts a failing plan down. `planted`, `mutants` and
+`runner` gives each run a process of its own, and `shrink` cuts a failing plan down. `planted` and
 `unreached` test the simulator itself. README.md in this folder is the manual.
 """

@@ -15,7 +15,6 @@ from chaos.forking import run_forked
 from chaos.sites.ledger import Failure, Ledger
 from chaos.sites.oracle import real_redis
 from chaos.sites.plan import FIXED_LIMITS, LIMITS
-from chaos.sites.probes import HITS
 from chaos.sites.rare_paths import count_rare_paths
 from chaos.sites.real import RealWorld
 from chaos.sites.run import run
@@ -108,5 +107,5 @@ def _noting_exceptions(ledger: Ledger) -> Iterator[None]:
 
 def _result(world: World, ledger: Ledger, digest: str, cpu_s: float) -> Result:
     log = [(at, f"{site}: {text}") for site in ledger.plan.sites for at, text in world.log(site)]
-    counts = {**ledger.counts, **HITS, "seconds": round(world.now())}
+    counts = {**ledger.counts, "seconds": round(world.now())}
     return Result(ledger.plan, ledger.failures, ledger.timeline, sorted(log), counts, digest, cpu_s)
