@@ -159,7 +159,7 @@ def test_a_column_decides_its_decimal_mark_as_a_whole(tmp_path, separator, times
         with pytest.raises(InvalidModelError, match=r"csv:3: '1.305' is ambiguous"):
             shelve_file(file)
     else:
-        assert shelved(shelve_file(file)).time_ns[-1] == last_ns
+        assert shelved(shelve_file(file).digest).time_ns[-1] == last_ns
 
 
 @pytest.mark.parametrize("suffix", ["csv", "parquet"])
@@ -283,7 +283,7 @@ def trace(tmp_path_factory):
 @ENGINES
 @pytest.mark.parametrize("stack", FIVE)
 def test_the_trace_of_a_real_group_is_replayed_in_its_causal_order(tmp_path, trace, stack, measuring):
-    assert shelved(shelve_file(trace)).topics == ["talk"]
+    assert shelved(shelve_file(trace).digest).topics == ["talk"]
     found, rows = measured(*runs_of(tmp_path, scene(f'"{trace}"', stack)), measuring)
     sent = rows.of("broadcast")
     assert [row.payload_bytes for row in sent] == [10, 20, 11, 21, 12, 22]

@@ -102,6 +102,10 @@ def test_a_recorded_workload_meets_regions_a_partition_and_a_pause(tmp_path):
     found = json.loads((tmp_path / "sockets" / "mine.json").read_text())["cells"][0]["measured"]
     # Asia is partitioned from 1 s to 3 s, and the member in Europe pauses from 4 s to 6 s.
     assert found["latency_ns_at.1000"]["max"][0] > 1.3e9 < found["latency_ns_at.4000"]["max"][0]
+    # The paused member sends its row of 4.5 s at 6 s, which only the response time of that period shows.
+    assert found["response_time_ns_at.4000"]["mean"][0] > found["latency_ns_at.4000"]["mean"][0]
+    assert found["response_time_ns"]["count"] == [48]
+    assert found["unsent_rows"]["value"] == [0]
 
 
 def in_two_tasks(run):

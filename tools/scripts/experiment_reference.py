@@ -24,7 +24,7 @@ TABLES: dict[str, type[msgspec.Struct]] = {
     "Checks": Check,
 }
 """The struct behind each table of the file, by the heading of its section."""
-INTERNAL = {"digest"}
+INTERNAL = {(Recorded, "digest"), (Recorded, "regions")}
 """The fields that the laboratory fills in itself."""
 
 
@@ -40,7 +40,7 @@ def section(heading: str, struct: type[msgspec.Struct]) -> str:
     """Return the section on one struct: its docstring without the summary line, and the table of its keys."""
     definition = api_reference.public(f"{struct.__module__.removeprefix('causalcast.')}.{struct.__name__}")
     meanings = {member.name: member.docstring for member in api_reference.members(definition, set())}
-    fields = [field for field in msgspec.structs.fields(struct) if field.name not in INTERNAL]
+    fields = [field for field in msgspec.structs.fields(struct) if (struct, field.name) not in INTERNAL]
     if undocumented := [field.name for field in fields if not meanings[field.name]]:
         raise SystemExit(f"give {struct.__name__}.{undocumented[0]} a docstring, which the manual shows")
     rows = ((f"`{field.encode_name}`", default(field), meanings[field.name]) for field in fields)

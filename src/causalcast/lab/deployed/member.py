@@ -155,7 +155,7 @@ class RealMember:
                     self._waiting.popleft()
                     self._active_ns = self._log.clock()
 
-    def _send(self, payload: bytes, topic: str, asked_ns: int) -> Tag:
+    def _send(self, payload: bytes, topic: str, asked_ns: int, row: tuple[int, int] | None = None) -> Tag:
         log = self._log
         # Another process may deliver the message before this one gets a core again. So the time is taken first.
         log.held_ns = log.clock()
@@ -164,6 +164,8 @@ class RealMember:
             tag = self.group.send(payload, topic)
             log.broadcast(self.name, tag)
             log.published(self.name, tag, topic)
+            if row is not None:
+                log.row_sent(self.name, tag, topic, *row)
         finally:
             log.held_ns = None
             log.waited_ns = 0
@@ -182,6 +184,10 @@ class RealMember:
     def broadcast(self, payload: bytes, topic: str = "") -> Tag | None:
         """Broadcast now and return the tag, or return `None` if the message has to wait."""
         return self._in_turn(partial(self._send, payload, topic, self._log.clock()))
+
+    def send_row(self, payload: bytes, topic: str, row: int, due_ns: int) -> None:
+        """Broadcast a row of a recorded workload. It counts as sent only once the group has taken it."""
+        self._in_turn(partial(self._send, payload, topic, self._log.clock(), (row, due_ns)))
 
     def subscribe(self, topic: str) -> None:
         """Ask for a topic."""

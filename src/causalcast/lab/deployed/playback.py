@@ -38,7 +38,8 @@ class Playback:
         self._sink = task.joined(trace, events)
         self._probes = {run.marks[name]: probe(name, options) for name, options in run.probes.items()}
         self._noting = EventProbe(events) if events else None
-        self._watching = [*self._probes.values(), *([self._noting] if self._noting else ())]
+        self._implied = task.implied_probes(run)
+        self._watching = [*self._probes.values(), *self._implied, *([self._noting] if self._noting else ())]
         self._view = _Simulator(run.spec, run.seed)
         self._interests = Interests(self._view.stack)
         self._is_warming = run.spec.warmup_ns > 0
@@ -70,6 +71,8 @@ class Playback:
         self._end_warmup()
         self._view.ended = ended
         own = {name: CALCULATIONS[name](**arguments(name, run.parameters, run.seed)) for name in run.calculate}
+        for each in self._implied:
+            own |= checked(each)
         by_probe = {"": {**own, ENDED.name: ended, **more}}
         by_probe |= {mark: checked(each) for mark, each in self._probes.items()}
         measured = records.chosen(by_probe, self._probes)
@@ -98,6 +101,7 @@ class _Simulator:
         self.seed = seed
         self.ended = ""
         self.layout = spec.layout(seed)
+        self.schedule = spec.schedule(seed)
         self.roster = self.layout.roster
         self.members = self.layout.members
         self.queue = SimpleNamespace(now=0)

@@ -25,6 +25,7 @@ from causalcast.lab.metrics.state import State
 from causalcast.lab.metrics.timeline import Timeline
 from causalcast.lab.metrics.topics import TOPIC_CALCULATIONS, Brokers, PublicationProbe, Queues, Reception, Trees, Ways
 from causalcast.lab.metrics.tree_cases import TREE_CALCULATIONS
+from causalcast.lab.metrics.unsent import Unsent
 from causalcast.lab.metrics.work import Cpu, Operations
 from causalcast.model import CausalcastError
 from causalcast.model.loading import LoadError, load
@@ -104,7 +105,7 @@ class Metrics:
 
 def metrics_of(probes: Iterable[str], calculations: Iterable[str]) -> Metrics:
     """The metrics that these yield together, and what the audit adds."""
-    found = [AUDIT, ENDED, CLOCK_ERROR, LATENESS]
+    found = [AUDIT, ENDED, CLOCK_ERROR, LATENESS, *Unsent.metrics]
     for name in probes:
         found.extend(probe_class(name).metrics)
     for name in calculations:

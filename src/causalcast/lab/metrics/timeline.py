@@ -1,25 +1,30 @@
-"""Latency and reach by the time of sending, and the times of the run's faults."""
+"""Latency and reach by the time of sending, response time and unsent rows by the due time, and the run's faults."""
 
 from __future__ import annotations
 
 import json
+import math
 from collections import Counter, defaultdict
+from itertools import takewhile
 from typing import TYPE_CHECKING, ClassVar, Final
 
 from causalcast.lab.errors import MeasurementError
 from causalcast.lab.histogram import Histogram
-from causalcast.lab.metrics.base import Measured, Metric
+from causalcast.lab.metrics.base import Measured, Metric, schedule_of
 from causalcast.lab.metrics.reach import Reach
 from causalcast.model import Delivered
 from causalcast.simulation import NS_PER_MS
 from causalcast.simulation.model.layout import spans_of
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Mapping, Sized
 
     from causalcast.model import Event, ProcessId, Tag
+    from causalcast.simulation import Simulator
 
-OVER_TIME: Final = {"latency_ns": "latency_ns_at", "reach_percent": "reach_percent_at"}
+BY_DUE_TIME: Final = ("response_time_ns", "unsent_rows")
+"""The metrics of a recorded workload. A row counts in the period in which it was due, whenever it was sent."""
+OVER_TIME: Final = {metric: f"{metric}_at" for metric in ("latency_ns", "reach_percent", *BY_DUE_TIME)}
 """The metrics that a timeline shows, and the family of each: `latency_ns_at.3000` is of the period from 3,000 ms."""
 FAULT_SPANS: Final = "fault_spans"
 MOST_PERIODS: Final = 1_000
@@ -33,15 +38,23 @@ def is_of_timeline(metric: str) -> bool:
     return metric == FAULT_SPANS or metric.partition(".")[0] in OVER_TIME.values()
 
 
+def _limit(periods: Sized) -> None:
+    if len(periods) > MOST_PERIODS:
+        raise MeasurementError(f"the probe timeline keeps at most {MOST_PERIODS:,} periods: raise every_ms")
+
+
 class Timeline(Reach):
     """Latency and reach of the broadcasts of each period of `every_ms`, for a plot of the kind `timeline`.
 
-    Latency is that of the messages which arrive, so read it together with reach.
+    Latency is that of the messages which arrive, so read it together with reach. A recorded workload also has the
+    response time and the unsent rows of each period from the end of the warm-up to `until_ns`.
     """
 
     metrics: ClassVar = (
         Metric("latency_ns_at.*", "ns", "latency of what is sent in the period from so many ms", distribution=True),
         Metric("reach_percent_at.*", "%", "reach of what is sent in the period from so many ms", distribution=True),
+        Metric("response_time_ns_at.*", "ns", "response time of the rows that are due in it", distribution=True),
+        Metric("unsent_rows_at.*", "rows", "rows that are due in it, and were never sent"),
         Metric(FAULT_SPANS, "", "as JSON, the kind of each fault, and the seconds at which it begins and ends"),
     )
     tallies = ("_spreads", "_latencies")  # type: ignore[assignment]
@@ -52,30 +65,52 @@ class Timeline(Reach):
         super().__init__()
         self._every_ms = every_ms
         self._latencies: dict[int, Counter[float]] = {}
+        self._due: dict[tuple[str, ProcessId, int], int] = {}
+        self._responses: dict[int, Counter[float]] = defaultdict(Counter)
+        self._unsent: Counter[int] = Counter()
+        """By period, the rows that have not been sent so far."""
+
+    def begin(self, simulator: Simulator) -> None:
+        super().begin(simulator)
+        self._warmup_ns = 0
+        if schedule := schedule_of(simulator):
+            self._warmup_ns = schedule.warmup_ns
+            end_ns = math.inf if schedule.until_ns is None else schedule.until_ns
+            times = takewhile(lambda due_ns: due_ns <= end_ns, (row.due_ns for row in schedule.rows()))
+            self._unsent.update(self._period_ms(due_ns) for due_ns in times if due_ns >= self._warmup_ns)
 
     def published(self, process: ProcessId, tag: Tag, topic: str) -> None:
         super().published(process, tag, topic)
         self._latencies.setdefault(self._period_ms(self._simulator.queue.now), Counter())
-        if len(self._latencies) > MOST_PERIODS:
-            raise MeasurementError(f"the probe timeline keeps at most {MOST_PERIODS:,} periods: raise every_ms")
+        _limit(self._latencies)
+
+    def row_sent(self, process: ProcessId, tag: Tag, topic: str, row: int, due_ns: int) -> None:
+        if due_ns >= self._warmup_ns:
+            self._due[topic, tag.origin, tag.counter] = due_ns
+            self._unsent[self._period_ms(due_ns)] -= 1
 
     def taken(self, process: ProcessId, event: Event) -> None:
         super().taken(process, event)
         if isinstance(event, Delivered) and (message := event.message).tag.origin != process:
-            spread = self._spreads.get((message.topic, message.tag.origin, message.tag.counter))
+            name = message.topic, message.tag.origin, message.tag.counter
+            spread = self._spreads.get(name)
             # What a joiner or a late subscriber is given of the past has not been under way for so long.
             if spread is not None and self._since.get(message.topic, {}).get(process, 0) <= spread.sent_ns:
                 self._latencies[self._period_ms(spread.sent_ns)][self._simulator.queue.now - spread.sent_ns] += 1
+                if (due_ns := self._due.get(name)) is not None:
+                    self._responses[self._period_ms(due_ns)][self._simulator.queue.now - due_ns] += 1
 
     def result(self) -> Mapping[str, Measured]:
+        _limit(self._unsent)
         shares: dict[int, Counter[float]] = defaultdict(Counter)
         for spread, audience in self._audiences():
             if audience:
                 shares[self._period_ms(spread.sent_ns)][100 * sum(audience) / len(audience)] += 1
         found: dict[str, Measured] = {FAULT_SPANS: json.dumps(self._fault_spans())}
-        for family, periods in zip(OVER_TIME.values(), (self._latencies, shares), strict=True):
-            found |= {f"{family}.{begin_ms}": Histogram(counts) for begin_ms, counts in periods.items() if counts}
-        return found
+        distributions = {"latency_ns": self._latencies, "reach_percent": shares, "response_time_ns": self._responses}
+        for metric, periods in distributions.items():
+            found |= {f"{OVER_TIME[metric]}.{ms}": Histogram(counts) for ms, counts in periods.items() if counts}
+        return found | {f"{OVER_TIME['unsent_rows']}.{ms}": float(rows) for ms, rows in self._unsent.items()}
 
     def _period_ms(self, time_ns: int) -> int:
         return time_ns // (self._every_ms * NS_PER_MS) * self._every_ms

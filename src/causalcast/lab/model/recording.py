@@ -44,6 +44,8 @@ class Recording:
     cause_ends: array[int] = field(default_factory=_numbers)
     """Where each message's part of `causes` ends."""
     causes: array[int] = field(default_factory=_numbers)
+    regions: dict[str, list[str]] = field(default_factory=dict, kw_only=True)
+    """For each of `senders`, the regions that its rows name. They are not encoded: a run that uses them has its own."""
 
     def causes_of(self, number: int) -> array[int]:
         """Return the messages that this one answers."""

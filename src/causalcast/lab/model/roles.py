@@ -29,12 +29,17 @@ _NAMING: Final = frozenset(
 """The fields of faults that name processes."""
 
 
+def drawn_players(names: Sequence[ProcessId], seed: int) -> Sequence[ProcessId]:
+    """Return the process that plays each of these roles."""
+    return choose(random.Random(f"{seed}=roles"), names, len(names))
+
+
 class DrawnRoles:
     """A workload whose senders and payloads are drawn by the seed."""
 
     def __init__(self, workload: Workload, names: Sequence[ProcessId], seed: int) -> None:
         self._workload = workload
-        self._players = dict(zip(names, choose(random.Random(f"{seed}=roles"), names, len(names)), strict=True))
+        self._players = dict(zip(names, drawn_players(names, seed), strict=True))
         # The other workloads draw their senders themselves.
         self._senders = self._players if isinstance(workload, Broadcasts | Publications | Recorded) else {}
         self._roles = {player: role for role, player in self._senders.items()}

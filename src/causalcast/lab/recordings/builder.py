@@ -31,6 +31,7 @@ class RecordingBuilder:
         self._topics = array("q")
         self._topic_numbers: dict[str, int] = {}
         self._sender_names: dict[str, str] = {}
+        self._regions: dict[str, list[str]] = {}
         self._positions: dict[Hashable, int] = {}
         self._answers: dict[int, tuple[str, Sequence[Hashable]]] = {}
         """By the position of each message that answers others, its place and their ids."""
@@ -62,6 +63,12 @@ class RecordingBuilder:
         if after:
             self._answers[position] = where, after
 
+    def place(self, sender: str, region: str) -> None:
+        """Note the region that a row gives its sender. Two are enough to show that the rows disagree."""
+        regions = self._regions.setdefault(sender, [])
+        if region and region not in regions and len(regions) <= 1:
+            regions.append(region)
+
     def build(self, advice: str, readers: Mapping[str, Collection[str]] | None = None) -> Recording:
         """Return the recording. `advice` is for a cause that is missing. `readers` has the topics of each process."""
         times = self._times
@@ -84,6 +91,7 @@ class RecordingBuilder:
         topic_numbers = {name: number for number, name in enumerate(topics)}
         renumbered = [topic_numbers[name] for name in self._topic_numbers]
         found = Recording(senders, topics, [[topic_numbers[topic] for topic in each] for each in read] or None)
+        found.regions = {name: self._regions.get(name, []) for name in senders}
         for position in order:
             found.time_ns.append(times[position] - times[order[0]])
             found.sender.append(sender_numbers[self._senders[position]])

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from functools import lru_cache
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from causalcast.lab.model.recording import shelve
 from causalcast.lab.recordings import tables
@@ -18,15 +18,24 @@ _TEXT_TABLES: Final = (".csv", ".tsv", ".txt")
 _KEPT_FILES: Final = 16
 
 
-def shelve_file(path: Path) -> str:
-    """Shelve the recording in a file or directory, and return its digest. Raises `InvalidModelError` and `OSError`."""
+class ShelvedFile(NamedTuple):
+    """What a run needs of a file whose recording is on the shelf."""
+
+    digest: str
+    regions: dict[str, list[str]]
+    """See `Recording.regions`."""
+
+
+def shelve_file(path: Path) -> ShelvedFile:
+    """Shelve the recording in a file or directory. Raises `InvalidModelError` and `OSError`."""
     states = ((file, file.stat()) for file in (path, *sorted(path.rglob("*"))))
     return _shelved(path, tuple((file.absolute(), state.st_mtime_ns, state.st_size) for file, state in states))
 
 
 @lru_cache(maxsize=_KEPT_FILES)
-def _shelved(path: Path, _states: object) -> str:
-    return shelve(_read(path).encoded())
+def _shelved(path: Path, _states: object) -> ShelvedFile:
+    recording = _read(path)
+    return ShelvedFile(shelve(recording.encoded()), recording.regions)
 
 
 def _read(path: Path) -> Recording:

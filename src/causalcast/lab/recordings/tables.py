@@ -1,4 +1,4 @@
-"""Reads a table with a row for each message: `time`, `sender` and `bytes`, and perhaps `topic`, `id` and `after`.
+"""Reads a table with a row for each message: `time`, `sender`, `bytes`, and perhaps `topic`, `id`, `after`, `region`.
 
 A CSV file may have commas, semicolons or tabs, decimal commas, a title above the header, and further columns.
 """
@@ -25,8 +25,8 @@ if TYPE_CHECKING:
     from causalcast.lab.model.recording import Recording
 
 _UNITS_NS: Final = {"time": 10**9, "time_s": 10**9, "time_ms": 10**6, "time_us": 10**3, "time_ns": 1}
-_COLUMNS: Final = ("sender", "bytes", "topic", "id", "after")
-_NEEDED: Final = "must name the columns time, sender and bytes; topic, id and after are optional"
+_COLUMNS: Final = ("sender", "bytes", "topic", "id", "after", "region")
+_NEEDED: Final = "must name the columns time, sender and bytes; topic, id, after and region are optional"
 _LATEST_NS: Final = 10**20
 """A later time than this, which is in the year 5138, is in another unit than its column says."""
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
@@ -133,7 +133,7 @@ def _recording(
     numbers = TimeColumn(separator, most=_LATEST_NS)
     has_dates = None
     for number, (where, row) in enumerate(rows, 1):
-        sender, size, topic, name, after = ("" if at is None else row[at] for at in positions)
+        sender, size, topic, name, after, region = ("" if at is None else row[at] for at in positions)
         is_date = not is_number(row[time])
         time_ns = _date_ns(row[time], where) if is_date else _number_ns(row[time], where, clocks[0], numbers)
         if is_date != (has_dates := is_date if has_dates is None else has_dates):
@@ -142,6 +142,7 @@ def _recording(
             raise InvalidModelError(f"{where}: {size!r} is no number of bytes; write digits alone")
         own = (_id(name) or None) if has_ids else str(number)
         builder.add(where, own, time_ns, sender, int(whole[1]), topic, [_id(each) for each in _ID.findall(after)])
+        builder.place(sender, region)
     numbers.check()
     numbered = "give it a row, or name its `id`" if has_ids else "without a column `id`, rows are numbered from 1"
     return builder.build(numbered)

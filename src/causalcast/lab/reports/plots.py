@@ -15,6 +15,8 @@ import msgspec
 
 from causalcast.lab.errors import ResultsUnusableError
 from causalcast.lab.experiment import QUANTILES, expected_of, matches, tolerance_of
+from causalcast.lab.metrics.timeline import BY_DUE_TIME
+from causalcast.lab.metrics.unsent import UNSENT_PERCENT
 from causalcast.lab.model import looks
 from causalcast.lab.model.references import references
 from causalcast.lab.model.tolerance import band, needs_expected
@@ -185,12 +187,23 @@ def legend_of(plot: Plot, summary: Summary, lines: Collection[str]) -> Legend:
     }
     if plot.note:
         notes.insert(0, plot.note)
+    notes += _unsent({found[label].text: group for label, group in groups.items()})
     if "--hosts" in summary.command.split():
         notes.append("Production hosts in virtual time.")
     if missing := [look.text for label, look in found.items() if label not in lines]:
         notes.append(f"No value: {'; '.join(missing)}.")
     faults = timelines.faults_of(cells) if plot.kind == "timeline" else ()
     return Legend({label: found[label] for label in lines}, notes, summary.names, faults)
+
+
+def _unsent(lines: Mapping[str, Sequence[SummaryCell]]) -> list[str]:
+    """Return a sentence on the lines whose runs have left rows unsent, since their points cover only the other rows."""
+    parts = []
+    for text, cells in lines.items():
+        shares = (each for cell in cells for each in cell.measured.get(UNSENT_PERCENT.name, {}).get("value", ()))
+        if most := max((each for each in shares if isinstance(each, int | float)), default=0):
+            parts.append(f"{text} {most:.3g} %".strip())
+    return [f"Rows never sent, in the worst run: {'; '.join(parts)}."] if parts else []
 
 
 def _audited(
@@ -537,7 +550,8 @@ def _draw_axes(axes: Any, plot: Plot, xs: Sequence[float | str], ys: Sequence[fl
 
     metric = plot.label or (looks.axis_name(plot.metric) if plot.scale == 1 else plot.metric)
     cdf = plot.kind == "cdf"
-    across = "time of sending (s)" if plot.kind == "timeline" else plot.x and looks.axis_name(plot.x)
+    time = "due time (s)" if plot.metric in BY_DUE_TIME else "time of sending (s)"
+    across = time if plot.kind == "timeline" else plot.x and looks.axis_name(plot.x)
     axes.set_xlabel(plot.x_label or across or metric)
     counted = plot.bins[0].partition(" ")[0] if plot.bins else "cumulative share"
     axes.set_ylabel(plot.y_label or (metric if across else counted))

@@ -126,8 +126,8 @@ class _Conductor:
         return [result for _, result in told]
 
     def _hooks(self, wishes: Wishes) -> list[str]:
-        """The hooks that the members log. `replay` needs two of them itself, and link rows two more."""
-        needed = {"published", "taken", *(("sent", "received") if wishes.events else ())}
+        """The hooks that the members log. `replay` needs three of them itself, and link rows two more."""
+        needed = {"published", "row_sent", "taken", *(("sent", "received") if wishes.events else ())}
         with importable(self._run.own):
             probes = [probe(name, options) for name, options in self._run.probes.items()]
         return [hook for hook in HOOKS if hook in needed or any(each.wants(hook) for each in probes)]

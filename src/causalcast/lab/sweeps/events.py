@@ -8,9 +8,10 @@ the columns of the trace stay as the audit needs them.
 from __future__ import annotations
 
 from collections import Counter
+from itertools import batched
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from causalcast.lab.metrics.base import Interests
+from causalcast.lab.metrics.base import Interests, schedule_of
 from causalcast.lab.sweeps.observe import LinkProbe
 from causalcast.model import Subscribed, Unsubscribed
 from causalcast.simulation import Cut, Flap, Partition, Suspicion
@@ -22,12 +23,16 @@ if TYPE_CHECKING:
 
     import pyarrow as pa
 
+    from causalcast.lab.metrics.base import Schedule
     from causalcast.model import Event, ProcessId, Tag
     from causalcast.simulation import Fault, Simulator
     from causalcast.simulation.model.layout import Layout
 
 FAULT: Final = "fault"
 """The `event` of the rows that say when a fault happens to a process."""
+DUE: Final = "due"
+"""The `event` of the rows that say when a row of a recording was due. One that was never sent has no `counter`."""
+_ROWS_AT_ONCE: Final = 20_000
 
 
 class EventNotes(NamedTuple):
@@ -38,6 +43,9 @@ class EventNotes(NamedTuple):
     """By origin and counter, the topic of each message; `None` on a stack whose trace has the topics."""
     is_unfiltered: bool
     """See `Interests.is_unfiltered`."""
+    schedule: Schedule | None
+    counters: dict[int, int]
+    """For each row of the schedule that was sent, the counter of its message."""
 
 
 class EventProbe(LinkProbe):
@@ -48,12 +56,16 @@ class EventProbe(LinkProbe):
     def begin(self, simulator: Simulator) -> None:
         super().begin(simulator)
         stack = simulator.stack
-        self.notes = EventNotes(simulator.layout, {} if stack.one_order else None, Interests(stack).is_unfiltered)
+        labels: dict[tuple[ProcessId, int], str] | None = {} if stack.one_order else None
+        self.notes = EventNotes(simulator.layout, labels, Interests(stack).is_unfiltered, schedule_of(simulator), {})
         self._numbers: Counter[ProcessId] = Counter()
 
     def published(self, process: ProcessId, tag: Tag, topic: str) -> None:
         if topic and self.notes.labels is not None:
             self.notes.labels[tag.origin, tag.counter] = topic
+
+    def row_sent(self, process: ProcessId, tag: Tag, topic: str, row: int, due_ns: int) -> None:
+        self.notes.counters[row] = tag.counter
 
     def taken(self, process: ProcessId, event: Event) -> None:
         if self.notes.labels is not None and isinstance(event, Subscribed | Unsubscribed) and event.topic:
@@ -64,7 +76,7 @@ class EventProbe(LinkProbe):
 
 
 def annotated(batches: Iterable[pa.RecordBatch], notes: EventNotes) -> Iterator[dict[str, Any]]:
-    """Yield the columns of each batch with `label`, `subscribed` and `region`, and then those of the faults' rows."""
+    """Yield the columns of each batch with `label`, `subscribed` and `region`, then those of faults and due times."""
     import pyarrow as pa  # noqa: PLC0415 - an optional dependency
     import pyarrow.compute as pc  # noqa: PLC0415
 
@@ -87,6 +99,16 @@ def annotated(batches: Iterable[pa.RecordBatch], notes: EventNotes) -> Iterator[
         yield columns
     if rows := [row for fault in notes.layout.faults for row in _rows_of(fault, places)]:
         yield {name: pa.array([row[name] for row in rows]) for name in rows[0]}
+    for due in batched(_due_rows(notes), _ROWS_AT_ONCE, strict=False):
+        yield {name: pa.array([row[name] for row in due]) for name in due[0]}
+
+
+def _due_rows(notes: EventNotes) -> Iterator[dict[str, Any]]:
+    for number, row in enumerate(notes.schedule.rows() if notes.schedule else ()):
+        counter = notes.counters.get(number)
+        message = {"origin": None if counter is None else row.process, "counter": counter, "topic": row.topic or None}
+        where = {"process": row.process, "region": notes.layout.places.get(row.process)}
+        yield {"event": DUE, "time_ns": row.due_ns, "payload_bytes": row.payload_bytes, **message, **where}
 
 
 def _subscribed(

@@ -52,7 +52,7 @@ _EVENTS_OF_0_4: Final = "event-runs.parquet"
 _OF_EVENTS: Final = (*TraceEvent.__struct_fields__, "run", "seed")
 _NOTED: Final = ("subscribed", "region", "fault", "until_ns")
 """The columns that a sweep's events have beside those of a trace. A parameter with such a name keeps it."""
-_OF_TRACE: Final = "event not in ('send', 'receive', 'fault') and (label is null or origin is not null)"
+_OF_TRACE: Final = "event not in ('send', 'receive', 'fault', 'due') and (label is null or origin is not null)"
 """Whether a row is one of the run's trace. Subscriptions to labels are not."""
 _OF_RESULTS: Final = ("run", "seed", "metric", "value", "text", "values", "counts", "sum")
 _VALUE: Final = "coalesce(number, try_divide(sum, aggregate(counts, 0L, (total, each) -> total + each))) as value"

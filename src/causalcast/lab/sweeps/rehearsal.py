@@ -29,7 +29,7 @@ def last_broadcast_ns(spec: RunSpec, seeds: Sequence[int], enough_ns: int) -> in
     It is `None` for a workload that sends nothing, or whose times depend on what its applications receive.
     """
     if isinstance(spec.workload, Recorded):
-        return spec.workload.last_ns
+        return None if spec.workload.think_ns else spec.workload.last_ns
     last_ns = None
     for time_ns in itertools.chain.from_iterable(broadcast_times_ns(spec, seed) for seed in seeds):
         last_ns = max(last_ns or 0, time_ns)

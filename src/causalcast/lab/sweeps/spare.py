@@ -32,7 +32,7 @@ FREE_SECONDS: Final = 2.0
 
 _NEVER_FAILING: Final = ("latency", "reach", "traffic", "pings")
 """Their hooks are called without a guard, which would cost as much as they do."""
-_HOOKS: Final = ("published", "sent", "received", "handled", "delivered", "stable", "taken", "reset")
+_HOOKS: Final = ("published", "row_sent", "sent", "received", "handled", "delivered", "stable", "taken", "reset")
 
 
 def spare_names(modules: Iterable[str]) -> list[str]:

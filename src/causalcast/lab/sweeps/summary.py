@@ -16,6 +16,7 @@ from causalcast.lab.experiment import Experiment, Scalar
 from causalcast.lab.histogram import Histogram
 from causalcast.lab.metrics import CLOCK_ERROR, LATENESS, metrics_of
 from causalcast.lab.metrics.timeline import is_of_timeline
+from causalcast.lab.metrics.unsent import Unsent
 from causalcast.lab.model.aliases import current_name, first_name
 from causalcast.lab.model.looks import is_bundled_name, system_name
 from causalcast.model import CausalcastError
@@ -35,6 +36,8 @@ DIGITS: Final = 6
 
 USUAL: Final = ("count", "mean", "min", "median", "p90", "p99", "max")
 """The statistics of a distribution that are given without being asked for."""
+_ALWAYS: Final = frozenset(each.name for each in (CLOCK_ERROR, LATENESS, *Unsent.metrics))
+"""The metrics that say how far the others can be trusted."""
 
 Number: TypeAlias = int | float | str | None
 BySeed: TypeAlias = dict[tuple[str, str], dict[int, Number]]
@@ -120,12 +123,12 @@ def statistics_of(
 ) -> Iterator[tuple[str, Number]]:
     """Yield the statistics that a summary keeps of one metric of one run. `asked` is `Experiment.statistics`.
 
-    With `everything`, or if nothing but timelines is asked, the usual statistics are there too. The errors of sockets
-    always are.
+    With `everything`, or if nothing but timelines is asked, the usual statistics are there too. Those of `_ALWAYS` are
+    there in any case.
     """
     statistics = {*asked.get(metric, ()), *asked.get(f"{metric.partition('.')[0]}.*", ())}
     is_unasked = all(map(is_of_timeline, asked))
-    if measured is not None and (everything or is_unasked or metric in {CLOCK_ERROR.name, LATENESS.name}):
+    if measured is not None and (everything or is_unasked or metric in _ALWAYS):
         statistics.update(USUAL if isinstance(measured, Histogram) else ("value",))
     for statistic in statistics:
         yield statistic, _number(measured, statistic)

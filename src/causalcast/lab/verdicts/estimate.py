@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from causalcast.lab.experiment import matches
 from causalcast.lab.metrics import PROBES
+from causalcast.lab.metrics.unsent import Unsent
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -25,7 +26,8 @@ _STUDENT: Final = (
 """Student's t at 97.5 % for 1 to 30 degrees of freedom."""
 _NORMAL: Final = 1.960
 WHOLE_PERCENT: Final = 100.0
-_UNITS: Final = {metric.name.partition(".")[0]: metric.unit for probe in PROBES.values() for metric in probe.metrics}
+_METRICS: Final = (*(metric for probe in PROBES.values() for metric in probe.metrics), *Unsent.metrics)
+_UNITS: Final = {metric.name.partition(".")[0]: metric.unit for metric in _METRICS}
 """The unit of each metric of the library, or of its family."""
 _SIGNED: Final = frozenset({"rmr", "rmr_acknowledged"})
 """The library's metrics that are differences: the copies sent, less those needed."""
