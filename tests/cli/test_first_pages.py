@@ -17,6 +17,7 @@ NAVIGATION = re.findall(r"(?m): (\w+/\S+\.md)$", (ROOT / "mkdocs.yml").read_text
 FIRST = {page.rpartition("/")[0]: page for page in reversed(NAVIGATION)}
 TESTED_ELSEWHERE = {"addons/mqtt.md", "guide/bus.md", "protocols/tcb.md"}
 GUIDES = {
+    "index.md",
     "addons/audit/broadcasts.md",
     "addons/audit/queues.md",
     "addons/datatypes/records.md",

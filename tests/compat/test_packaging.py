@@ -157,7 +157,7 @@ def test_the_changelog_begins_with_the_version_that_is_built():
 def test_the_commit_of_an_earlier_release_stands_only_in_the_table_of_releases_and_in_the_harness():
     for release, commit in COMMITS.items():
         found = call(ROOT, "git", "grep", commit, "--", ":!tests/compat/stored", ":!*.json").splitlines()
-        assert [line.partition(":")[0] for line in found] == ["docs/operate/upgrading.md", "tools/harness/releases.py"]
+        assert [line.partition(":")[0] for line in found] == ["tests/compat/README.md", "tools/harness/releases.py"]
         assert f"| {release} | {commit} |" in found[0]
 
 
