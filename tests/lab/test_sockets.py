@@ -158,6 +158,17 @@ def test_a_member_crashes_as_planned_and_a_wrong_clock_is_an_error(tmp_path, lim
         )
 
 
+def test_real_processes_count_every_copy_of_a_burst(tmp_path, limits):
+    limits(conduct, START_DELAY_S=0.3)
+    talk = '"broadcasts", messages = 40, burst = 20, senders = 1, interval = "constant:300", begin_ns = 500_000_000'
+    probes = ("latency = {}", "traffic = {}, redundancy = {}")
+    file = experiment(tmp_path, ("tcb-dynamic", "pc"), ('"replies", wait = "constant:0"', talk), probes)
+    (run,) = grid.runs(load(file), file, all_probes=False)
+    measured = replay(in_two_tasks(run), run, None, None).measured
+    assert measured["sends.PathMessage"] >= measured["cause_wait_ns"].statistic("count") == 2 * 40
+    assert measured["rmr"] >= 0
+
+
 def test_a_member_that_dies_unplanned_ends_the_run_in_all_tasks(tmp_path, monkeypatch):
     ask = MemberProcess.ask
 

@@ -250,3 +250,13 @@ class Process(Protocol):
 
         All others must be empty when nothing is left to do (property P7).
         """
+
+
+def fast_paths[Layer](process: Process, layer: Layer) -> Layer:
+    """Return what a host calls to hand `layer` many messages at once, past `Process.receive` and the `Port`.
+
+    That is `layer` itself, unless a wrapper of `process` has a method `observe_fast_paths`, which returns a stand-in.
+    A host asks once for each process, so the paths cost nothing more while nobody observes them.
+    """
+    observe = getattr(process, "observe_fast_paths", None)
+    return layer if observe is None else observe(layer)

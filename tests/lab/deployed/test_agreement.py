@@ -1,5 +1,6 @@
 """The simulator predicts what the production hosts do under each kind of fault, or refuses the run."""
 
+from collections import Counter
 from statistics import fmean
 
 import pytest
@@ -7,8 +8,13 @@ import pytest
 from causalcast.lab.deployed import hosts
 from causalcast.lab.errors import ExperimentInvalidError
 from causalcast.lab.sweeps import observe, task
+from causalcast.protocols.locamu.process import LoCaMuProcess
+from causalcast.protocols.overlay.cptcast import CPTCast
+from causalcast.protocols.overlay.safelinks import SafeLinks
+from causalcast.protocols.stack import StackProcess
+from causalcast.protocols.tcb.ordering import TCBOrdering
 from causalcast.runtime import limits
-from tests.lab.scenes import FIVE, S, measured, runs_of
+from tests.lab.scenes import FIVE, Rows, S, measured, runs_of
 
 FAULTS = {
     "crash": 'fault = "crash", process = "@1"',
@@ -90,3 +96,73 @@ def test_a_simulator_that_suspects_nobody_is_noticed(tmp_path, monkeypatch):
 
 def test_the_simulator_has_the_timeouts_of_the_hosts():
     assert (observe.PERIOD_NS, observe.SESSION_TIMEOUT_NS) == (limits.SUSPECT_S * S, limits.SILENCE_S * S)
+
+
+BURSTS = """
+[run]
+stack = "STACK"
+nodes = 6
+deployed = true
+warmup_ns = 2_900_000_000
+until_ns = 14_000_000_000
+network = { delay = "constant:20" }
+[run.workload]
+workload = "broadcasts"
+senders = 2
+messages = 200
+burst = 40
+interval = "constant:1000"
+payload_bytes = 100
+begin_ns = 3_000_000_000
+[probes]
+traffic = {}
+cause_wait = {}
+"""
+FAST_PATHS = {
+    "tcb-dynamic": [(TCBOrdering, "follow"), (TCBOrdering, "receive_span")],
+    "pc": [(SafeLinks, "receive_run")],
+    "cptcast": [(SafeLinks, "receive_run"), (CPTCast, "receive_acks")],
+    "vcube-ps": [],
+    "locamu": [(LoCaMuProcess, "continue_run")],
+}
+
+
+def traffic(run, measuring):
+    """The metrics of a run, and by link and message the copies that are sent and those that are received."""
+    rows = Rows()
+    metrics = measuring(run, None, rows).measured
+    sent = Counter((row.process, row.peer, row.origin, row.counter) for row in rows.of("send") if row.origin)
+    received = Counter((row.peer, row.process, row.origin, row.counter) for row in rows.of("receive") if row.origin)
+    return metrics, sent, received
+
+
+@pytest.mark.parametrize("stack", FIVE)
+def test_the_hosts_count_the_copies_and_bytes_of_bursts_on_their_fast_paths(tmp_path, monkeypatch, stack):
+    (run,) = runs_of(tmp_path, BURSTS.replace("STACK", stack), engine="hosts")
+    simulated, simulated_copies, _ = traffic(run, task.measure)
+    used = set()
+    for kind, name in FAST_PATHS[stack]:
+
+        def spy(*arguments, name=name, method=getattr(kind, name)):  # noqa: B008 - each spy has its own method
+            used.add(name)
+            return method(*arguments)
+
+        monkeypatch.setattr(kind, name, spy)
+    hosted, sent, received = traffic(run, hosts.measure)
+    assert used == {name for _, name in FAST_PATHS[stack]}
+    assert sent == received
+    assert sent.total() == pytest.approx(simulated_copies.total(), rel=0.15)
+    assert hosted["delivery_bytes"] == pytest.approx(simulated["delivery_bytes"], rel=0.15)
+    assert hosted["sends"] == pytest.approx(simulated["sends"], rel=0.25)
+    assert (hosted["cause_wait_ns"].statistic("count"), hosted["waited_percent"]) == (2 * 200 * 5, 0)
+
+
+def test_a_burst_waits_for_its_causes_as_its_messages_would_one_by_one(tmp_path, monkeypatch):
+    slow_link = 'links = [{ sender = "@0", receiver = "@2", delay = "constant:700" }], delay'
+    text = BURSTS.replace("STACK", "tcb-dynamic").replace("constant:1000", "uniform:0:900").replace("delay", slow_link)
+    (run,) = runs_of(tmp_path, text, engine="hosts")
+    together = hosts.measure(run).measured
+    monkeypatch.setattr(StackProcess, "takes_runs", False)
+    singly = hosts.measure(run).measured
+    assert together["waited_percent"] == singly["waited_percent"] > 0
+    assert together["cause_wait_ns"].statistic("mean") == singly["cause_wait_ns"].statistic("mean")
