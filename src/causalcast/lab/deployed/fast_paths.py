@@ -20,7 +20,6 @@ if TYPE_CHECKING:
     from causalcast.protocols import WireMessage
     from causalcast.protocols.overlay.history.identity import MessageId
     from causalcast.protocols.overlay.path import Path, PathMessage
-    from causalcast.protocols.tcb.wire.spans import MessageSpan
 
 
 class ObservedFastPaths:
@@ -83,7 +82,7 @@ class ObservedFastPaths:
                 taken.pop()
         return other
 
-    def receive_span(self, sender: ProcessId, span: MessageSpan) -> None:
+    def receive_span(self, sender: ProcessId, span: Any) -> None:
         """See `TCBOrdering.receive_span`."""
         with self._log.receiving(self._name, sender, [*span.unfolded(sender)]):
             self._layer.receive_span(sender, span)
