@@ -78,7 +78,14 @@ nav:
       - What is tested: internals/tested.md
   - Reference:
       - Commands: reference/cli.md
-      - Python interface: reference/api.md
+      - Python interface:
+          - The bus: reference/api.md
+          - Groups and events: reference/api-groups.md
+          - Exceptions: reference/api-errors.md
+          - Data types and testing: reference/api-datatypes.md
+          - Traces and the audit: reference/api-audit.md
+          - Protocols and simulation: reference/api-protocols.md
+          - Experiments and their results: reference/api-lab.md
       - Protocols and limits: reference/protocols.md
       - Experiment files and probes: reference/experiments.md
       - The store's reference: reference/store.md

@@ -100,10 +100,15 @@ def test_stacks_take_a_line_each_and_a_name_gives_the_rest() -> None:
 def test_the_api_reference_has_every_exported_name(package: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.syspath_prepend(ROOT / "tools/scripts")
     hook = importlib.import_module("api_reference").on_page_markdown
-    text = page("reference/api.md")
+    text = "".join(page(f"reference/{each.name}") for each in ROOT.glob("docs/reference/api*.md"))
     exported = set(importlib.import_module(f"causalcast{package}").__all__)
     assert exported <= set(re.findall(r"(?m)^- \[`(?:\S+\.)?(\w+)`\]", text))
     assert exported <= set(re.findall(r"(?m)^### `\S+\.(\w+)`$", hook(text)))
+
+
+def test_the_page_of_exceptions_says_what_to_do_about_each() -> None:
+    advice, _, entries = page("reference/api-errors.md").partition("\n## ")
+    assert [name for name in re.findall(r"(?m)^- \[(`\w+`)\]", entries) if name not in advice] == []
 
 
 @pytest.mark.parametrize("path", PAGES, ids=lambda path: path.name)

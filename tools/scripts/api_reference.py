@@ -1,6 +1,6 @@
-"""Write the index of the API from the docstrings; `--check` only says whether the page is current.
+"""Write the index of the API from the docstrings; `--check` only says whether the pages are current.
 
-The page lists names below `causalcast` in a comment, `<!-- api: open Group trace.TraceEvent -->`. This script writes
+A page lists names below `causalcast` in a comment, `<!-- api: open Group trace.TraceEvent -->`. This script writes
 a line for each name between that comment and `<!-- end of api -->`. The script is also a hook of MkDocs: in the site
 that `make docs` builds, full entries with signatures and docstrings take the place of those lines.
 
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 SOURCE = DOCS.parent / "src"
-PAGE = DOCS / "reference/api.md"
+PAGES = sorted(DOCS.glob("reference/api*.md"))
 LISTED = re.compile(r"(<!-- api:(.*?)-->\n).*?(<!-- end of api -->\n)", re.DOTALL)
 SECTION = re.compile(r"(Args|Attributes|Raises|Returns|Examples?):\n((?: .*\n?|\n)+)")
 SHOWN_DECORATORS = {"classmethod", "staticmethod", "contextmanager", "asynccontextmanager"}
@@ -246,8 +246,8 @@ def index_line(path: str) -> str:
 
 @functools.cache
 def listed_statements() -> set[ast.stmt]:
-    """Return the definitions of all names that the page lists."""
-    blocks = LISTED.finditer(PAGE.read_text(encoding="utf-8"))
+    """Return the definitions of all names that the pages list."""
+    blocks = (block for page in PAGES for block in LISTED.finditer(page.read_text(encoding="utf-8")))
     return {public(path).node for block in blocks for path in block[2].split()}
 
 
@@ -262,4 +262,5 @@ def on_page_markdown(markdown: str, **_: object) -> str:
 
 
 if __name__ == "__main__":
-    sys.exit(store(PAGE, filled(PAGE.read_text(encoding="utf-8"), index_line), "api_reference.py"))
+    texts = {page: filled(page.read_text(encoding="utf-8"), index_line) for page in PAGES}
+    sys.exit(max(store(page, text, "api_reference.py") for page, text in texts.items()))
