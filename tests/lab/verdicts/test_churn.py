@@ -7,20 +7,25 @@ from causalcast.lab.model.spec import RunSpec
 from causalcast.lab.sweeps import grid, judge, task
 from causalcast.lab.sweeps.observe import prepare
 from causalcast.model import Roster
+from causalcast.runtime import limits
+from causalcast.runtime.hosts.overlay import departure
 from causalcast.simulation import (
     NS_PER_MS,
     Broadcasts,
     Churn,
     Constant,
+    Crash,
     Exponential,
     Join,
     Leave,
     Network,
+    Pause,
     Publications,
     Stream,
     Uniform,
     process_names,
 )
+from causalcast.simulation.simulator import handover
 from causalcast.simulation.simulator.stream import LEAVES, PUBLISHES, SUBSCRIBES, plan
 from causalcast.trace import ParquetWriter
 
@@ -62,6 +67,41 @@ def test_no_plan_of_churn_stops_a_run(stack):
     for seed in range(1, 4):
         run = run_of(stack, Uniform(0, 500 * NS_PER_MS), Churn(2 * SECOND, BEGIN, 2 * SECOND), nodes=5, seed=seed)
         assert task.measure(run).measured["ended"] in {"until", "quiescent"}
+
+
+@pytest.mark.parametrize("seed", [1, 3])
+@pytest.mark.parametrize(
+    "seconds", [{"p7": 3, "p5": 4, "p4": 5}, dict.fromkeys(("p2", "p4", "p5", "p6", "p7"), 3)], ids=["apart", "at once"]
+)
+def test_a_leaver_takes_no_message_along_that_waits_behind_an_announcement(seconds, seed):
+    leaves = tuple(Leave(name, BEGIN + after * SECOND) for name, after in seconds.items())
+    run = run_of("cptcast", Uniform(10 * NS_PER_MS, 800 * NS_PER_MS), *leaves, seed=seed)
+    workload = Broadcasts(30, interval=Uniform(0, 400 * NS_PER_MS), begin_ns=BEGIN)
+    assert task.judged(run._replace(spec=replace(run.spec, workload=workload))).verdict == "pass"
+
+
+def absent_after(seconds, stack, *faults):
+    """The members that have gone so long after `p0` has sent one message, over links of 1 s."""
+    workload = Broadcasts(1, interval=Constant(0), senders=1, begin_ns=BEGIN)
+    simulator = prepare(RunSpec(stack, 3, workload, Network(Constant(SECOND)), faults=faults, deployed=True), 1)
+    simulator.run(until_ns=BEGIN + round(seconds * SECOND))
+    return {name for name, host in simulator.hosts.items() if host.absent}
+
+
+@pytest.mark.parametrize("stack", ["pc", "cptcast"])
+def test_a_leaver_waits_for_a_neighbour_but_not_for_ever(stack):
+    leave = Leave("p0", BEGIN + NS_PER_MS)
+    assert (absent_after(0.9, stack, leave), absent_after(2.2, stack, leave)) == (set(), {"p0"})
+    assert absent_after(0.1, stack, Leave("p1", BEGIN + NS_PER_MS)) == {"p1"}
+    paused = [Pause(name, BEGIN, 20 * SECOND) for name in ("p1", "p2")]
+    assert (absent_after(4.9, stack, leave, *paused), absent_after(6.2, stack, leave, *paused)) == (set(), {"p0"})
+    assert "p0" in absent_after(1.2, stack, leave, Crash("p1", BEGIN), Crash("p2", BEGIN))
+
+
+def test_a_simulated_leave_has_the_limits_of_a_real_one():
+    simulated = (handover.POLL_NS, handover.TAKEOVER_NS, handover.PASSING_ON_NS, handover.OWED)
+    seconds = (limits.CONFIRM_SOON_S, limits.LINGER_S, departure.HANDOVER_S)
+    assert simulated == (*(round(each * SECOND) for each in seconds), departure.OWED)
 
 
 class Deaf:
