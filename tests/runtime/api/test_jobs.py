@@ -1,12 +1,15 @@
 """A job has the outcome of its work, and can be cancelled at any moment."""
 
 import asyncio
+import gc
+import weakref
 from concurrent.futures import Future
 from functools import partial
 
 import pytest
 
 from causalcast.runtime.api.jobs import Job, copy_outcome
+from causalcast.runtime.api.member_thread import MemberThread
 from tests.clock import run
 
 
@@ -63,3 +66,20 @@ def test_an_error_reaches_the_future_unless_that_was_cancelled():
     run(main())
     assert isinstance(awaited.exception(0), ValueError)
     assert abandoned.cancelled()
+
+
+@pytest.mark.parametrize("call", [MemberThread.wait, lambda thread, work: thread.submit(work).result()])
+def test_a_result_is_freed_without_a_collection(call):
+    async def work():
+        return set()
+
+    thread = MemberThread("a", "SyncBus", status=list)
+    thread.start(at_exit=thread.stop)
+    gc.disable()
+    try:
+        result = weakref.ref(call(thread, work))
+        thread.wait(work)  # the event loop has now let go of the first job
+        assert result() is None
+    finally:
+        gc.enable()
+        thread.stop()

@@ -43,6 +43,7 @@ class Job[T]:
         # `begin` would get no task if the work raised `SystemExit`.
         self.task = cast("asyncio.Task[T]", asyncio.current_task())
         self.task.add_done_callback(self._on_end)
+        del self._on_end  # it may refer to this job, and that cycle would keep the result until a collection
         if self._is_cancelled:
             raise asyncio.CancelledError
         return await self._work()
