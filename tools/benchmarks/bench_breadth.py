@@ -53,8 +53,8 @@ class System:
         self._processes: list[SyncChild] = []
         self._addresses = [free_address() for _ in range(members)]
         self._due = [0] * members
-        if name == "nats":
-            self._start(server_command(name, self._addresses[0]), stderr=subprocess.DEVNULL)
+        if name in ("nats", "nats_core"):
+            self._start(server_command("nats", self._addresses[0]), stderr=subprocess.DEVNULL)
         elif name == "redis":
             host, _, port = self._addresses[0].partition(":")
             self._start(["redis-server", "--bind", host, "--port", port, "--save", ""])
@@ -90,13 +90,19 @@ class System:
     def _run(self, name: str, shares: list[list[tuple[str, bytes]]], owed: list[int]) -> None:
         for number, member in enumerate(self._members):
             self._due[number] += owed[number]
-            _write(member, [f"{self._due[number]} {name}\n".encode()], None)
+            write_lines(member, [f"{self._due[number]} {name}\n".encode()], None)
         self._expect(b"done\n")
 
     def _expect(self, line: bytes) -> None:
         for member in self._members:
-            if member.stdout is None or member.stdout.readline() != line:
-                raise SystemExit(f"{member.args!r} has ended")
+            if (found := self._line_of(member)) != line:
+                raise SystemExit(f"{member.args!r} has printed {found!r} instead of {line!r}")
+
+    def _line_of(self, member: SyncChild) -> bytes:
+        line: bytes = member.stdout.readline() if member.stdout else b""
+        if not line:
+            raise SystemExit(f"{member.args!r} has ended")
+        return line
 
     def _cpu_ns(self) -> int:
         files = (file for each in self._processes for file in Path(f"/proc/{each.pid}/task").glob("*/schedstat"))
@@ -128,13 +134,14 @@ class Nodes(System):
             work = []
             for member, share, count in zip(self._members, shares, owed, strict=True):
                 lines = [b"pub %s %s\n" % (topic.encode(), payload) for topic, payload in share]
-                work.append(pool.submit(_write, member, lines, ALL_LOADS[name].pause_s))
+                work.append(pool.submit(write_lines, member, lines, ALL_LOADS[name].pause_s))
                 work.append(pool.submit(read, member, count, len(share)))
             for each in work:
                 each.result()
 
 
-def _write(member: SyncChild, lines: list[bytes], pause_s: float | None) -> None:
+def write_lines(member: SyncChild, lines: list[bytes], pause_s: float | None) -> None:
+    """Write to the input of `member`, all at once or with a pause after each line."""
     assert member.stdin is not None
     for part in lines if pause_s else [b"".join(lines)]:
         member.stdin.write(part)

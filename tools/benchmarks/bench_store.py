@@ -24,6 +24,7 @@ DURABLE: Final = {"durable-set": "set", "durable-hset": "hset"}
 DURABLE_SHARE: Final = 0.25
 TABLES: Final[dict[str, list[str]]] = {
     "requests": [*requests.WORKLOADS],
+    "values": [*requests.LARGE_VALUES],
     "durable": [*DURABLE],
     "memory": [*sizes.SHAPES],
     "pauses": [*sizes.PAUSES],
@@ -62,6 +63,8 @@ def main() -> None:
     rows = {table: [row for row in wanted if row in known] for table, known in TABLES.items()}
     if rows["requests"]:
         write("store", costs(rows["requests"], options, durable=False))
+    if rows["values"]:
+        write("store_values", costs(rows["values"], options, durable=False))
     if rows["durable"]:
         write("store_durable", costs([DURABLE[row] for row in rows["durable"]], options, durable=True))
     if rows["memory"]:

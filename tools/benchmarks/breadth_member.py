@@ -7,6 +7,8 @@ load, and prints `done` when it has got so many messages of the others in all.
 from __future__ import annotations
 
 import asyncio
+import functools
+import json
 import logging
 import random
 import sys
@@ -19,7 +21,7 @@ import causalcast
 from harness.processes import commands
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Iterable
+    from collections.abc import Awaitable, Callable, Iterable, Iterator
 
 
 class Load(NamedTuple):
@@ -45,6 +47,8 @@ class Load(NamedTuple):
 
 SLOW_SYSTEMS: Final = {"redis": 1000}
 """These wait for a round trip for each message, so their rounds have at most so many."""
+AWAITED: Final = ("nats", "nats_core", "bus", "group")
+"""The systems whose function that publishes is a coroutine function."""
 TOPICS: Final = 1000
 LOADS: Final = {
     "100 B": Load(10_000),
@@ -85,14 +89,28 @@ class Tally:
             self._is_complete.wait()
 
 
+def zenoh_settings(number: int, addresses: list[str]) -> dict[str, object]:
+    """Return the settings of one peer of Zenoh, which contacts only the given addresses."""
+    return {
+        "mode": "peer",
+        "scouting/multicast/enabled": False,
+        "scouting/gossip/enabled": False,
+        "listen/endpoints": [f"tcp/{addresses[number]}"],
+        "connect/endpoints": [f"tcp/{each}" for each in addresses[:number]],
+    }
+
+
 class Member:
     """Each method that is named after a system opens it, and returns its function that publishes."""
 
-    def __init__(self, number: int, addresses: list[str], stack: str) -> None:
-        self.tally = Tally(number)
+    def __init__(
+        self, number: int, addresses: list[str], stack: str, topics: list[str], take: Callable[[bytes], object]
+    ) -> None:
+        """The member subscribes to `topics`, and calls `take` with each payload."""
+        self._take = take
         self._number = number
         self._addresses = addresses
-        self._topics = [f"to{number}"] if len(addresses) > 4 else [f"t{each}" for each in range(TOPICS)]
+        self._topics = topics
         self._name = f"m{number:02}"
         peers = {f"m{each:02}": address for each, address in enumerate(addresses)}
         self._options: dict[str, Any] = {"listen": addresses[number], "peers": peers, "stack": stack}
@@ -101,22 +119,63 @@ class Member:
     def _read_in_thread(self, payloads: Iterable[bytes]) -> None:
         def read() -> None:
             for payload in payloads:
-                self.tally.take(payload)
+                self._take(payload)
 
         threading.Thread(target=read, daemon=True).start()
 
     async def nats(self) -> Callable[[str, bytes], Awaitable[object]]:
-        """The server listens at the first address."""
+        """The server listens at the first address. Callbacks take half the CPU time of nats-py's iterator."""
         import nats  # noqa: PLC0415 - each process loads only its own system
 
         async def take(message: Any) -> None:
-            self.tally.take(message.data)
+            self._take(message.data)
 
         client = await nats.connect(f"nats://{self._addresses[0]}")
         for topic in self._topics:
             await client.subscribe(topic, cb=take)
         await client.flush()
         return client.publish
+
+    async def nats_core(self) -> Callable[[str, bytes], Awaitable[object]]:
+        """The server listens at the first address. A callback would save nothing, since its message is also queued."""
+        from nats.client import connect  # noqa: PLC0415
+
+        async def read(messages: Any) -> None:
+            async for message in messages:
+                self._take(message.data)
+
+        client: Any = await connect(f"nats://{self._addresses[0]}")
+        # Version 0.2 sends its pending messages twice if a write has to wait, so no write may wait.
+        client._connection._writer.transport.set_write_buffer_limits(high=2**30)
+        for topic in self._topics:
+            messages = await client.subscribe(topic, max_pending_messages=None, max_pending_bytes=None)
+            self._tasks.append(asyncio.create_task(read(messages)))
+        await client.flush()
+        publish: Callable[[str, bytes], Awaitable[object]] = client.publish
+        return publish
+
+    async def zenoh(self) -> Callable[[str, bytes], object]:
+        """A thread reads, since callbacks take more CPU time. Under congestion a publisher blocks, and drops none."""
+        import zenoh  # noqa: PLC0415
+
+        def payloads_of(subscriber: Any) -> Iterator[bytes]:
+            while True:
+                yield subscriber.recv().payload.to_bytes()
+
+        config = zenoh.Config()
+        for key, value in zenoh_settings(self._number, self._addresses).items():
+            config.insert_json5(key, json.dumps(value))
+        session = zenoh.open(config)
+        for topic in self._topics:
+            self._read_in_thread(payloads_of(session.declare_subscriber(topic)))
+
+        @functools.cache
+        def put_to(topic: str) -> Callable[[bytes], object]:
+            publisher = session.declare_publisher(topic, congestion_control=zenoh.CongestionControl.BLOCK)
+            put: Callable[[bytes], object] = publisher.put
+            return put
+
+        return lambda topic, payload: put_to(topic)(payload)
 
     async def redis(self) -> Callable[[str, bytes], object]:
         """The server listens at the first address."""
@@ -150,7 +209,7 @@ class Member:
 
         async def read() -> None:
             async for message in messages:
-                self.tally.take(message.payload)
+                self._take(message.payload)
 
         bus = await causalcast.Bus(self._name, **self._options).__aenter__()
         messages = await bus.subscribe(*self._topics).__aenter__()
@@ -169,7 +228,7 @@ class Member:
         async def read() -> None:
             async for event in group:
                 if isinstance(event, causalcast.Delivered):
-                    self.tally.take(event.message.payload)
+                    self._take(event.message.payload)
 
         group = await causalcast.open(self._name, stable=False, **self._options).__aenter__()
         self._tasks.append(asyncio.create_task(read()))
@@ -191,7 +250,9 @@ def _publish_in_thread(publish: Any, share: list[tuple[str, bytes]], pause_s: fl
 
 async def _serve(system: str, number: int, addresses: list[str]) -> None:
     interface, _, stack = system.partition(":")
-    member = Member(number, addresses, stack or "tcb-dynamic")
+    tally = Tally(number)
+    topics = [f"to{number}"] if len(addresses) > 4 else [f"t{each}" for each in range(TOPICS)]
+    member = Member(number, addresses, stack or "tcb-dynamic", topics, tally.take)
     publish = await getattr(member, interface)()
     shares = {name: load.share_of(number, len(addresses), system) for name, load in ALL_LOADS.items()}
     print("ready", flush=True)
@@ -199,14 +260,14 @@ async def _serve(system: str, number: int, addresses: list[str]) -> None:
         name = " ".join(words)
         pause_s = ALL_LOADS[name].pause_s
         await asyncio.sleep((pause_s or 0) * number / len(addresses))  # the publishers take turns
-        if interface in ("nats", "bus", "group"):
+        if interface in AWAITED:
             for topic, payload in shares[name]:
                 await publish(topic, payload)
                 if pause_s is not None:
                     await asyncio.sleep(pause_s)
         else:
             await asyncio.to_thread(_publish_in_thread, publish, shares[name], pause_s)
-        await asyncio.to_thread(member.tally.wait_for, int(due))
+        await asyncio.to_thread(tally.wait_for, int(due))
         print("done", flush=True)
 
 

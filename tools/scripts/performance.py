@@ -7,7 +7,16 @@ from itertools import compress
 from typing import TYPE_CHECKING, Any
 
 from marked import DOCS, table
-from performance_rows import COMPONENTS, DEMONSTRATION, INTERFACES
+from performance_rows import (
+    COMPONENTS,
+    DEMONSTRATION,
+    FIVE_PROTOCOLS,
+    INTERFACES,
+    LATENCY_FIGURES,
+    LATENCY_LOADS,
+    LATENCY_SYSTEMS,
+    SIZES,
+)
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -38,8 +47,28 @@ def sections() -> Iterator[tuple[str, str, str]]:
     """The page, the source named in the mark, and the text of each part."""
     yield "reference/cli.md", "demo.json", _whole("demo", "System", DEMONSTRATION)
     yield PAGE, "breadth.json", f"{_whole('breadth', 'Load', INTERFACES)}\n{_one_subscriber()}"
+    yield PAGE, "latency.json", _latencies()
+    yield PAGE, "latency_sizes.json", _sizes()
     for name, sources in COMPONENTS.items():
         yield PAGE, f"the results of {name}", _component(sources)
+
+
+def _latencies() -> str:
+    rows = (
+        [label, name, *(_figure(_value("latency", f"{load}: {system}", column)) for column in LATENCY_FIGURES)]
+        for load, label in LATENCY_LOADS.items()
+        for system, name in LATENCY_SYSTEMS.items()
+    )
+    return table(["Load", "System", *LATENCY_FIGURES.values()], rows)
+
+
+def _sizes() -> str:
+    systems = {title: f"bus:{stack}" for title, stack in FIVE_PROTOCOLS.items()} | {"Zenoh": "zenoh"}
+    rows = (
+        [size, *(_figure(_value("latency_sizes", f"{size}: {system}", "cpu_us")) for system in systems.values())]
+        for size in SIZES
+    )
+    return table(["Payload", *systems], rows)
 
 
 def _one_subscriber() -> str:

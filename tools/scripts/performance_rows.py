@@ -52,6 +52,25 @@ INTERFACES = {
 }
 """The columns of `breadth` and their headings."""
 
+LATENCY_LOADS = {"100 B": "Bursts of 100 B", "10 kB": "Bursts of 10 kB", "200 a second": "100 B, 200 per second"}
+LATENCY_SYSTEMS = {
+    "bus": "`Bus`",
+    "sync_bus": "`SyncBus`",
+    "zenoh": "Zenoh",
+    "nats_core": "nats-core",
+    "nats": "nats-py",
+    "redis": "redis-py",
+}
+LATENCY_FIGURES = {
+    "cpu_us": "CPU (µs)",
+    "per_second": "Deliveries/s",
+    "median_us": "Median latency (µs)",
+    "p99_us": "99th percentile (µs)",
+}
+"""The loads, systems and columns of `latency`, and their labels."""
+SIZES = ("1 kB", "10 kB", "100 kB", "1 MB")
+"""The payloads of `latency_sizes` and `store_values`."""
+
 DEMONSTRATION = {
     "verdict": "Verdict",
     "replies_early": "Replies seen too early",
@@ -201,6 +220,9 @@ STORE = [
         "A BullMQ job: CPU (µs)": "a BullMQ job, pipeline 1",
     })),
     Source("store", "bench_store", [Row("`SET`: CPU at each other site (µs)", "SET, pipeline 1", "other_site_us")]),
+    Source("store_values", "bench_store", _beside("Redis", "store_us", "redis_us", {
+        f"`SET` of {size}: CPU (µs)": f"SET of {size}, pipeline 1" for size in SIZES
+    })),
     Source("store_durable", "bench_store", _beside("Redis", "store_us", "redis_us", {
         "Durable `SET`: CPU (µs)": "SET, pipeline 1",
     })),

@@ -10,6 +10,7 @@ import socket
 import statistics
 import subprocess
 from dataclasses import dataclass
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from benchmarks.report import Case
@@ -84,6 +85,18 @@ def _consume(port: int, depth: int, count: int) -> None:
                 assert _lines(link, depth) == b":1\r\n" * depth
 
 
+def _set_values(size: int, port: int, depth: int, count: int) -> None:
+    """Each client sets one key to random bytes, which no link can compress."""
+    with contextlib.ExitStack() as stack:
+        links = [stack.enter_context(socket.create_connection(("127.0.0.1", port))) for _ in range(CLIENTS)]
+        for _ in range(count // depth // CLIENTS):
+            for number, link in enumerate(links):
+                start = b"*3\r\n$3\r\nSET\r\n$4\r\nv:%02d\r\n$%d\r\n" % (number, size)
+                link.sendall(b"".join(start + random.randbytes(size) + b"\r\n" for _ in range(depth)))
+            for link in links:
+                assert _lines(link, depth) == b"+OK\r\n" * depth
+
+
 def _lines(link: socket.socket, count: int) -> bytes:
     found = b""
     while found.count(b"\n") < count:
@@ -122,6 +135,12 @@ def _jobs(port: int, depth: int, count: int) -> None:
     asyncio.run(run())
 
 
+LARGE_VALUES: Final = {
+    "set-1kb": Workload("SET of 1 kB", 16_000, send=partial(_set_values, 1000)),
+    "set-10kb": Workload("SET of 10 kB", 8000, send=partial(_set_values, 10_000)),
+    "set-100kb": Workload("SET of 100 kB", 1600, send=partial(_set_values, 100_000)),
+    "set-1mb": Workload("SET of 1 MB", 320, send=partial(_set_values, 1_000_000)),
+}
 WORKLOADS: Final = {
     "get": Workload("GET", 96_000, ("GET", f"s:{_N}"), before=f"SET s:{_N} {_LONG}"),
     "set": Workload("SET", 96_000, ("SET", f"s:{_N}", _LONG)),
@@ -191,7 +210,7 @@ def measure(
     Each figure is the median of the rounds, and each ratio is taken within a round.
     """
     for row in rows:
-        workload = WORKLOADS[row]
+        workload = (WORKLOADS | LARGE_VALUES)[row]
         for depth in depths:
             found: list[dict[str, float]] = []
             for _ in range(rounds):
