@@ -1,7 +1,7 @@
-"""Writes `messages.csv`, a minute of a made-up team chat, in the form in which an experiment takes a recording.
+"""Writes `messages.csv`, 16 s of a made-up team chat, in the form in which an experiment takes a recording.
 
-Twelve people write in two channels each, of ten. A channel's popularity follows Zipf's law, and a third of the
-messages answer a recent one of their channel.
+Twelve people in three regions write in two channels each, of ten. A channel's popularity follows Zipf's law, and a
+third of the messages answer a recent one of their channel.
 """
 
 import csv
@@ -10,9 +10,10 @@ import sys
 from pathlib import Path
 
 PEOPLE = [f"user{number}" for number in range(1, 13)]
+REGIONS = dict(zip(PEOPLE, ["europe", "america", "asia"] * 4, strict=True))
 CHANNELS = [f"channel{rank}" for rank in range(1, 11)]
 WEIGHTS = [1 / rank for rank in range(1, 11)]
-SECONDS = 60
+SECONDS = 16
 PER_SECOND = 20
 
 
@@ -42,5 +43,5 @@ if __name__ == "__main__":
     file = Path(sys.argv[1]) if len(sys.argv) > 1 else Path(__file__).with_name("messages.csv")
     with file.open("w", encoding="utf-8", newline="") as out:
         writer = csv.writer(out, lineterminator="\n")
-        writer.writerow(["id", "time", "sender", "bytes", "topic", "after"])
-        writer.writerows(messages(random.Random(1)))
+        writer.writerow(["id", "time", "sender", "bytes", "topic", "after", "region"])
+        writer.writerows((*row, REGIONS[row[2]]) for row in messages(random.Random(1)))

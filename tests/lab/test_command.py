@@ -43,9 +43,10 @@ def test_run_repeat_and_compare(tmp_path: Path) -> None:
     assert changed.returncode == 1
     assert "The kept summary is from 0.0.1, not " in changed.stderr
     assert re.search(r"nodes 3, seed 1: max of entries is 3, was 2", changed.stdout)
+    assert re.search(r"CBCAST +pass +[\d.]+ ms +[\d.]+\n", changed.stdout), changed.stdout
     (tmp_path / "kept" / "tiny.json").write_text(json.dumps(summary))
 
-    shown = invoke("lab", "show", path, "--results", kept)
+    shown = invoke("lab", "show", path, "--results", kept, "--full")
     assert shown.returncode == 0
     assert re.search(r"entries +│ max +│ entries +│ 4 ", shown.stdout), shown.stdout
     assert re.findall(r"entries +│ (\w+) +│ entries", shown.stdout)[:2] == ["median", "max"]
@@ -115,6 +116,6 @@ def test_a_broken_summary_is_one_line(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize(("name", "stack"), [("benchmark-v1", "stack tcb-dynamic "), ("overlay-churn", "stack ")])
 def test_show_names_the_stack_and_shortens_no_cell(name, stack):
-    shown = invoke("lab", "show", name).stdout
+    shown = invoke("lab", "show", name, "--full").stdout
     assert stack in shown.lower().replace(":", "")
     assert not re.search(r"\S…", shown)

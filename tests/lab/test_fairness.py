@@ -116,7 +116,7 @@ def test_one_failure_is_marked_in_every_figure_unless_its_run_had_faults(has_fau
     last = [cell for cell in cells if cell.parameters["stack"] == "pc" and cell.has_faults == has_faults][-1]
     last.verdicts[2] = "lost"
     for plot in FIVE.plots:
-        legend = plots.legend_of(plot, replace(kept, cells=tuple(cells)), ["pc", "cptcast"])
+        legend = plots.legend_of(plot, replace(kept, cells=tuple(cells)), {"pc": [], "cptcast": []})
         mark = " ‡" * (plot.x == "crashes") if has_faults else " †"
         assert [look.text for look in legend.looks.values()] == [f"PC-broadcast{mark}", "CPTCast"]
         assert any("lost (seed 2)" in note for note in legend.notes) == bool(mark)

@@ -20,6 +20,7 @@ from causalcast.lab.sweeps.code import write_sources
 from causalcast.lab.sweeps.judge import column_beside
 from causalcast.lab.verdicts.compare import compare
 from causalcast.lab.verdicts.estimate import interval_of
+from causalcast.lab.verdicts.overview import Overview, overview_of
 from causalcast.support.extras import require
 
 if TYPE_CHECKING:
@@ -117,6 +118,11 @@ def export(
         heads += [column_beside(names) if each == "verdict" else each for each in TABLES[name]]
         files |= {f"{name}.csv": _csv(heads, rows), f"{name}.parquet": _parquet(heads, TABLES[name], rows, made)}
     files["summary.tex"] = _means(names, tables["summary"], made).encode()
+    if (overview := overview_of(experiment, summary)).baseline and overview.rows:
+        files |= {
+            "ratios.csv": _ratios(names, overview),
+            "ratios.tex": captions.ratios(experiment, summary, overview, made).encode(),
+        }
     if experiment.answers:
         comparison = compare({summary.experiment: experiment}, {summary.experiment: summary}, everything=False)
         files["compare.csv"] = page.to_csv(comparison).encode()
@@ -209,6 +215,22 @@ def _means(names: Sequence[str], summary: Iterable[tuple[Any, ...]], made: str) 
         if (statistic in {"p90", "p99"} or not re.fullmatch(r"p[\d.]+", statistic)) and not is_of_timeline(metric)
     ]
     return latex.tabular(made, [*names, "metric", "statistic", "unit", "mean"], rows, len(names) + 3)
+
+
+def _ratios(names: Sequence[str], overview: Overview) -> bytes:
+    """A row for each main figure of each cell, with its ratio to the baseline if it has one."""
+    columns = ("metric", "statistic", "mean", "is_baseline", "ratio", "low", "high", "seeds", "is_significant")
+    rows = []
+    for row in overview.rows:
+        for metric, figure in row.figures.items():
+            ratio = figure.ratio
+            compared = (
+                (ratio.value, *(ratio.interval or ("", "")), ratio.seeds, ratio.is_significant) if ratio else [""] * 5
+            )
+            rows.append(
+                (*map(row.parameters.get, names), metric, figure.statistic, figure.mean, row.is_baseline, *compared)
+            )
+    return _csv([*(f"parameter_{name}" if name in columns else name for name in names), *columns], rows)
 
 
 def _csv(heads: Sequence[str], rows: Iterable[Sequence[Any]]) -> bytes:

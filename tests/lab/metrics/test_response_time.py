@@ -89,7 +89,7 @@ def test_rows_that_are_never_sent_are_counted_in_their_period_and_named_below_ea
     assert {name: rows for name, rows in found.items() if name.startswith("unsent_rows_at") and rows} == periods
     experiment = load(saved(tmp_path, text))
     kept = summary.summarize(experiment, [measuring(run)], [1], name="mine", command="", version="")
-    notes = plots.legend_of(experiment.plots[0], kept, [""]).notes
+    notes = plots.legend_of(experiment.plots[0], kept, {"": []}).notes
     assert f"Rows never sent, in the worst run: {100 * len(unsent) / 60:.3g} %." in notes
 
 

@@ -44,4 +44,4 @@ def test_the_note_on_order(early, orphans, notes):
     measured = {"sends": {"value": (1, 2)}, "out_of_order": {"value": early}, "without_cause": {"value": orphans}}
     cells = (summary.SummaryCell({"stack": "mine", "nodes": 3}, measured),)
     found = summary.Summary("", "", "", summary.this_machine(), (1, 2), 0, cells)
-    assert plots.legend_of(Plot("1", "", "sends", "nodes", series=("stack",)), found, ["mine"]).notes == notes
+    assert plots.legend_of(Plot("1", "", "sends", "nodes", series=("stack",)), found, {"mine": []}).notes == notes

@@ -79,16 +79,19 @@ def test_the_examples_messages_are_those_of_its_script(tmp_path, monkeypatch):
 @pytest.mark.usefixtures("spark")
 def test_the_example_draws_and_exports_the_timeline_of_all_five(tmp_path):
     file = str(EXAMPLE / "chat.toml")
-    done = invoke("lab", "run", file, "--hosts", "--quick", "--json", "--out", str(tmp_path))
+    done = invoke("lab", "run", file, "--hosts", "--quick", "--seeds", "1", "--json", "--out", str(tmp_path))
     assert done.returncode == 0, done
     said = json.loads(done.stdout)
     assert said["figures"][0].endswith("figure-timeline.svg")
-    assert said["order"] == ["Causal order held in 5 of 5 runs. They lost, repeated and altered nothing."]
+    assert said["order"] == ["Causal order held in 15 of 15 runs. They lost, repeated and altered nothing."]
+    times = {(row["name"], row["setting"]): row["figures"]["response_time_ns"] for row in said["comparison"]["rows"]}
+    flood = [times["PC-broadcast", f"network healthy, speed {speed}"]["ratio"]["value"] for speed in (1, 8)]
+    assert flood[1] > 2 * flood[0], "the flood saturates first"
     paper = tmp_path / "paper"
     done = invoke("lab", "export", file, "--quick", "--results", str(tmp_path / "hosts"), "--out", str(paper))
     assert done.returncode == 0, done
     rows = [line.split(",") for line in (paper / "figure-timeline.csv").read_text().splitlines()[1:]]
-    calm, partitioned = ([float(row[3]) for row in rows if float(row[1]) == second] for second in (14, 26))
+    calm, partitioned = ([float(row[3]) for row in rows if float(row[1]) == second] for second in (7, 11))
     assert len(calm) == len(partitioned) == 5
     assert max(calm) < 1 < min(partitioned)
     assert (paper / "source" / "messages.csv").exists()

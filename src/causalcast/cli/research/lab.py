@@ -10,12 +10,11 @@ import re
 import shlex
 import time
 from pathlib import Path
-from statistics import fmean
 from typing import TYPE_CHECKING, Annotated, Any, Final, NamedTuple
 
 import msgspec
 import typer
-from rich.table import Column, Table
+from rich.table import Table
 from rich.text import Text
 
 from causalcast.cli.common.console import forget_stdout, stderr_console, stdout_console
@@ -28,7 +27,7 @@ from causalcast.support import file_status
 from causalcast.support.extras import require
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
+    from collections.abc import Callable, Iterator, Sequence
 
     from causalcast.lab.experiment import Experiment
     from causalcast.lab.sockets.beside import Beside
@@ -49,6 +48,8 @@ LISTED: Final = 5
 """How many failures, and how many differences, are shown."""
 MOST_SEEDS: Final = 10_000
 MOST_CPU_SECONDS: Final = 10**8
+_ENGINE_FOLDERS: Final = ("", "hosts", "sockets", "simulated")
+"""Where the sweeps of each engine lie under `--out`. The last has the simulated runs that `--sockets` adds."""
 
 lab = typer.Typer(
     help="""Run experiments on Spark, and compare their results with the published ones.
@@ -162,7 +163,7 @@ def run(  # noqa: PLR0913, PLR0917 - the options of the command
 ) -> None:
     """Run an experiment on Spark: one run for each combination of parameters and seed.
 
-    An interrupted sweep resumes.
+    An interrupted sweep resumes. It ends with a row for each protocol, as `lab show` prints it.
 
     Exit status: 0 done; 1 a run failed, the audit found a violation, or `--quick` differs from the saved results;
     2 the experiment cannot be used; 3 Spark cannot run here.
@@ -182,10 +183,12 @@ def run(  # noqa: PLR0913, PLR0917 - the options of the command
     require("lab run", "lab", *NEEDED)
     from causalcast.audit.reading.storage import connectors_of  # noqa: PLC0415
     from causalcast.cli.auditing.audit import MASTER  # noqa: PLC0415
+    from causalcast.cli.research import lab_tables  # noqa: PLC0415
     from causalcast.lab.experiment import load, name_of, with_stacks  # noqa: PLC0415
     from causalcast.lab.steps import SweepPlan  # noqa: PLC0415
     from causalcast.lab.sweeps import summary  # noqa: PLC0415
     from causalcast.lab.verdicts import delivery  # noqa: PLC0415
+    from causalcast.lab.verdicts.overview import Overview, overview_of  # noqa: PLC0415
     from causalcast.spark.session import spark_session  # noqa: PLC0415 - see `list_`
 
     if master is not None and not MASTER.match(master):
@@ -231,8 +234,10 @@ def run(  # noqa: PLR0913, PLR0917 - the options of the command
     if not found.failed and (stacks or plan.is_judged):
         drawn["order"] = delivery.of_sweep(found.cells, found.names)
     repetition = summary.repeat(chosen, before, found) if quick and before is not None and not found.reused else None
+    # If a run has failed, the others alone may be biased.
+    overview = Overview({}, ()) if found.failed else overview_of(chosen, found)
     if json:
-        more = drawn | ({"beside": outcome.beside} if sockets else {})
+        more = drawn | {"comparison": overview} | ({"beside": outcome.beside} if sockets else {})
         print(msgspec.json.encode(_run_report(name, outcome, repetition, files) | more).decode())
     else:
         _show_beside(chosen, outcome.beside)
@@ -241,6 +246,7 @@ def run(  # noqa: PLR0913, PLR0917 - the options of the command
             stdout_console().print(Text(line), soft_wrap=True)
         if events:
             print(f"Events: causalcast measure {shlex.quote(plan.path)}")
+        lab_tables.show_overview(chosen.title, overview, found.names)
     differs = repetition is not None and bool(repetition.different)
     if differs and before is not None and before.version != found.version:
         note = f"The kept summary is from {before.version}, not {found.version}; a full run with --save renews it."
@@ -317,31 +323,101 @@ def show(
     experiment: Annotated[str, typer.Argument(metavar="NAME|FILE", help="A name from `lab list`, or a .toml file.")],
     results: Results = None,
     json: Json = False,
+    full: Annotated[bool, typer.Option("--full", help="Print every statistic of every metric that is kept.")] = False,
+    baseline: Annotated[
+        str | None, typer.Option(metavar="STACK", help="Give the ratios to this protocol. Default: the first.")
+    ] = None,
+    quick: Annotated[bool, typer.Option("--quick", help="Show what `lab run --quick` has measured.")] = False,
 ) -> None:
-    """Print an experiment's measurements for each combination of parameters, as means over the seeds.
+    """Print a row for each protocol: its verdict, reach, response time or latency, bytes, and ratios to a baseline.
+
+    Results from several engines are also set side by side. An experiment without these figures gets the full table.
 
     Examples:
 
-    - `causalcast lab show overlay-churn`
+    - `causalcast lab show five-systems --baseline locamu`
+
+    - `causalcast lab show overlay-churn --full`
 
     - `causalcast lab show mine.toml --results build/lab`
     """
+    from causalcast.cli.research import lab_tables  # noqa: PLC0415
     from causalcast.lab.experiment import load, name_of  # noqa: PLC0415
+    from causalcast.lab.verdicts import delivery  # noqa: PLC0415
+    from causalcast.lab.verdicts.engines import across_engines  # noqa: PLC0415
+    from causalcast.lab.verdicts.overview import overview_of  # noqa: PLC0415 - see `list_`
 
     chosen = load(experiment)
     name = name_of(experiment)
-    found = _latest(results, experiment)
-    if found is None:
-        folder = results or RESULTS[0]
-        raise CommandError(f"{folder} has no results of {name}: causalcast lab run {experiment} --save {folder}", 2)
+    asked = _kept(os.path.join(results or OUT, "quick"), name) if quick else _latest(results, experiment)
+    swept = [*filter(None, [asked]), *_of_engines(results or OUT, name, quick=quick)]
+    if not swept:
+        folder = results or (OUT if quick else RESULTS[0])
+        option = "--quick --out" if quick else "--save"
+        raise CommandError(f"{folder} has no results of {name}: causalcast lab run {experiment} {option} {folder}", 2)
+    found = swept[0]
+    overview = overview_of(chosen if baseline is None else _with_baseline(chosen, found, baseline), found)
+    engines = across_engines(_comparable(swept))
     try:
         if json:
-            print(msgspec.json.encode(found).decode(), flush=True)
+            more = {"comparison": overview, "engines": engines}
+            print(msgspec.json.encode(msgspec.structs.asdict(found) | more).decode(), flush=True)
         else:
-            _show_figures(chosen, found)
+            if full or not overview.rows:
+                lab_tables.show_all_figures(chosen, found)
+            else:
+                lab_tables.show_overview(chosen.title, overview, found.names)
+            for sentence in delivery.of_sweep(found.cells, found.names):
+                lab_tables.line(sentence)
+            seeds = ", ".join(map(str, found.seeds))
+            lab_tables.line(
+                f"By {found.command}; seeds {seeds}; {found.cpu_seconds:,.0f} CPU s; version {found.version}"
+            )
+            if overview.rows and not full:
+                lab_tables.line("--full prints all metrics and statistics.")
+            lab_tables.show_engines(chosen, engines, is_full=full)
     except BrokenPipeError:
         forget_stdout()
     _warn_if_unsound(experiment, chosen, found)
+
+
+def _with_baseline(experiment: Experiment, found: Summary, given: str) -> Experiment:
+    """Return the experiment with the value `given` of the parameter that it compares as its baseline."""
+    from causalcast.lab.verdicts.overview import baseline_of  # noqa: PLC0415 - see `list_`
+
+    for parameter in baseline_of(experiment, found):
+        values = {str(cell.parameters[parameter]): cell.parameters[parameter] for cell in found.cells}
+        if given not in values:
+            raise CommandError(f"--baseline: {given!r} is no value of {parameter}; there are {', '.join(values)}", 2)
+        return msgspec.structs.replace(experiment, baseline={parameter: values[given]})
+    raise CommandError("--baseline: these results have only one protocol, so leave it out", 2)
+
+
+def _of_engines(folder: str, name: str, *, quick: bool) -> Iterator[Summary]:
+    """Yield the summaries of all engines, given the `--out` of their sweeps or the folder of one engine in it."""
+    from causalcast.lab.errors import ResultsUnusableError  # noqa: PLC0415 - see `list_`
+
+    above, last = os.path.split(folder.rstrip("/"))
+    root = above if last in _ENGINE_FOLDERS[1:] else folder
+    for below in _ENGINE_FOLDERS:
+        try:
+            yield from filter(None, [_kept(os.path.join(root, below, "quick" * quick), name)])
+        except ResultsUnusableError as error:
+            _warn(f"the results of another engine are left out: {error}")
+
+
+def _comparable(swept: Sequence[Summary]) -> dict[str, Summary]:
+    """Return for each engine its first summary that is whole, and of the same settings as the first of all."""
+    from causalcast.lab.verdicts.engines import engine_of  # noqa: PLC0415 - see `list_`
+
+    found = {engine_of(swept[0]): swept[0]}
+    for other in swept:
+        if other.digest == swept[0].digest and not other.failed:
+            found.setdefault(engine_of(other), other)
+    for other in (each for each in swept if engine_of(each) not in found):
+        reason = "some of its runs have failed" if other.failed else "it had other settings"
+        _warn(f"`{other.command}` is not set beside these results, since {reason}: repeat the older sweep")
+    return found
 
 
 @lab.command("compare")
@@ -518,23 +594,24 @@ def _warn_if_unsound(experiment: str, chosen: Experiment, found: Summary) -> Non
     from causalcast.lab.experiment import name_of  # noqa: PLC0415
     from causalcast.lab.sweeps import grid  # noqa: PLC0415 - see `list_`
 
-    def warn(text: str) -> None:
-        stderr_console().print(Text(f"Warning: {text}"), soft_wrap=True)
-
     if found.older:
-        warn(f"the results of {experiment} were made by an older model: {found.older}")
+        _warn(f"the results of {experiment} were made by an older model: {found.older}")
     if found.failed:
-        warn(f"{found.failed} runs of {experiment} have failed, and the others alone may be biased")
+        _warn(f"{found.failed} runs of {experiment} have failed, and the others alone may be biased")
     if " --with " in found.command:
-        warn(f"these results include other stacks than those of {experiment}: they are of `{found.command}`")
+        _warn(f"these results include other stacks than those of {experiment}: they are of `{found.command}`")
     elif found.digest and name_of(experiment) != experiment:
         try:
             tasks = grid.runs(chosen, experiment, seeds=found.seeds[:1], all_probes=False, are_built=False)
         except ExperimentInvalidError as error:
-            warn(f"these results may be out of date: {error}")
+            _warn(f"these results may be out of date: {error}")
             return
         if grid.experiment_digest(tasks) != found.digest:
-            warn(f"{_changed(experiment)}: run `causalcast lab run {experiment}`")
+            _warn(f"{_changed(experiment)}: run `causalcast lab run {experiment}`")
+
+
+def _warn(text: str) -> None:
+    stderr_console().print(Text(f"Warning: {text}"), soft_wrap=True)
 
 
 def _changed(experiment: str) -> str:
@@ -626,48 +703,6 @@ def _show_run(
 
 def _cell(parameters: dict[str, Any]) -> str:
     return ", ".join(f"{name} {value}" for name, value in parameters.items())
-
-
-def _show_figures(experiment: Experiment, found: Summary) -> None:
-    from causalcast.lab.histogram import reading_order  # noqa: PLC0415
-    from causalcast.lab.metrics import metrics_of  # noqa: PLC0415
-    from causalcast.lab.metrics.timeline import is_of_timeline  # noqa: PLC0415
-    from causalcast.lab.reports.page import number, span  # noqa: PLC0415
-    from causalcast.lab.verdicts import delivery  # noqa: PLC0415
-    from causalcast.lab.verdicts.estimate import interval_of  # noqa: PLC0415 - see `list_`
-
-    values: dict[str, set[Any]] = {}
-    for cell in found.cells:
-        for name, value in cell.parameters.items():
-            values.setdefault(name, set()).add(value)
-    telling = [name for name, different in values.items() if len(different) > 1 or name == "stack"]
-    metrics = metrics_of(experiment.probes, experiment.calculate)
-    # The parameters share one column, since a column for each would leave no room for names and figures.
-    heads = *["parameters"] * bool(telling), "metric", "of", "unit", "mean", "95 % interval"
-    table = Table(*(Column(head, overflow="fold") for head in heads), title=Text(experiment.title))
-    for cell in found.cells:
-        rows = [(metric, each) for metric, kept in cell.measured.items() for each in sorted(kept, key=reading_order)]
-        figures = []
-        for metric, statistic in (row for row in rows if not is_of_timeline(row[0])):
-            measured = cell.measured[metric][statistic]
-            numbers = [float(value) for value in measured if isinstance(value, int | float)]
-            texts = sorted({value for value in measured if isinstance(value, str)})
-            mean: float | str | None = fmean(numbers) if numbers else " or ".join(texts) or None
-            known = metrics.find(metric)
-            around = span(interval_of(metric, statistic, numbers))
-            figures.append((metric, statistic, known.unit if known else "", number(mean), around))
-        told = [f"{name} {cell.parameters[name]}" for name in telling]
-        for parameter, figure in itertools.zip_longest(told, figures):
-            table.add_row(*map(Text, (*[parameter or ""] * bool(telling), *(figure or ()))))
-        table.add_section()
-    stdout_console().print(table)
-    line = functools.partial(stdout_console().print, markup=False, highlight=False, soft_wrap=True)
-    if isinstance(stack := experiment.run.get("stack"), str) and "$" not in stack:
-        line(f"Stack: {stack}")
-    for sentence in delivery.of_sweep(found.cells, found.names):
-        line(sentence)
-    seeds = ", ".join(map(str, found.seeds))
-    line(f"By {found.command}; seeds {seeds}; {found.cpu_seconds:,.0f} CPU s; version {found.version}")
 
 
 _STYLES: Final = {"agree": "green", "differ": "bold red", "not tried": "dim"}

@@ -5,7 +5,7 @@ from __future__ import annotations
 from importlib.resources import files
 from typing import TYPE_CHECKING, Final
 
-from causalcast.lab.reports import latex, plots
+from causalcast.lab.reports import latex, overview_table, plots
 from causalcast.lab.sweeps import code
 from causalcast.lab.sweeps.summary import read
 from causalcast.lab.verdicts import delivery
@@ -15,6 +15,7 @@ if TYPE_CHECKING:
 
     from causalcast.lab.experiment import Experiment, Plot
     from causalcast.lab.sweeps.summary import Summary
+    from causalcast.lab.verdicts.overview import Overview
 
 _MEANINGS: Final = {
     delivery.WRONG: "misordered messages, shared state, or failed the audit in a run without faults",
@@ -76,6 +77,24 @@ def table(experiment: Experiment, summary: Summary, made: str) -> str:
     caption = latex.text(" ".join([title, seeds, *settings, *meanings, _version_sentence(summary)]))
     content = latex.tabular(made, heads, rows).rstrip()
     return latex.floating("table*", f"tab:{summary.experiment}", f"\\small\n{latex.fitted(content)}", caption)
+
+
+def ratios(experiment: Experiment, summary: Summary, overview: Overview, made: str) -> str:
+    """Return a `table*` with the rows that `lab show` prints."""
+
+    def typeset(text: str) -> str:
+        return latex.text(text).replace(overview_table.ALIKE, "$\\approx$").replace("µ", "$\\mu$")
+
+    heads, sections, notes = overview_table.table_of(overview, summary.names)
+    has_settings = len(sections) > 1
+    rows = [
+        list(map(typeset, [*["" if position else setting] * has_settings, *row]))
+        for setting, section in sections.items()
+        for position, row in enumerate(section)
+    ]
+    content = latex.tabular(made, [*["setting"] * has_settings, *heads], rows, 2 + has_settings).rstrip()
+    caption = typeset(" ".join([f"{experiment.title.removesuffix('.')}.", *notes, _version_sentence(summary)]))
+    return latex.floating("table*", f"tab:{summary.experiment}-ratios", f"\\small\n{latex.fitted(content)}", caption)
 
 
 def version_to_cite(summary: Summary) -> str:

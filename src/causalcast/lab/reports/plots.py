@@ -21,11 +21,13 @@ from causalcast.lab.model import looks
 from causalcast.lab.model.references import references
 from causalcast.lab.model.tolerance import band, needs_expected
 from causalcast.lab.reports import timelines
+from causalcast.lab.sweeps.summary import place_of
 from causalcast.lab.verdicts import delivery, order
 from causalcast.lab.verdicts.estimate import NotMeasuredError, base_of, estimate, interval, interval_of, values_of
+from causalcast.lab.verdicts.ratios import Ratio, bases_of, paired_ratio
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+    from collections.abc import Callable, Iterator, Mapping, Sequence
 
     from causalcast.lab.experiment import Check, Experiment, ExperimentAnswer, Plot, Scalar
     from causalcast.lab.sweeps.summary import Summary, SummaryCell
@@ -50,6 +52,8 @@ _AXIS_LETTERS: Final = 48
 """How many letters of names fit side by side along the axis of a figure of one column."""
 _FEW_DECADES: Final = 100
 """A logarithmic axis whose ends differ by less than this factor also has numbers between the powers of ten."""
+_WIDEST_MARGIN: Final = 5
+"""A logarithmic axis ends within this factor of its points, so that one wide interval does not flatten all lines."""
 _NOTE_POINTS: Final = 7
 _ROW_INCHES: Final = 0.13
 _BARS_WIDTH: Final = 0.8
@@ -159,7 +163,7 @@ def _listed(*parts: str) -> str:
     return ", ".join(filter(None, parts))
 
 
-def legend_of(plot: Plot, summary: Summary, lines: Collection[str]) -> Legend:
+def legend_of(plot: Plot, summary: Summary, lines: Mapping[str, Sequence[Point]]) -> Legend:
     """Return the looks of the `lines` of a plot, and its notes. Daggers mark the lines whose runs have failed."""
     cells = [cell for cell in summary.cells if matches(cell.parameters, plot.where)]
     series = _series(plot, cells)
@@ -185,6 +189,8 @@ def legend_of(plot: Plot, summary: Summary, lines: Collection[str]) -> Legend:
         label: looks.Look(text and text + mark, colour, style)
         for label, text, mark, colour, style in zip(groups, texts, marks, colours, looks.styles(colours), strict=True)
     }
+    for name, value in plot.baseline.items():
+        notes.insert(0, f"Geometric means of the ratios to {naming(name, value)}, paired by seed.")
     if plot.note:
         notes.insert(0, plot.note)
     notes += _unsent({found[label].text: group for label, group in groups.items()})
@@ -192,6 +198,8 @@ def legend_of(plot: Plot, summary: Summary, lines: Collection[str]) -> Legend:
         notes.append("Production hosts in virtual time.")
     if missing := [look.text for label, look in found.items() if label not in lines]:
         notes.append(f"No value: {'; '.join(missing)}.")
+    if bare := [look.text or "measured" for label, look in found.items() if _lacks_band(plot, lines.get(label, ()))]:
+        notes.append(f"No band, since an interval reaches 0: {'; '.join(bare)}.")
     faults = timelines.faults_of(cells) if plot.kind == "timeline" else ()
     return Legend({label: found[label] for label in lines}, notes, summary.names, faults)
 
@@ -231,6 +239,7 @@ def lines_of(plot: Plot, summary: Summary) -> dict[str, list[Point]]:
     lines: dict[str, list[Point]] = {}
     cells = [cell for cell in summary.cells if matches(cell.parameters, plot.where)]
     series = _series(plot, cells)
+    bases = bases_of(summary.cells, plot.baseline) if plot.baseline else {}
     for cell in cells:
         for metric, statistic, x in _sources(plot, cell):
             try:
@@ -238,8 +247,14 @@ def lines_of(plot: Plot, summary: Summary) -> dict[str, list[Point]]:
             except NotMeasuredError:
                 continue
             numbers = [value for value in values if isinstance(value, int | float)]
-            if numbers and x is not None:
+            if not numbers or x is None:
+                continue
+            if plot.baseline:
+                base = bases.get(place_of(cell.parameters))
+                point = _ratio_point(x, paired_ratio(values, values_of(base, metric, statistic) if base else ()))
+            else:
                 point = _point(plot, statistic, x, numbers)
+            if point is not None:
                 lines.setdefault(_label(plot, series, cell.parameters), []).append(point)
     if any(isinstance(point.x, str | bool) for points in lines.values() for point in points):
         return {label: [point._replace(x=str(point.x)) for point in points] for label, points in lines.items()}
@@ -276,7 +291,7 @@ def _series(plot: Plot, cells: Sequence[SummaryCell]) -> list[str]:
 def marks_of(plot: Plot, experiment: Experiment, summary: Summary) -> Iterator[PlotMark]:
     """What the cited work says of the points of a plot: values, bounds, and ratios to other points."""
     cells = [cell for cell in summary.cells if matches(cell.parameters, plot.where)]
-    cells = [cell for cell in cells if plot.bins or plot.x in cell.parameters]
+    cells = [cell for cell in cells if (plot.bins or plot.x in cell.parameters) and not plot.baseline]
     series = _series(plot, cells)
     rows = references()
     for each in plot.published if plot.x else ():
@@ -368,6 +383,13 @@ def _point(plot: Plot, statistic: str, x: float | str, numbers: Sequence[float])
     return Point(x, statistics.fmean(scaled), below, above, len(scaled))
 
 
+def _ratio_point(x: float | str, ratio: Ratio | None) -> Point | None:
+    if ratio is None:
+        return None
+    low, high = ratio.interval or (ratio.value, ratio.value)
+    return Point(x, ratio.value, ratio.value - low, high - ratio.value, ratio.seeds)
+
+
 def notes_of(lines: dict[str, list[Point]], legend: Legend) -> list[str]:
     """Return the sentences that belong below a figure, or into its caption."""
     return [*_coincidences(lines, legend), *legend.notes]
@@ -403,6 +425,8 @@ def image(
             placed = [mark._replace(x=str(mark.x)) if named else mark for mark in marks]
             if named and not marks:
                 _set_apart(axes, handles)
+        if plot.baseline:
+            axes.axhline(1, color="#555555", linewidth=0.7, zorder=1)
         handles += _draw_marks(axes, placed, {} if plot.bins else legend.looks)
         for kind, handle in timelines.draw_faults(axes, legend.faults).items() if legend.faults else ():
             handles.append(handle)
@@ -473,12 +497,18 @@ def _draw_lines(axes: Any, plot: Plot, lines: dict[str, list[Point]], legend: Le
             handles += axes.plot(ys, xs, **look)
             lows = [point.y - point.below for point in points]
             highs = [point.y + point.above for point in points]
-            axes.fill_betweenx(xs, lows, highs, color=colour, alpha=0.2, linewidth=0)
+            if not _lacks_band(plot, points):
+                axes.fill_betweenx(xs, lows, highs, color=colour, alpha=0.2, linewidth=0)
         else:
             handles.append(
                 axes.errorbar(xs, ys, yerr=errors, marker=marker, markersize=4, fillstyle="none", capsize=2, **look)
             )
     return handles
+
+
+def _lacks_band(plot: Plot, points: Sequence[Point]) -> bool:
+    """Return whether a line's band would run to the edge of a logarithmic `cdf`, and so cover the other lines."""
+    return plot.kind == "cdf" and plot.log_x and any(0 < point.y <= point.below for point in points)
 
 
 def _draw_timelines(axes: Any, plot: Plot, lines: dict[str, list[Point]], legend: Legend) -> list[Any]:
@@ -549,6 +579,8 @@ def _draw_axes(axes: Any, plot: Plot, xs: Sequence[float | str], ys: Sequence[fl
     from matplotlib.ticker import LogLocator, NullFormatter  # noqa: PLC0415 - see `image`
 
     metric = plot.label or (looks.axis_name(plot.metric) if plot.scale == 1 else plot.metric)
+    if plot.baseline and not plot.label:
+        metric = f"ratio of {plot.metric}"
     cdf = plot.kind == "cdf"
     time = "due time (s)" if plot.metric in BY_DUE_TIME else "time of sending (s)"
     across = time if plot.kind == "timeline" else plot.x and looks.axis_name(plot.x)
@@ -566,6 +598,10 @@ def _draw_axes(axes: Any, plot: Plot, xs: Sequence[float | str], ys: Sequence[fl
         numbers = [float(value) for value in values]
         if min(numbers, default=1) > 0:
             scale("log")
+            low, high = axis.get_view_interval()
+            least, most = min(numbers, default=low) / _WIDEST_MARGIN, max(numbers, default=high) * _WIDEST_MARGIN
+            if low < least or high > most:
+                limit(max(low, least), min(high, most))
             if max(numbers, default=1) < _FEW_DECADES * min(numbers, default=1):
                 axis.set_major_locator(LogLocator(subs=(1, 2, 5)))
             axis.set_minor_formatter(NullFormatter())

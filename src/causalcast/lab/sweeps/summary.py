@@ -36,6 +36,13 @@ DIGITS: Final = 6
 
 USUAL: Final = ("count", "mean", "min", "median", "p90", "p99", "max")
 """The statistics of a distribution that are given without being asked for."""
+MAIN_FIGURES: Final = {
+    "reach_percent": "mean",
+    "response_time_ns": "mean",
+    "latency_ns": "mean",
+    "delivery_bytes": "value",
+}
+"""The metrics by which protocols are compared, each with the statistic that is kept whatever the plots ask for."""
 _ALWAYS: Final = frozenset(each.name for each in (CLOCK_ERROR, LATENESS, *Unsent.metrics))
 """The metrics that say how far the others can be trusted."""
 
@@ -124,12 +131,14 @@ def statistics_of(
     """Yield the statistics that a summary keeps of one metric of one run. `asked` is `Experiment.statistics`.
 
     With `everything`, or if nothing but timelines is asked, the usual statistics are there too. Those of `_ALWAYS` are
-    there in any case.
+    there in any case, as are the `MAIN_FIGURES`.
     """
     statistics = {*asked.get(metric, ()), *asked.get(f"{metric.partition('.')[0]}.*", ())}
     is_unasked = all(map(is_of_timeline, asked))
     if measured is not None and (everything or is_unasked or metric in _ALWAYS):
         statistics.update(USUAL if isinstance(measured, Histogram) else ("value",))
+    if measured is not None and metric in MAIN_FIGURES:
+        statistics.add(MAIN_FIGURES[metric] if isinstance(measured, Histogram) else "value")
     for statistic in statistics:
         yield statistic, _number(measured, statistic)
 
