@@ -10,13 +10,15 @@ import msgspec
 import pytest
 from matplotlib.figure import Figure
 
-from causalcast.lab.experiment import CellSelection, ExperimentAnswer, Plot, current_names, load, matches
+from causalcast.lab.experiment import CellSelection, Check, ExperimentAnswer, Plot, current_names, load, matches
 from causalcast.lab.model.references import FORMULA, MEASUREMENT, references
 from causalcast.lab.reports import page, plots
 from causalcast.lab.sweeps import summary, task
 from causalcast.lab.sweeps.grid import cells, runs
+from causalcast.lab.sweeps.summary import read
 from causalcast.lab.verdicts.claims import CONTRADICTED, HOLDS, OTHER_READING, UNEXPLAINED, claims
 from causalcast.lab.verdicts.compare import compare
+from causalcast.lab.verdicts.estimate import estimate
 from tests.lab.made_results import experiment, results, size
 from tests.lab.miniatures import BUNDLED
 from tests.lab.tiny import write_tiny
@@ -204,3 +206,22 @@ def test_dear_cells_are_run_with_the_first_seeds_only(tmp_path: Path) -> None:
         (4, 1),
     }
     assert not summary.repeat(described, found, found).different
+
+
+@pytest.mark.parametrize(
+    ("links", "timeout_ms", "is_slowest"),
+    [
+        ("10 to 30 ms", 30, True),
+        ("10 to 30 ms", 100, True),
+        ("10 to 30 ms", 500, False),
+        *(("two sites", timeout_ms, False) for timeout_ms in (10, 30, 100, 500)),
+    ],
+)
+def test_cptcast_is_the_slowest_only_where_the_manual_says(links: str, timeout_ms: int, is_slowest: bool) -> None:
+    kept = read(BUNDLED, "cptcast-timeout")
+    where = {"links": links, "stack": "cptcast", "timeout_ms": timeout_ms}
+    others = ({"stack": "plumtree"}, {"stack": "prc", "timeout_ms": 0})
+    ratios = [
+        estimate(Check("latency_ns", "mean", where=where, over=CellSelection(where=each)), kept) for each in others
+    ]
+    assert all(ratio.interval[0] > 1 for ratio in ratios) == is_slowest
