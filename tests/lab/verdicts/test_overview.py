@@ -14,7 +14,7 @@ from causalcast.lab.errors import ExperimentInvalidError
 from causalcast.lab.experiment import load
 from causalcast.lab.reports import plots
 from causalcast.lab.reports.overview_table import ratio_text, readable
-from causalcast.lab.sweeps import summary, task
+from causalcast.lab.sweeps import grid, summary, task
 from causalcast.lab.sweeps.summary import SummaryCell
 from causalcast.lab.verdicts.estimate import interval
 from causalcast.lab.verdicts.ratios import bases_of, paired_ratio
@@ -240,3 +240,13 @@ def test_results_of_other_settings_or_with_failed_runs_are_not_set_beside(tmp_pa
     done = shown(file, tmp_path)
     assert "side by side" not in done.stdout
     assert says in done.stderr
+
+
+def test_a_quick_sweep_is_shown_and_not_taken_for_an_outdated_one(tmp_path, records):
+    text = "quick = { grid = { nodes = [4] } }" + SCENE
+    file, found = swept(tmp_path, [each for each in records if each.parameters["nodes"] == 4], text)
+    digest = grid.experiment_digest(runs_of(tmp_path, text, quick=True))
+    summary.write(replace(found, command="causalcast lab run --quick", digest=digest), tmp_path / "quick")
+    done = shown(file, tmp_path, "--quick")
+    assert "By causalcast lab run --quick" in done.stdout
+    assert not done.stderr

@@ -601,8 +601,9 @@ def _warn_if_unsound(experiment: str, chosen: Experiment, found: Summary) -> Non
     if " --with " in found.command:
         _warn(f"these results include other stacks than those of {experiment}: they are of `{found.command}`")
     elif found.digest and name_of(experiment) != experiment:
+        quick = "--quick" in found.command.split()
         try:
-            tasks = grid.runs(chosen, experiment, seeds=found.seeds[:1], all_probes=False, are_built=False)
+            tasks = grid.runs(chosen, experiment, quick=quick, seeds=found.seeds[:1], all_probes=False, are_built=False)
         except ExperimentInvalidError as error:
             _warn(f"these results may be out of date: {error}")
             return
