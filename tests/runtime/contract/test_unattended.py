@@ -366,15 +366,20 @@ async def test_a_topic_that_looks_like_a_filter_warns_once(scene):
 def test_a_loop_that_blocks_between_its_publications_gets_them_out(stack):
     peers = {name: f"127.0.0.1:{port}" for name, port in zip("ab", free_ports(2), strict=True)}
 
-    async def sensor(messages):
+    async def sensor(reader, messages):
         async with causalcast.Bus("b", listen=peers["b"], peers=peers, stack=stack) as bus:
             await publish(bus, [0])
             assert (await asyncio.to_thread(messages.receive, 30)).payload == b"0"
+            await bus.flush()
             for number in range(1, 6):
+                # VCube-PS sends a message only once the last one is acknowledged, and a blocking reader can get that
+                # before its bus has written the acknowledgement. Each call waits for an iteration of that bus's loop.
+                for _ in range(3):
+                    reader.status()
                 time.sleep(0.05)
                 await publish(bus, [number])
                 assert int(messages.receive(10).payload) == number
 
     bus = causalcast.Bus("a", listen=peers["a"], peers=peers, stack=stack)
     with SyncBus(bus) as reader, reader.subscribe(ROOM) as messages:
-        asyncio.run(sensor(messages))
+        asyncio.run(sensor(reader, messages))
