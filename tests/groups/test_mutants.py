@@ -1,14 +1,15 @@
 """The command for mutants: which it makes, which tests it runs, and its verdicts on a small package."""
 
+import logging
 import subprocess
 
 import pytest
 
 from chaos.mutants.__main__ import HARMLESS, main
+from chaos.mutants.bench import Bench
 from chaos.mutants.mutations import mutants_of
+from chaos.mutants.project import Project
 from chaos.mutants.selection import TESTS_OF_PACKAGES, in_diff, of_paths
-from chaos.mutants.survey import Project
-from chaos.mutants.trial import Bench
 from chaos.planting import PRODUCT
 from harness.processes import ROOT
 
@@ -65,7 +66,10 @@ def test_conditions_statements_and_arguments_are_mutated_but_no_text():
         *("(not (size > 9))", "((size > 9) and False)", "size > 9 -> size >= 9"),
         *("raise ValueError", "kept.append(size) -> pass", "emptied(size)"),
     ]
-    assert mutants[4].wrong == SOURCE.replace("kept.append(size)", "pass")
+    names = {"logger": logging.getLogger("test")}
+    exec(mutants[4].wrong, names)
+    names["keep"](1, kept := [])
+    assert kept == []
 
 
 def test_the_command_judges_by_the_tests_that_reach_a_line_and_resumes(project, capfd, monkeypatch):
@@ -80,7 +84,7 @@ def test_the_command_judges_by_the_tests_that_reach_a_line_and_resumes(project, 
     assert "no test reaches it" in lines[2]
 
     with monkeypatch.context() as patch:
-        patch.delattr(Bench, "try_mutant")
+        patch.delattr(Bench, "first_failure")
         assert verdicts() == (status, outcomes, lines)
 
     stronger = TESTS.replace("shop.cart.order([])", "cart = ['ab', 'c']; shop.cart.order(cart); assert cart[0] == 'c'")

@@ -9,12 +9,17 @@ import ast
 from collections import Counter
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from chaos.mutants.probes import FALSE, OTHER, TRUE
+from chaos.mutants.project import digest_of
+
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
 type Function = ast.FunctionDef | ast.AsyncFunctionDef
-type Mutation = tuple[str, ast.expr | ast.stmt, str]
-"""The kind of a mutation, the node that it changes, and the source that takes the node's place."""
+type Span = tuple[int, int, int, int]
+"""The first line and column of a node, and its last ones."""
+type Mutation = tuple[str, ast.expr | ast.stmt, str, tuple[int, ...]]
+"""The kind of a mutation, its node, the source that takes the node's place, and the kinds of value that it changes."""
 
 KINDS: Final = "condition", "statement", "argument"
 _EXITS: Final = ast.Return, ast.Continue, ast.Break, ast.Raise
@@ -22,7 +27,7 @@ _OTHER_BOUNDARY: Final[dict[type[ast.cmpop], ast.cmpop]] = {
     ast.Lt: ast.LtE(), ast.LtE: ast.Lt(), ast.Gt: ast.GtE(), ast.GtE: ast.Gt(),
 }  # fmt: skip
 _TYPE_CALLS: Final = "isinstance", "issubclass", "cast", "super"
-_EMPTIED: Final = "__import__('chaos.mutants.empty').mutants.empty.emptied"
+_EMPTIED: Final = "__import__('chaos.mutants.probes').mutants.probes.emptied"
 
 
 class Mutant(NamedTuple):
@@ -32,13 +37,23 @@ class Mutant(NamedTuple):
     """This has no line number, so that it outlasts changes elsewhere in the file."""
     kind: str
     file: str
-    lines: range
+    function: str
+    span: Span
+    place: str
+    """Names the node in this version of the file. The mutants of one kind at one node share it."""
+    changed_values: tuple[int, ...]
+    """The kinds of the node's value, as `probes` has them, for which the mutant can behave otherwise."""
     right: str
     """The whole source of the file."""
     start: int
     end: int
     replacement: str
     """What takes the place of the bytes from `start` to `end`."""
+
+    @property
+    def lines(self) -> range:
+        """The lines of the node."""
+        return range(self.span[0], self.span[2] + 1)
 
     @property
     def wrong(self) -> str:
@@ -58,7 +73,8 @@ def mutants_of(file: str, source: str) -> Iterator[Mutant]:
     # A nested function comes later than the one around it, and so gives a mutation its name.
     found = {mutation: function.name for function in functions for mutation in _mutations(function)}
     uses = Counter[str]()
-    for (kind, node, new), function in found.items():
+    version = digest_of((file, source))
+    for (kind, node, new, changed), function in found.items():
         assert node.end_lineno is not None
         assert node.end_col_offset is not None
         old = ast.unparse(node)
@@ -67,21 +83,33 @@ def mutants_of(file: str, source: str) -> Iterator[Mutant]:
         name += f" #{uses[name]}" if uses[name] > 1 else ""
         start = offsets[node.lineno - 1] + node.col_offset
         end = offsets[node.end_lineno - 1] + node.end_col_offset
-        yield Mutant(name, kind, file, range(node.lineno, node.end_lineno + 1), source, start, end, new)
+        span = node.lineno, node.col_offset, node.end_lineno, node.end_col_offset
+        # A bench replaces the code of functions, which it finds by their lines.
+        padding = "\n" * (node.end_lineno - node.lineno)
+        kept = f"(False and ({_free_names(node)}){padding})" if kind == "statement" else f"({new}{padding})"
+        yield Mutant(
+            name, kind, file, function, span, f"{version} {kind} {start} {end}", changed, source, start, end, kept
+        )
+
+
+def _free_names(statement: ast.AST) -> str:
+    """Return the source of a tuple that mentions the statement's variables, so that a closure keeps its shape."""
+    names = {each.id for each in ast.walk(statement) if isinstance(each, ast.Name) and isinstance(each.ctx, ast.Load)}
+    return "".join(f"{name}," for name in sorted(names))
 
 
 def _mutations(function: Function) -> Iterator[Mutation]:
     for node in _nodes(function.body):
         for test, omitted in _tests(node, function):
             for condition, value in _operands(test, omitted):
-                yield from (("condition", condition, new) for new in _wrong_conditions(condition, value))
+                yield from (("condition", condition, *each) for each in _wrong_conditions(condition, value))
         if function.name != "__init__":
             if isinstance(node, ast.stmt) and _can_be_dropped(node):
-                yield "statement", node, "pass"
+                yield "statement", node, "pass", (OTHER,)
             if isinstance(node, ast.Call) and ast.unparse(node.func) not in _TYPE_CALLS:
                 for argument in (*node.args, *(each.value for each in node.keywords if each.arg)):
                     if _can_be_emptied(argument):
-                        yield "argument", argument, f"{_EMPTIED}({ast.unparse(argument)})"
+                        yield "argument", argument, f"{_EMPTIED}({ast.unparse(argument)})", (TRUE,)
 
 
 def _nodes(roots: list[ast.stmt] | list[ast.AST]) -> Iterator[ast.expr | ast.stmt | ast.comprehension]:
@@ -113,15 +141,16 @@ def _can_be_emptied(argument: ast.expr) -> bool:
             return True
 
 
-def _wrong_conditions(condition: ast.expr, omitted: bool | None) -> Iterator[str]:
+def _wrong_conditions(condition: ast.expr, omitted: bool | None) -> Iterator[tuple[str, tuple[int, ...]]]:
     """Yield the wrong forms of a condition. An omitted one is still evaluated, since it may bind a name."""
     source = ast.unparse(condition)
-    yield f"(not ({source}))"
+    yield f"(not ({source}))", (FALSE, TRUE)
     if omitted is not None:
-        yield f"(({source}) or True)" if omitted else f"(({source}) and False)"
+        yield (f"(({source}) or True)", (FALSE,)) if omitted else (f"(({source}) and False)", (TRUE,))
     match condition:
         case ast.Compare(left=left, ops=[operator], comparators=right) if type(operator) in _OTHER_BOUNDARY:
-            yield ast.unparse(ast.Compare(left, [_OTHER_BOUNDARY[type(operator)]], right))
+            at_boundary = TRUE if isinstance(operator, ast.LtE | ast.GtE) else FALSE
+            yield ast.unparse(ast.Compare(left, [_OTHER_BOUNDARY[type(operator)]], right)), (at_boundary,)
 
 
 def _tests(node: ast.AST, function: Function) -> Iterator[tuple[ast.expr, bool | None]]:
