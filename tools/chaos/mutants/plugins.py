@@ -185,5 +185,5 @@ def _replace_code(functions: list[FunctionType], file: Path) -> None:
     by_place = {(code.co_qualname, code.co_firstlineno): code for code in codes if code.co_name[0] != "<"}
     for function in functions:
         old = function.__code__
-        if (code := by_place.get((old.co_qualname, old.co_firstlineno))) is not None:
-            function.__code__ = code
+        if (new := by_place.get((old.co_qualname, old.co_firstlineno))) is not None:
+            function.__code__ = new

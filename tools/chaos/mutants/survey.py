@@ -113,7 +113,8 @@ class Survey:
         for number, mutant in enumerate(self._mutants.values()):
             by_file[mutant.file][mutant.kind, mutant.span] = number * probes.KINDS
         for file, hits in by_file.items():
-            tree = _Prober(hits).visit(ast.parse((package / file).read_bytes()))
+            tree = ast.parse((package / file).read_bytes())
+            _Prober(hits).visit(tree)
             start = ast.parse(f"import {probes.__name__} as {_PROBES}; {_PROBES}.log_to({hits_log!r})").body
             # The docstring and an import from `__future__` must stay first.
             position = sum(
