@@ -44,6 +44,7 @@ class Survey:
         self._tests: dict[str, SurveyedTest] = {}
         self._reaching: defaultdict[tuple[str, int], list[str]] = defaultdict(list)
         """By a place and a kind of value, the tests that have had it there."""
+        self._focus: dict[str, dict[str, float]] = {}
 
     def run(self, tests: Sequence[str], workers: int) -> None:
         """Run those of `tests` that have not met all these probes yet. Raises `RunError` if pytest cannot."""
@@ -76,6 +77,17 @@ class Survey:
         """Return the passing tests in which the mutant would change a step."""
         names = {name for kind in mutant.changed_values for name in self._reaching[mutant.place, kind]}
         return [self._tests[name] for name in sorted(names)]
+
+    def focus_on(self, file: str) -> dict[str, float]:
+        """Return how much each test is about `file`. Each of its hits there counts the more, the fewer tests have it."""
+        if file not in self._focus:
+            focus = defaultdict[str, float](float)
+            for place, mutant in self._mutants.items():
+                for kind in range(probes.KINDS if mutant.file == file else 0):
+                    for name in (names := self._reaching.get((place, kind), ())):
+                        focus[name] += 1 / len(names)
+            self._focus[file] = focus
+        return self._focus[file]
 
     def is_reached(self, mutant: Mutant) -> bool:
         """Return whether any passing test runs the mutant's node."""

@@ -88,17 +88,18 @@ class Trials:
     def _in_order(self, mutant: Mutant) -> list[SurveyedTest]:
         """Return the tests that have found a mutant of the same function, and then the others, the quickest first.
 
-        A test counts as quicker if it has found a mutant of the same file, and as slower for each quicker case of its
-        own function, since such cases mostly notice the same faults.
+        A test counts as quicker the more it is about the mutant's file, and if it has found a mutant there. It counts
+        as slower for each quicker case of its own function, since such cases mostly notice the same faults.
         """
         near, in_file = (self._finders[mutant.file, function] for function in (mutant.function, ""))
+        focus = self._survey.focus_on(mutant.file)
         cases = Counter[str]()
         ranks = {}
         tests = sorted(self._survey.tests_of(mutant), key=lambda each: each.cost_s)
         for each in tests:
             function = each.test.partition("[")[0]
             cases[function] += 1
-            weight = cases[function] * (FINDER_WEIGHT if each.test in in_file else 1)
+            weight = cases[function] * (FINDER_WEIGHT if each.test in in_file else 1) / focus[each.test]
             ranks[each.test] = each.test not in near, weight * each.cost_s
         return sorted(tests, key=lambda each: ranks[each.test])
 
