@@ -110,4 +110,4 @@ def test_each_harmless_mutant_and_each_directory_of_tests_exists():
     assert all((ROOT / "tests" / name).is_dir() for names in TESTS_OF_PACKAGES.values() for name in names)
     files = {PRODUCT / name.partition(":")[0] for name in HARMLESS}
     gone = HARMLESS.keys() - {each.name for each in of_paths(PRODUCT, files)}
-    assert not gone, "the code has changed: renew or delete these entries of harmless.toml"
+    assert not gone, "the code has changed: renew or delete these entries in tools/chaos/mutants/harmless"

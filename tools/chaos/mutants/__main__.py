@@ -1,7 +1,7 @@
 """Test the mutants of files, or of a diff, and print for each the test that notices it.
 
-A survivor gets a test of the harm that a user would see, or an entry in harmless.toml. The command resumes where it was
-interrupted, and tries a survivor again when its tests have changed. It exits with status 1 if any mutant survives.
+A survivor gets a test of the harm that a user would see, or an entry in the directory `harmless`. The command resumes
+where it was interrupted, and gives a survivor its new tests. It exits with status 1 if any mutant survives.
 """
 
 import argparse
@@ -26,7 +26,12 @@ from harness.processes import ROOT, RunError
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-HARMLESS: Final = tomllib.loads(Path(__file__).with_name("harmless.toml").read_text(encoding="utf-8"))
+HARMLESS: Final = {
+    name: entry["reason"]
+    for file in Path(__file__).with_name("harmless").glob("*.toml")
+    for entry in tomllib.loads(file.read_text(encoding="utf-8"))["harmless"]
+    for name in entry["mutants"]
+}
 """By a mutant's name, why no test can or need notice it."""
 SHOWN_CHARACTERS: Final = 200
 LOOK_AHEAD: Final = 200

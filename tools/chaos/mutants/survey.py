@@ -79,7 +79,7 @@ class Survey:
         return [self._tests[name] for name in sorted(names)]
 
     def focus_on(self, file: str) -> dict[str, float]:
-        """Return how much each test is about `file`. Each of its hits there counts the more, the fewer tests have it."""
+        """Return how much each test is about `file`. A hit there counts the more, the fewer tests have it."""
         if file not in self._focus:
             focus = defaultdict[str, float](float)
             for place, mutant in self._mutants.items():

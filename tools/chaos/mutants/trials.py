@@ -62,7 +62,7 @@ class Trials:
     def judge(self, mutant: Mutant, seconds: float) -> tuple[Outcome, str]:
         """Return the outcome and its evidence, after running the mutant's tests that cost up to `seconds` together."""
         if mutant.name in self._harmless:
-            return Outcome.HARMLESS, "see harmless.toml"
+            return Outcome.HARMLESS, " ".join(self._harmless[mutant.name].split())
         file = self._project.state / "verdicts" / f"{digest_of(mutant.wrong)}.json"
         record = msgspec.json.decode(file.read_bytes(), type=_Record) if file.exists() else _Record()
         tests = self._in_order(mutant)
