@@ -6,10 +6,29 @@ import itertools
 import pytest
 
 from causalcast import LastHolderError
-from tests.runtime.contract.buses import end_all, now, start, warnings
+from tests.runtime.contract.buses import end_all, now, start, warnings, ways_in
 from tests.runtime.contract.readers import GAP, ROOM, publish, rest
 from tests.runtime.contract.scene import promise, until
 from tests.runtime.internals import lift
+
+KEPT_FOR_ALL = (True, True, True), [0, 1]
+"""The first holder of a name among the `peers` of TCB gets the whole backlog, whenever it starts."""
+KEPT_FOR_RUNNING = (True, False, False), [0, 1]
+"""The backlog is sent, but a process may drop what is older than itself. So only an early peer is evidence."""
+LOST_IN_MERGE = (False, False, False), [GAP]
+"""Each bus has bootstrapped a group, and one of them gives way to the other."""
+AFTER_A_START_APART = {
+    ("tcb-dynamic", "peers"): KEPT_FOR_ALL,
+    ("tcb-dynamic", "join"): LOST_IN_MERGE,
+    ("pc", "peers"): KEPT_FOR_RUNNING,
+    ("pc", "join"): KEPT_FOR_RUNNING,
+    ("cptcast", "peers"): KEPT_FOR_RUNNING,
+    ("cptcast", "join"): KEPT_FOR_RUNNING,
+    ("vcube-ps", "peers"): KEPT_FOR_RUNNING,
+    ("locamu", "peers"): LOST_IN_MERGE,
+    ("locamu", "join"): LOST_IN_MERGE,
+}
+"""Whether `flush` succeeds if the peer has started before publication 0, before 1 or after both, and what it gets."""
 
 
 async def is_flushed(bus, timeout=1):
@@ -43,14 +62,15 @@ async def test_in_a_partition_flush_succeeds_exactly_if_nothing_was_published(sc
         assert await rest(messages, 0.5) == [0, *[1] * steps.count("publish")], steps
 
 
-@promise("join")
+@promise()
 async def test_a_bus_that_starts_apart_flushes_only_what_a_later_peer_gets(scene):
-    for starts_before in range(3):
+    """The peer starts before both publications, between them, or after them."""
+    for way, starts_before in itertools.product(ways_in(scene), range(3)):
         scene.network.divide({"a": 1})
-        (a,) = await start(scene, "a", "ab", way="join")
+        (a,) = await start(scene, "a", "ab", way=way)
         for number in range(3):
             if number == starts_before:
-                (b,) = await start(scene, "b", "ab", way="join")
+                (b,) = await start(scene, "b", "ab", way=way)
                 messages = await b.subscribe(ROOM).__aenter__()
             await asyncio.sleep(1)
             if number < 2:
@@ -58,9 +78,9 @@ async def test_a_bus_that_starts_apart_flushes_only_what_a_later_peer_gets(scene
                 lift(a)
                 assert not await is_flushed(a)
         scene.network.divide({})
-        if await is_flushed(a, 60):
-            got = await rest(messages, 30)
-            assert GAP in got or got == [0, 1], (starts_before, got)
+        verdicts, received = AFTER_A_START_APART[scene.stack.partition("(")[0], way]
+        assert await is_flushed(a, 30) == verdicts[starts_before], (way, starts_before)
+        assert await rest(messages, 30) == received, (way, starts_before)
         await end_all(scene)
 
 
