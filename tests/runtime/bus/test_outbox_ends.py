@@ -107,7 +107,7 @@ async def test_a_stop_wakes_the_waiting_senders_and_reports_the_loss_once(caplog
         assert outbox.stop("the disk has failed") == 1
         bus.has_room = True
         await outbox.settled()
-        assert not (len(outbox) or outbox.is_full or outbox.is_clear)
+        assert (len(outbox), outbox.is_full, outbox.is_clear) == (0, False, False)
         with pytest.raises(GroupClosedError, match="the disk has failed"):
             await asyncio.wait_for(waiting, 5)
         await asyncio.sleep(1)

@@ -49,9 +49,8 @@ async def change_a_subscription(bus, subscribers, entries, chance):
             await subscriber.messages.add(entry)
             subscriber.entries.add(entry)
         case "remove":
-            subscriber.messages.remove(
-                entry := chance.choice([*filter(subscriber.entries.__contains__, entries), entry])
-            )
+            entry = chance.choice([*(each for each in entries if each in subscriber.entries), entry])
+            subscriber.messages.remove(entry)
             subscriber.entries.discard(entry)
         case "end":
             subscribers.remove(subscriber)
