@@ -190,6 +190,18 @@ def test_a_name_that_is_replaced_twice_before_its_verdict_gives_one_gap(play):
     play(story)
 
 
+def test_a_hello_before_the_silence_does_not_hasten_the_verdict(play):
+    async def story(bus):
+        bus.hello("b", FIRST)
+        bus.silence("b", "c")
+        await asyncio.sleep(RETURN_S - 1)
+        bus.hello("b", SUCCESSOR)
+        await asyncio.sleep(RETURN_S - 1)
+        assert not bus.gaps
+
+    play(story)
+
+
 def test_nothing_is_probed_or_announced_after_the_stop(play):
     async def story(bus):
         bus.silence("b", "c")

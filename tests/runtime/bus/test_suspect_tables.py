@@ -56,8 +56,15 @@ def test_an_eviction_acquits_the_suspects_with_and_without_a_successor(is_replac
     assert not suspects.is_lost("b")
 
 
+def test_members_that_are_all_replaced_before_the_verdict_still_count_together():
+    suspects = partitioned("b", "c", now=50)
+    for name in "bc":
+        assert suspects.meet(name, SUCCESSOR, 150, 160)
+    assert suspects.is_lost("b")
+
+
 def test_one_gap_stands_for_all_that_were_lost_together_and_for_no_others():
-    suspects = partitioned("b", "c", "d", "e", "f")
+    suspects = partitioned("b", "c", "d", "e", "f", now=50)
     suspects.suspect("x", "x", 1, 100)
     suspects.suspect("y", "y", 1, 100)
     for name in "bcdx":
