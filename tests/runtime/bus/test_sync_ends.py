@@ -2,7 +2,9 @@
 
 import asyncio
 import contextlib
+import gc
 import threading
+import weakref
 from concurrent.futures import ThreadPoolExecutor
 from types import SimpleNamespace
 
@@ -10,18 +12,17 @@ import pytest
 
 import causalcast
 from causalcast import Bus, CallError, GroupClosedError, LastHolderError, SyncBus
-from causalcast.runtime.api.burst_calls import Burst
+from causalcast.runtime.api.burst_calls import WRITTEN_CALLS, Burst
 from causalcast.runtime.bus.internals import BusInternals
-from causalcast.runtime.bus.outbox import OUTBOX_MESSAGES
+from causalcast.runtime.bus.outbox import OUTBOX_MESSAGES, Outbox
 from causalcast.runtime.bus.sync_reader import BusThread
 from harness.ports import free_address
-from tests.runtime.internals import sleeping_threads
+from tests.runtime.internals import sleeping_threads, stop_thread_of
 from tests.waiting import PATIENCE_S, wait_until
 
 
 def lone_bus(**options):
-    address = free_address()
-    return SyncBus(Bus("lone", listen=address, **(options or {"peers": {"lone": address}})))
+    return SyncBus(Bus("lone", listen="127.0.0.1:0", **options))
 
 
 def has_thread():
@@ -108,7 +109,7 @@ def test_under_backpressure_the_outbox_is_bounded_and_no_call_overtakes_it(gate,
 
 @pytest.mark.parametrize("timeout", [0, 0.05])
 def test_a_close_that_cannot_send_the_outbox_reports_it_and_closes(gate, timeout, caplog):
-    inner = Bus("lone", listen=free_address())
+    inner = Bus("lone", listen="127.0.0.1:0")
     bus = SyncBus(inner).start()
     for payload in b"", b"1":
         bus.publish("t", payload)
@@ -231,3 +232,45 @@ def test_an_interrupted_entry_leaves_no_subscription(bus, monkeypatch):
     with pytest.raises(KeyboardInterrupt):
         messages.__enter__()
     wait_until(lambda: bus.status().subscriptions == 0)
+
+
+def test_only_the_rest_of_a_burst_returns_before_it_is_written(bus, monkeypatch):
+    calls = []
+    now = SimpleNamespace(monotonic=lambda: 2.0**40)
+    for module in "api.burst_calls", "bus.sync":
+        monkeypatch.setattr(f"causalcast.runtime.{module}.time", now)
+    put = Outbox.put
+    monkeypatch.setattr(Outbox, "put", lambda *given: calls.append("queued") or put(*given))
+    write_now = BusInternals.write_now
+    monkeypatch.setattr(BusInternals, "write_now", lambda given: calls.append("written") or write_now(given))
+    for topic in ["t"] * (WRITTEN_CALLS + 1) + ["new"]:
+        bus.publish(topic, b"")
+    assert calls == ["written"] * WRITTEN_CALLS + ["queued"] * 2
+
+
+def test_a_publication_after_a_burst_waits_for_it_within_its_timeout(gate, bus, monkeypatch):
+    with bus.subscribe("t") as messages:
+        bus.publish("t", b"1")
+        monkeypatch.setattr(Burst, "includes_next", lambda _: False)
+        gate.open_soon()
+        bus.publish("t", b"2", timeout=PATIENCE_S)
+        assert [messages.receive(0).payload for _ in range(2)] == [b"1", b"2"]
+
+
+@pytest.mark.parametrize("ending", ["the block", "the thread"])
+def test_an_end_wakes_the_thread_that_waits_for_a_message(ending):
+    with lone_bus() as bus, ThreadPoolExecutor(1) as pool, bus.subscribe("t") as messages:
+        reading = pool.submit(list, messages)
+        wait_until(lambda: sleeping_threads(messages))
+        messages.__exit__() if ending == "the block" else stop_thread_of(bus)
+        assert reading.result(PATIENCE_S) == []
+        with pytest.raises(GroupClosedError):
+            messages.receive()
+
+
+def test_a_subscription_that_has_ended_is_not_kept(bus):
+    with bus.subscribe("t") as messages:
+        ended = weakref.ref(messages)
+    del messages
+    bus.status()
+    wait_until(lambda: gc.collect() is not None and ended() is None)

@@ -7,13 +7,14 @@ import pytest
 
 import causalcast
 from causalcast import GapError, GroupClosedError, Prefix
+from causalcast.model import Gap
 from causalcast.protocols import stack as stack_named
 from causalcast.runtime.bus import topics as table_module
 from causalcast.runtime.bus.traffic import Traffic
 from tests.runtime.contract.buses import start, warnings
 from tests.runtime.contract.readers import GAP, publish, rest
 from tests.runtime.contract.scene import promise, until
-from tests.runtime.internals import group_of
+from tests.runtime.internals import announce_gap, group_of
 
 TOPICS = "a", "a.b", "b@c", "c"
 PREFIXES = Prefix("a"), Prefix("")
@@ -114,12 +115,12 @@ async def test_only_unread_bytes_count_against_the_bound_of_a_queue(scene):
 
 @promise("stability")
 async def test_a_quick_subscriber_keeps_up_with_a_publisher_that_never_yields(scene):
-    scene.limits(SUBSCRIPTION_MESSAGES=64, SUBSCRIPTION_BYTES=64_000, BATCH_PUBLICATIONS=4)
+    scene.limits(SUBSCRIPTION_MESSAGES=64, SUBSCRIPTION_BYTES=64_000, BATCH_PUBLICATIONS=8)
     (a,) = await start(scene, "a")
     async with a.subscribe("t", "u") as messages:
-        for size, topics in (1, "t"), (1, "tu"), (1, "tuv"), (4000, "t"), (4000, "tuv"):
+        for size, topics in (1, "t"), (1, "tu"), (1, "tutv"), (2000, "t"), (2000, "tutv"):
             reading = scene.spawn(rest(messages, 1))
-            count = 300 if size == 1 else 60
+            count = 900 if size == 1 else 200
             for number in range(count):
                 await a.publish(topics[number % len(topics)], str(number).rjust(size).encode())
             assert await reading == [each for each in range(count) if topics[each % len(topics)] != "v"], (size, topics)
@@ -144,7 +145,7 @@ async def test_a_subscription_refuses_changes_outside_its_block_and_on_a_closed_
         await messages.__aenter__()
     async with a.subscribe("t") as messages:
         with pytest.raises(RuntimeError, match="belongs to the event loop"):
-            await asyncio.to_thread(asyncio.run, messages.add("u"))
+            await asyncio.to_thread(asyncio.run, a.flush())
         await a.close()
         with pytest.raises(GroupClosedError):
             await messages.add("u")
@@ -193,3 +194,24 @@ async def test_a_rejoin_gives_one_gap_and_forgets_the_topics_that_were_left_mean
             await anext(messages)
         assert await rest(messages, 1) == [1]
     assert (c.status().gaps, c.status().topics) == (1, 0)
+
+
+@promise("stability")
+async def test_a_gap_names_the_missed_messages(scene):
+    (a,) = await start(scene, "a")
+    gaps = (Gap(origin="b", first=3, last=4, topic="t"),)
+    async with a.subscribe("t") as messages:
+        announce_gap(a, "t", gaps)
+        with pytest.raises(GapError) as raised:
+            await anext(messages)
+    assert raised.value.gaps == gaps
+
+
+@promise("stability")
+async def test_a_subscription_whose_entry_has_failed_cannot_be_entered_again(scene):
+    (a,) = await start(scene, "a")
+    messages = a.subscribe("")
+    with pytest.raises(causalcast.TopicError):
+        await messages.__aenter__()
+    with pytest.raises(RuntimeError, match="entered once"):
+        await messages.__aenter__()
