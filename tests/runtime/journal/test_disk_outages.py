@@ -269,7 +269,7 @@ def test_with_interval_a_commit_does_not_wait_for_the_disk_and_every_write_is_sy
     pair.run(story, peers={}, durability="interval", **options)
 
 
-def test_a_joiner_has_the_state_of_its_group_on_the_disk_when_its_start_returns(pair):
+def test_a_joiner_has_the_state_of_its_group_in_its_files_when_its_start_returns(pair):
     async def story():
         await pair.a.leave()
         await pair.a.close()

@@ -61,8 +61,8 @@ def test_a_burst_keeps_its_topic_and_its_times_over_a_kill(tmp_path, commits):
         async def burst():
             for number in range(100):
                 await sender.broadcast(b"%d" % number, "t")
-            if commits:
-                await sender.commit()
+                if commits and number % 25 == 24:
+                    await sender.commit()
             cluster.kill("a")
 
         cluster.run(burst())

@@ -6,9 +6,10 @@ import pytest
 
 import causalcast
 from causalcast.testing import Cluster
+from causalcast.testing.bottleneck import Bottleneck
 from tests.runtime.contract.scene import until
 from tests.runtime.internals import group_of, host_of
-from tests.runtime.plant import TOPIC, host, play
+from tests.runtime.plant import TOPIC, play
 
 LINE = ("r", "r.a", "r.a.b")
 
@@ -152,13 +153,40 @@ def test_a_node_stays_if_only_a_child_without_a_way_up_has_its_message(tmp_path)
 
 def test_a_replacement_evicts_a_silent_node_behind_it_that_its_contact_has_never_heard(tmp_path):
     async def scene(plant):
-        addresses = {name: f"{host(name)}:7400" for name in LINE}
-        await asyncio.gather(*(plant.start(name, join=[], peers=addresses) for name in LINE[:2]))
-        root = plant.nodes["r"]
-        await asyncio.sleep(1)
+        await plant.start(*LINE, "r.a.b.c")
+        await plant.kill("r.a.b.c")
         await plant.lose("r.a")
-        await asyncio.sleep(10)
         await plant.start("r.a")
-        assert root.members.names == ("r", plant.nodes["r.a"].identity)
+        contact = plant.nodes["r.a"]
+        await until(lambda: "r.a.b.c" in contact.members.names)
+        await plant.lose("r.a.b")
+        await asyncio.sleep(10)
+        await plant.start("r.a.b")
+        assert contact.members.names == ("r", contact.identity, plant.nodes["r.a.b"].identity)
+
+    play(scene, "locamu", tmp_path)
+
+
+def test_a_join_lasts_for_as_long_as_the_contact_hands_down_its_backlog(tmp_path, limits):
+    async def scene(plant):
+        await plant.start(*LINE[:2], compression="never")
+        await plant.kill("r")
+        for _ in range(20):
+            await plant.nodes["r.a"].broadcast(bytes(10_000), TOPIC)
+        limits(JOIN_S=3)
+        loop = asyncio.get_running_loop()
+        plant.network.bottlenecks["r-a", "r-a-b"] = Bottleneck(loop, 20_000, 10_000)
+        began = loop.time()
+        await plant.start("r.a.b", compression="never")
+        assert loop.time() - began > 9
+
+    play(scene, "locamu", tmp_path)
+
+
+def test_a_second_root_does_not_join_below_the_first_under_the_same_name(tmp_path):
+    async def scene(plant):
+        await plant.start("r")
+        with pytest.raises(causalcast.JoinError, match="the root 'r' joins through one of its children"):
+            await causalcast.open("r", listen="twin:7400", join=["r:7400"], stack="locamu").__aenter__()
 
     play(scene, "locamu", tmp_path)

@@ -4,6 +4,7 @@ import asyncio
 
 import pytest
 
+from causalcast.protocols.tcb.delivery.repair import DotRepair
 from causalcast.runtime.journal.inputs import MemberParked
 from causalcast.testing import Cluster
 from tests.runtime.contract.scene import until
@@ -109,3 +110,16 @@ def test_at_no_moment_more_messages_count_as_acknowledged_than_have_arrived(clus
                 assert host.departure.count_acknowledged() <= len(arrived)
 
     cluster.run(main())
+
+
+def test_a_parked_member_whose_link_has_acknowledged_everything_does_not_hold_the_last_message(cluster, monkeypatch):
+    cluster.group("b", journal=False, apply=repr)
+    sender = cluster.group("a", journal=False, apply=repr)
+    host = host_of(sender)
+    cluster.advance(3)
+    monkeypatch.setattr(DotRepair, "fetch", lambda *_: None)
+    host.perform(MemberParked("b"))
+    sender.send(b"1")
+    cluster.advance(0.1)
+    cluster.run(until(lambda: not host.links["b"].unacknowledged))
+    assert host.departure.has_unacknowledged

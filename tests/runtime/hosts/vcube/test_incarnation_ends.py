@@ -8,7 +8,7 @@ from causalcast import EvictedError, Lost, MembershipChanged, Message
 from causalcast.runtime.limits import SUSPECT_S
 from causalcast.testing import Cluster
 from tests.runtime.contract.scene import until
-from tests.runtime.internals import host_of
+from tests.runtime.internals import group_of, host_of, open_questions
 
 
 @pytest.fixture
@@ -110,3 +110,18 @@ def test_an_evicted_member_disconnects_from_those_that_do_not_know_it_yet(cluste
     cluster.run(until(lambda: cluster["a"].evicted))
     cluster.advance(0.1)
     assert not any(link.connected for link in cluster["c"].links() if link.peer == "a")
+
+
+def test_a_bus_keeps_nothing_of_its_flushes(cluster):
+    for name in "ab":
+        cluster.bus(name, stack="vcube-ps")
+
+    async def main(publisher, subscriber):
+        async with subscriber.subscribe("t"):
+            for _ in range(3):
+                await publisher.publish("t", b"x")
+                assert host_of(group_of(publisher)).departure.has_unacknowledged
+                await publisher.flush()
+                assert open_questions(group_of(publisher)) == 0
+
+    cluster.run(main(cluster["a"], cluster["b"]))
