@@ -12,6 +12,7 @@ from causalcast.runtime.bus.services.frames import REQUEST, Frame
 from tests.runtime.bus.scripted import Stopwatch, in_virtual_time
 
 PATIENCE_S = 2.1
+JOIN_EPOCHS = {"messages": 3}
 
 
 class Link:
@@ -94,11 +95,11 @@ class Member(Stopwatch):
         self.open = None
 
     def context(self):
-        return {"messages": self.taken}, {}
+        return {"messages": self.taken}, JOIN_EPOCHS
 
     def has_taken(self, context, join_epochs):
         if "forgotten" in self.known:  # the origin of the missing messages
-            return join_epochs is not None
+            return join_epochs == JOIN_EPOCHS
         return self.taken >= context["messages"]
 
     def is_evicted(self, name):
