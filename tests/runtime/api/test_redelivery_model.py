@@ -82,7 +82,7 @@ class Walk:
         expected.is_due = False
         expected.event = event
         for each in self.undone:
-            if each.is_due and expected.batch is not None:
+            if each.is_due and each.batch == expected.batch is not None:
                 each.event = None
 
     def finish(self, count):
@@ -138,6 +138,25 @@ def test_any_order_of_takes_sends_acknowledgements_and_restarts_follows_the_mode
         }
         for step in random.Random(seed).choices([*weights], [*weights.values()], k=400):
             step()
+
+
+def test_an_acknowledgement_from_an_earlier_iteration_ends_a_batch_that_is_coming_again():
+    with Cluster(1) as cluster:
+        bus = cluster.bus("b")
+        group = cluster.group("a", redeliver=True, stable=False)
+
+        async def main():
+            await anext(group)
+            group.done()
+            for payloads in ([b"1", b"2", b"3"], [b"4"], [b"5"]):
+                send_envelope(bus, "t", BATCH, len(payloads), batch_body(payloads))
+            events = [await anext(group) for _ in range(4)]
+            assert (await next_message(aiter(group))).payload == b"1"
+            group.done(events[-1])
+            group.done()
+            assert (await next_message(group)).payload == b"5"
+
+        cluster.run(main())
 
 
 def test_an_outdated_position_in_one_batch_acknowledges_nothing_of_the_next():
