@@ -228,3 +228,29 @@ async def test_a_node_announces_the_loss_of_what_it_has_only_kept_for_others(sce
     await d.close(0)
     await evict_behind_partition(scene, c)
     assert await rest(messages, 5) == [GAP]
+
+
+@on("tcb-dynamic")
+async def test_a_bus_whose_secret_is_gone_at_its_rejoin_has_a_status_and_closes(scene):
+    secret = scene.disks["r"].with_name("secret")
+    secret.write_text("s" * 40)
+    secret.chmod(0o600)
+    a, _, c = await start(scene, "abc", way="join", secret_file=secret)
+    secret.unlink()
+    await evict(a, c)
+    await until(lambda: any("c cannot join again" in each for each in warnings(scene)))
+    assert c.status().rejoins == 0
+    await c.flush()
+    await c.close()
+
+
+@on("tcb-dynamic")
+async def test_a_bus_that_has_failed_raises_no_second_error_at_its_close(scene):
+    _, c, _, at_c = await trio(scene)
+    scene.network.divide({"c": 1})
+    await publish(c, [1])
+    await anext(at_c)
+    scene.patch.setattr(Traffic, "receive", lambda *_: 1 / 0)
+    with pytest.raises(ZeroDivisionError):
+        await anext(at_c)
+    await c.close()

@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from causalcast import GroupClosedError
+from causalcast import GroupClosedError, LastHolderError
 from tests.runtime.bus.chosen_stacks import on
 from tests.runtime.contract.buses import bus_of, now, start
 from tests.runtime.contract.readers import GAP, ROOM, publish, rest
@@ -76,3 +76,14 @@ async def test_a_close_ends_the_services_and_the_requests_that_wait(scene):
             assert [each async for each in requests] == []
             with pytest.raises(GroupClosedError):
                 await asking
+
+
+@on("tcb-dynamic", "pc")
+async def test_a_second_close_does_not_hide_the_loss_from_the_first(scene):
+    a, _ = await start(scene, "ab")
+    await asyncio.sleep(2)
+    scene.network.divide({"a": 1})
+    await publish(a, [1])
+    results = await asyncio.gather(a.close(3), a.close(3), return_exceptions=True)
+    assert [type(each) for each in results] == [LastHolderError] * 2
+    await a.close()
