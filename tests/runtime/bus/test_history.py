@@ -34,6 +34,7 @@ def test_every_lost_topic_is_announced_and_no_topic_without_a_loss(seed, entries
             counts = {name: len(keys) - lacking * (name == origin) for name, keys in sent.items()}
             lost = {key for keys in sent[origin][max(counts[origin], 0) :] for key in keys}
             announced = history.lost_topics(group_that_has(counts))
+            assert history.has_lost(origin, group_that_has(counts)) == bool(lost)
             assert announced == lost or (lost and entries == 6 and announced == {ALL_TOPICS})
 
 

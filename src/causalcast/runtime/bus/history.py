@@ -54,6 +54,8 @@ class History:
 
     def has_lost(self, origin: ProcessId, may_be_lost: Callable[[ProcessId, str, int], bool]) -> bool:
         """Return whether a message of `origin` `may_be_lost`."""
+        if origin in self._dropped and may_be_lost(origin, ALL_TOPICS, self._dropped[origin]):
+            return True
         return any(each == origin and may_be_lost(each, topic, last) for (each, topic, _), last in self.last.items())
 
     def lost_topics(self, may_be_lost: Callable[[ProcessId, str, int], bool]) -> set[str]:
