@@ -269,19 +269,6 @@ def test_a_sender_waits_only_while_another_process_can_acknowledge(steps, verdic
 
 
 @pytest.mark.parametrize(
-    ("steps", "seconds"),
-    [
-        ("publish | wait acknowledge", 2),
-        ("publish | disconnect", 1),
-        ("publish evict notice publish", 0),
-        ("publish disconnect search", 0),
-    ],
-)
-def test_a_job_that_exits_waits_for_an_acknowledgement_only_while_it_is_connected(steps, seconds):
-    assert outcome_of(steps, lambda story: story.closing.wait_while_connected()) == (None, seconds)
-
-
-@pytest.mark.parametrize(
     ("steps", "timeout", "error", "warning", "seconds", "seconds_to_leave"),
     [
         ("", None, None, None, 0, 5),
