@@ -58,6 +58,16 @@ def test_a_dropped_message_still_counts_after_an_older_one_of_its_origin_is_drop
     assert history.lost_topics(group_that_has({"a": 3, "b": 1})) == {ALL_TOPICS}
 
 
+def test_a_lost_own_message_counts_after_its_entry_is_dropped(limits):
+    limits(module, ENTRIES=4)
+    history = History()
+    for counter, key in enumerate("wxyzw", 1):
+        history.add_mixed(tag("a", counter), key)
+    history.add_mixed(tag("b", 1), "v")
+    assert history.has_lost("a", group_that_has({"a": 4}))
+    assert not history.has_lost("a", group_that_has({"a": 5}))
+
+
 def test_only_the_latest_origins_of_dropped_entries_are_kept(limits):
     limits(module, ENTRIES=4)
     history = History()

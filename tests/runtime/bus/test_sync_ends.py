@@ -16,7 +16,8 @@ from causalcast.runtime.api.burst_calls import WRITTEN_CALLS, Burst
 from causalcast.runtime.bus.internals import BusInternals
 from causalcast.runtime.bus.outbox import OUTBOX_MESSAGES, Outbox
 from causalcast.runtime.bus.sync_reader import BusThread
-from harness.ports import free_address
+from causalcast.runtime.limits import COALESCE_S
+from harness.ports import HOST, free_address, free_range
 from tests.runtime.internals import sleeping_threads, stop_thread_of
 from tests.waiting import PATIENCE_S, wait_until
 
@@ -274,3 +275,32 @@ def test_a_subscription_that_has_ended_is_not_kept(bus):
     del messages
     bus.status()
     wait_until(lambda: gc.collect() is not None and ended() is None)
+
+
+@pytest.mark.parametrize(("spent_s", "left_s"), [(2, 3), (9, COALESCE_S)])
+@pytest.mark.parametrize("call", ["flush", "request"])
+def test_a_call_passes_on_the_rest_of_its_timeout_and_never_zero(gate, bus, monkeypatch, call, spent_s, left_s):
+    async def note(_bus, *arguments, timeout=None):
+        given.append(timeout or arguments[-1])
+
+    given = []
+    bus.publish("t", b"1")
+    times = iter((0, spent_s))
+
+    def read_clock():
+        gate.is_open = True
+        return next(times, spent_s)
+
+    monkeypatch.setattr("causalcast.runtime.bus.sync.time", SimpleNamespace(monotonic=read_clock))
+    monkeypatch.setattr(Bus, call, note)
+    bus.flush(5) if call == "flush" else bus.request("echo", b"", 5)
+    assert given == [left_s]
+
+
+def test_a_worker_with_a_subscription_only_logs_the_outbox_that_it_cannot_send(gate, tmp_path, caplog):
+    bus = SyncBus(causalcast.WorkerBus(tmp_path, listen=f"{HOST}:{free_range(4)[0]}")).start()
+    with bus.subscribe("u"):
+        for payload in b"", b"1":
+            bus.publish("t", payload)
+    bus.close(0.05)
+    assert "could not send its last 1 messages" in caplog.text

@@ -93,9 +93,11 @@ async def test_subscriptions_that_change_within_bursts_get_exactly_their_topics(
 async def test_a_close_within_a_burst_leaves_the_own_subscribers_all_of_it(scene):
     (a,) = await start(scene, "a")
     messages = await a.subscribe("t").__aenter__()
+    reading = scene.spawn(rest(messages))
+    await asyncio.sleep(1)
     await publish(a, range(5), "t")
     await a.close()
-    assert [int(each.payload) async for each in messages] == [*range(5)]
+    assert await reading == [*range(5)]
 
 
 @promise("stability")
