@@ -1,4 +1,4 @@
-"""What a bus tells the outbox of its blocking wrapper."""
+"""What a bus tells the outbox of its blocking wrapper, and how it decodes the names in its status."""
 
 import asyncio
 
@@ -6,6 +6,7 @@ import pytest
 
 from causalcast import GroupClosedError, TopicError
 from causalcast.runtime.bus.internals import BusInternals
+from causalcast.runtime.bus.status import with_plain_names
 from tests.runtime.bus.chosen_stacks import on
 from tests.runtime.contract.buses import start
 from tests.runtime.contract.readers import publish
@@ -50,3 +51,7 @@ async def test_a_message_that_is_written_now_waits_for_no_later_one(scene):
         BusInternals(a).write_now()
         await publish(a, [3], "t")
         assert len({(await anext(messages)).tag for _ in range(3)}) == 3
+
+
+def test_names_are_decoded_in_every_part_of_a_status():
+    assert with_plain_names({"a": ("b", 1), "c": "d"}, str.upper) == {"A": ("B", 1), "C": "D"}

@@ -117,6 +117,15 @@ async def test_a_stop_wakes_the_waiting_senders_and_reports_the_loss_once(caplog
 
 
 @on_a_loop
+async def test_a_stop_ends_the_wait_of_a_call_for_which_there_was_room():
+    async with filled(SlowBus(has_room=True), ()) as outbox:
+        asyncio.get_running_loop().call_soon(outbox.stop, "it ends")
+        outbox.put("t", b"1")
+        await outbox.settled()
+        assert not len(outbox)
+
+
+@on_a_loop
 async def test_a_bus_that_fails_without_room_ends_its_outbox(caplog):
     bus = SlowBus(refuses=True)
     async with filled(bus, ()) as outbox:
@@ -174,7 +183,7 @@ async def test_a_sender_needs_no_further_call_at_whichever_line_it_meets_the_tas
 @on_a_loop
 async def test_a_publication_that_meets_the_stop_either_raises_or_is_counted_as_lost():
     for number in itertools.count():
-        async with filled(SlowBus(), ()) as outbox:
+        async with filled(bus := SlowBus(), ()) as outbox:
             has_raised = True
             with at_line(number, "put", lambda outbox=outbox: outbox.stop("it ends")) as lost:  # noqa: SIM117
                 with contextlib.suppress(GroupClosedError):
@@ -182,5 +191,6 @@ async def test_a_publication_that_meets_the_stop_either_raises_or_is_counted_as_
                     has_raised = False
             if not lost:
                 break
-            assert has_raised + lost[0] == 1, number
+            outbox.hand_over()
+            assert (has_raised + lost[0], bus.sent) == (1, []), number
     assert number > 5

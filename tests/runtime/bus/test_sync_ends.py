@@ -18,7 +18,7 @@ from causalcast.runtime.bus.outbox import OUTBOX_MESSAGES, Outbox
 from causalcast.runtime.bus.sync_reader import BusThread
 from causalcast.runtime.limits import COALESCE_S
 from harness.ports import HOST, free_address, free_range
-from tests.runtime.internals import sleeping_threads, stop_thread_of
+from tests.runtime.internals import announce_gap_in_thread, sleeping_threads, stop_thread_of
 from tests.waiting import PATIENCE_S, wait_until
 
 
@@ -304,3 +304,25 @@ def test_a_worker_with_a_subscription_only_logs_the_outbox_that_it_cannot_send(g
             bus.publish("t", payload)
     bus.close(0.05)
     assert "could not send its last 1 messages" in caplog.text
+
+
+def test_a_reader_gets_the_message_whose_publication_was_interrupted(bus, in_burst, monkeypatch):
+    def interrupt(*_):
+        monkeypatch.setattr(asyncio.BaseEventLoop, "call_soon_threadsafe", wake)
+        raise KeyboardInterrupt
+
+    wake = asyncio.BaseEventLoop.call_soon_threadsafe
+    with bus.subscribe("t") as messages:
+        monkeypatch.setattr(asyncio.BaseEventLoop, "call_soon_threadsafe", interrupt)
+        with pytest.raises(KeyboardInterrupt):
+            bus.publish("t", b"1")
+        assert messages.receive().payload == b"1"
+
+
+def test_the_time_that_on_gap_takes_counts_against_the_timeout(bus, monkeypatch):
+    clock = SimpleNamespace(now=1.0, monotonic=lambda: clock.now)
+    monkeypatch.setattr("causalcast.runtime.bus.sync_reader.time", clock)
+    with bus.subscribe("t", on_gap=lambda _: setattr(clock, "now", 10_000.0)) as messages:
+        announce_gap_in_thread(bus, "t")
+        with pytest.raises(TimeoutError):
+            messages.receive(5000)

@@ -1,6 +1,7 @@
 """A subscription gets exactly what was published to its topics while it had them, within the bounds of its queue."""
 
 import asyncio
+import gc
 import random
 
 import pytest
@@ -217,3 +218,20 @@ async def test_a_subscription_whose_entry_has_failed_cannot_be_entered_again(sce
         await messages.__aenter__()
     with pytest.raises(RuntimeError, match="entered once"):
         await messages.__aenter__()
+
+
+@promise("stability")
+async def test_an_error_of_on_gap_that_no_read_has_raised_is_logged(scene):
+    async def reload(_gap):
+        await asyncio.sleep(2)
+        raise KeyError("the reload has failed")
+
+    (a,) = await start(scene, "a")
+    errors = []
+    asyncio.get_running_loop().set_exception_handler(lambda _, context: errors.append(type(context["exception"])))
+    async with a.subscribe("t", on_gap=reload) as messages:
+        announce_gap(a, "t", ())
+        await rest(messages, 1)
+        await asyncio.sleep(2)
+    gc.collect()
+    assert errors == [KeyError]
