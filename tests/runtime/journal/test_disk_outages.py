@@ -19,7 +19,7 @@ from causalcast.testing import Cluster
 from causalcast.testing.disk import Disk
 from causalcast.testing.process import VirtualMachine, VirtualProcess
 from tests.runtime.contract.scene import next_message
-from tests.runtime.internals import send_envelope
+from tests.runtime.internals import host_of, send_envelope
 
 
 class Pair:
@@ -284,3 +284,38 @@ def test_a_joiner_has_the_state_of_its_group_in_its_files_when_its_start_returns
         assert dict(pair.a.state) == {"row": b"1"}
 
     pair.run(story, apply=repr)
+
+
+def test_a_commit_that_works_again_wakes_the_broadcast_that_waits_for_the_disk(pair):
+    async def story():
+        group = pair.a
+        pair.disk.full = True
+        group.send(b"1")
+        await asyncio.sleep(0.1)
+        waiting = asyncio.create_task(group.broadcast(b"2"))
+        await asyncio.sleep(0.1)
+        assert not waiting.done()
+        pair.disk.full = False
+        while group.status().obstacle:
+            await asyncio.sleep(0.003)
+            with contextlib.suppress(JournalError):
+                group.try_commit(bool)
+        await asyncio.sleep(1e-6)
+        assert waiting.result().counter == 2
+
+    pair.run(story, peers={}, apply=repr, durability="interval")
+
+
+def test_nothing_is_durable_and_no_frame_may_leave_while_a_sync_hangs(pair):
+    async def story():
+        host = host_of(pair.a)
+        pair.disk.hung = True
+        pair.a.send(b"1")
+        waiting = asyncio.create_task(host.storage.recorder.durable())
+        await asyncio.sleep(HUNG_S + 1.1)
+        assert (waiting.done(), host.may_write()) == (False, False)
+        pair.disk.hung = False
+        await waiting
+        assert host.may_write()
+
+    pair.run(story, peers={}, durability="interval")
