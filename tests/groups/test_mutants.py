@@ -92,6 +92,13 @@ def test_the_command_judges_by_the_tests_that_reach_a_line_and_resumes(project, 
     assert verdicts()[1] == ["found", "found", "SURVIVED", "found", "no mutant"]
 
 
+def test_a_test_that_fails_in_its_place_without_the_mutant_finds_nothing(project, capfd):
+    first = "import shop.cart\nseen = []\ndef test_first(): seen.append(1)\n"
+    (project.root / "test_order.py").write_text(first + "def test_second(): shop.cart.empty([]); assert seen")
+    assert main(["--tests", "test_order.py", "--workers", "1", "--only", "clear"], project) == 1
+    assert capfd.readouterr().out.startswith("SURVIVED")
+
+
 def test_a_diff_has_only_the_mutants_of_its_lines(project):
     for command in "init -q", "add .", "-c user.name=a -c user.email=a@example.org commit -qm first":
         subprocess.run(["git", *command.split()], cwd=project.root, check=True)

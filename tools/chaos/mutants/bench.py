@@ -27,8 +27,20 @@ class Bench:
         self._connection = connection
 
     def first_failure(self, mutant: Mutant, tests: list[SurveyedTest]) -> str:
-        """Run `tests` with the mutant, and return the first that fails, with the reason, or nothing."""
-        self._write(mutant.file, mutant.wrong)  # child processes of the tests import this
+        """Run `tests` with the mutant, and return the first that fails, with the reason, or nothing.
+
+        A test may fail or seem to hang only because of its place, for example if it must start a shared fixture. So a
+        failure counts only if the same tests pass without the mutant. Otherwise that test is left out.
+        """
+        while failure := self._run(mutant, mutant.wrong, tests):
+            count = next(number for number, each in enumerate(tests, 1) if failure.startswith(f"{each.test}: "))
+            if not (unrelated := self._run(mutant, mutant.right, tests[:count])):
+                break
+            tests = [each for each in tests if not unrelated.startswith(f"{each.test}: ")]
+        return failure
+
+    def _run(self, mutant: Mutant, source: str, tests: list[SurveyedTest]) -> str:
+        self._write(mutant.file, source)  # child processes of the tests import this
         try:
             self._connection.send(Trial(_module_of(self._package, mutant.file), tests))
             return str(self._connection.recv())

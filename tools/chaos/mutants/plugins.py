@@ -53,7 +53,7 @@ class SurveyedTest(msgspec.Struct, frozen=True):
 
 
 class Trial(msgspec.Struct):
-    """A mutant for a bench, whose file already has the wrong source."""
+    """What a bench is to run. The module's file already has the source that is to be tried."""
 
     module: str
     tests: list[SurveyedTest]
