@@ -3,45 +3,14 @@
 import asyncio
 import contextlib
 import itertools
-import sys
 
 import pytest
 
 from causalcast import GroupClosedError, NoRoomError
 from causalcast.runtime.bus import outbox as module
 from causalcast.runtime.bus.outbox import OUTBOX_BYTES, Outbox
-from tests.clock import until
 from tests.datatypes.replicas import on_a_loop
-
-
-class SlowBus:
-    """Without room, `publish` waits, or raises if the bus `refuses`. It can exceed its window by `spare` messages."""
-
-    name = "slow"
-
-    def __init__(self, *, has_room=False, refuses=False, spare=9):
-        self.has_room = has_room
-        self.refuses = refuses
-        self.spare = spare
-        self.has_ended = False
-        self.sent = []
-
-    def check_not_ended(self):
-        if self.has_ended:
-            raise GroupClosedError("it has failed")
-
-    async def publish(self, _topic, payload):
-        if self.refuses and not self.has_room:
-            raise NoRoomError("an operator must act")
-        await until(lambda: self.has_room)
-        self.sent.append(payload)
-
-    def publish_without_room(self, _topic, payload):
-        self.spare -= 1
-        if self.spare == -1:  # only once, so that a later message could overtake this one
-            return False
-        self.sent.append(payload)
-        return True
+from tests.runtime.bus.interleaving import SlowBus, at_line
 
 
 @contextlib.asynccontextmanager
@@ -56,27 +25,6 @@ async def filled(bus, payloads=(b"1", b"2", b"3")):
     outbox.stop("the test is over")
     await asyncio.sleep(1)
     assert asyncio.all_tasks() == before
-
-
-@contextlib.contextmanager
-def at_line(number, function, act):
-    """Call `act` before the line with this number among those that the outbox's `function` runs, as a thread might."""
-    lines = itertools.count()
-    done = []
-
-    def trace(frame, event, _):
-        if frame.f_code.co_filename != module.__file__ or frame.f_code.co_name != function:
-            return None
-        if event == "line" and next(lines) == number:
-            done.append(act())
-        return trace
-
-    former = sys.gettrace()
-    sys.settrace(trace)
-    try:
-        yield done
-    finally:
-        sys.settrace(former)
 
 
 @pytest.mark.parametrize("refuses", [False, True], ids=["backpressure", "a full backlog"])
@@ -171,7 +119,7 @@ async def test_a_sender_needs_no_further_call_at_whichever_line_it_meets_the_tas
     for number in itertools.count():
         bus = SlowBus(has_room=True)
         async with filled(bus, ()) as outbox:
-            with at_line(number, "_publish_waiting", lambda outbox=outbox: outbox.put("t", b"2")) as done:
+            with at_line(number, module, "_publish_waiting", lambda outbox=outbox: outbox.put("t", b"2")) as done:
                 outbox.put("t", b"1")
                 await asyncio.sleep(1)
             assert bus.sent == [b"1", b"2"][: 1 + len(done)], number
@@ -185,7 +133,7 @@ async def test_a_publication_that_meets_the_stop_either_raises_or_is_counted_as_
     for number in itertools.count():
         async with filled(bus := SlowBus(), ()) as outbox:
             has_raised = True
-            with at_line(number, "put", lambda outbox=outbox: outbox.stop("it ends")) as lost:  # noqa: SIM117
+            with at_line(number, module, "put", lambda outbox=outbox: outbox.stop("it ends")) as lost:  # noqa: SIM117
                 with contextlib.suppress(GroupClosedError):
                     outbox.put("t", b"1")
                     has_raised = False
