@@ -1,7 +1,7 @@
-"""A member of an overlay names the neighbours for whose links it keeps pausing the group's bulk senders.
+"""A member of an overlay reports the neighbours whose slow links keep making it pause the group's bulk senders.
 
 A backlog comes and goes under a steady load, so the pauses for one neighbour are added up. A member cannot tell which
-end of its link is slow. The member on the slow line is the one that all reports have in common.
+end of its link is slow. The member on the slow network link is the one that all reports have in common.
 """
 
 from __future__ import annotations
@@ -17,9 +17,9 @@ if TYPE_CHECKING:
     from causalcast.model import ProcessId
 
 NAMED_AFTER_S: Final = 10.0
-"""A neighbour is named once the senders have been paused for so long because of its link."""
+"""A neighbour is reported as a bottleneck once its link has paused the senders for this many seconds in total."""
 FORGOTTEN_AFTER_S: Final = 30.0
-"""It is forgotten once its link has caused no pause for so long."""
+"""A neighbour stops counting as a bottleneck once its link has caused no pause for this many seconds."""
 
 
 @dataclass(slots=True)
@@ -34,14 +34,14 @@ class _Pauses:
 
 
 class BottleneckReport:
-    """The recent pauses that each of one member's links has caused."""
+    """Adds up, for each of a member's links, how long the link's congestion has recently paused the senders."""
 
     def __init__(self, log: Callable[[int, str], None]) -> None:
         self._log = log
         self._pauses: dict[ProcessId, _Pauses] = {}
 
     def add(self, peer: ProcessId, seconds: float, carried_bytes: int) -> None:
-        """Count a pause of `seconds`, in which the link to `peer` has carried so many bytes."""
+        """Record that senders were paused for `seconds`, during which the link to `peer` carried `carried_bytes`."""
         self._pauses = self._recent()
         pauses = self._pauses.setdefault(peer, _Pauses())
         was_named = pauses.seconds >= NAMED_AFTER_S
@@ -56,7 +56,7 @@ class BottleneckReport:
             )
 
     def rates(self) -> dict[ProcessId, int]:
-        """Return the named neighbours, each with the mean bytes a second of its link during the pauses."""
+        """Return the neighbours that are bottlenecks, each with its link's mean bytes a second during the pauses."""
         return {peer: each.rate for peer, each in self._recent().items() if each.seconds >= NAMED_AFTER_S}
 
     def _recent(self) -> dict[ProcessId, _Pauses]:

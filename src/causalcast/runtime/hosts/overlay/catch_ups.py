@@ -1,4 +1,6 @@
-"""`CatchUps` tells how old the messages are that a link is sent late, since its session knows only when it got them.
+"""`CatchUps` measures a neighbour's lag while it is sent older messages that it lacks, which is called a catch-up.
+
+A session alone would understate the lag, since it knows only when the messages were queued on it.
 
 A new link begins with what its peer lacks, and a lazy link of CPTCast is sent its whole queue when it joins the tree.
 """
@@ -19,32 +21,32 @@ if TYPE_CHECKING:
 
 _DELIVERED: Final = "delivered messages"
 _PER_PEER: Final = 16
-"""So many catch-ups of one link are followed. A further one shows only its time in the session."""
+"""The most catch-ups to track on one link. For any further one, the lag counts only the time in the session's queue."""
 
 
 class _CatchUp(NamedTuple):
     session: Session
     made_bytes: int
-    """The bytes of the session up to the end of the catch-up."""
+    """The offset in the session's output at which the catch-up's messages end."""
     waiting_bytes: int
-    """How many of them had not been carried when it began."""
+    """The bytes up to the end of the catch-up that had not been transmitted when it began."""
     position: int
-    """The layer's position at that time."""
+    """The position in the protocol's log of delivered messages when the catch-up began."""
     messages: int
 
 
 class CatchUps:
-    """The catch-ups that still wait on this machine."""
+    """Tracks the older messages that are queued for neighbours which lack them, until they have been transmitted."""
 
     def __init__(self, sessions: Sessions, layer: SafeLinks, outbox: Mapping[ProcessId, Sequence[bytes]]) -> None:
-        """`outbox` has the frames of the present step, which the sessions have yet to get."""
+        """`outbox` has the frames that the current protocol step has produced but not yet handed to the sessions."""
         self._outbox = outbox
         self._sessions = sessions
         self._layer = layer
         self._running: dict[ProcessId, list[_CatchUp]] = {}
 
     def began(self, peer: ProcessId, messages: int) -> None:
-        """Note that `peer` has just been sent so many earlier messages, which it lacks."""
+        """Record that older messages, `messages` in number, have just been queued for `peer`, which lacks them."""
         session = self._sessions.session_with(peer)
         if session is None or not messages:
             return
@@ -61,9 +63,9 @@ class CatchUps:
         return min(catch_up.made_bytes - self._sessions.carried_bytes(catch_up.session), catch_up.waiting_bytes)
 
     def uncarried(self) -> Iterator[Unacknowledged]:
-        """Yield the delivered messages from the first one on that each catch-up has not carried, by its bytes."""
+        """Yield how many delivered messages each catch-up is behind, estimated from its untransmitted bytes."""
         position = self._layer.position
-        # Nobody is known to lack these yet, but their times are needed if a new neighbour does.
+        # No neighbour is known to lack the retained messages, but their delivery times are needed if a new one does.
         yield Unacknowledged(_DELIVERED, position, self._layer.kept_count, ())
         for peer, running in [*self._running.items()]:
             waiting = [(each, left) for each in running if (left := self._left_bytes(peer, each)) > 0]

@@ -42,10 +42,10 @@ if TYPE_CHECKING:
     from causalcast.runtime.hosts.overlay.sessions import Sessions
 
 _LENGTHS: Final = 8
-"""A pause's number is a serial number times this, plus how often `PAUSE_LEAST_S` is doubled for its length."""
+"""The number of possible pause lengths. A pause's id is `serial * _LENGTHS + doublings of PAUSE_LEAST_S`."""
 _SERIALS: Final = 2**60
 _REMEMBERED: Final = 1024
-"""So many of the latest pauses are recognised when they come again over another link."""
+"""How many recent pause ids to remember, in order to drop duplicates that arrive over another link."""
 
 
 @dataclass(slots=True)
@@ -56,7 +56,7 @@ class _LinkBacklog:
     paid_until: float
     looked_at: float
     carried_bytes: int | None = None
-    """How much the session had carried at the last look."""
+    """The bytes that the session had transmitted at the last poll."""
 
 
 class CongestionControl:
@@ -65,7 +65,7 @@ class CongestionControl:
     def __init__(
         self, sessions: Sessions, layer: SafeLinks | None, changed: Callable[[], None], log: Callable[[int, str], None]
     ) -> None:
-        """`changed` wakes those who wait for room."""
+        """`changed` wakes the senders that are blocked by backpressure."""
         self.bottlenecks = BottleneckReport(log)
         self.is_paused = False
         self.allowance = 0.0
@@ -83,11 +83,11 @@ class CongestionControl:
         self._resuming: asyncio.TimerHandle | None = None
 
     def spend(self, size: int) -> None:
-        """Count the bytes of an own message that is sent during a pause."""
+        """Subtract a message of `size` bytes from what this member may still send during the current pause."""
         self.allowance -= size
 
     def stop(self) -> None:
-        """Cancel the timers."""
+        """Cancel the timers that poll the backlogs and end the current pause."""
         for timer in (self._looking, self._resuming):
             if timer is not None:
                 timer.cancel()
@@ -117,7 +117,7 @@ class CongestionControl:
         self._looking = self._loop.call_later(seconds, self._look)
 
     def _look(self) -> None:
-        """Settle each link's credit, and begin or renew a pause for those that have some."""
+        """Update each backlogged link's credit, and begin or renew a pause of the senders if any link has credit."""
         self._looking = None
         now = self._loop.time()
         self._backlogs = {session: each for session, each in self._backlogs.items() if self._has_backlog(session)}
@@ -139,7 +139,7 @@ class CongestionControl:
         self._changed()
 
     def _settle(self, session: Session, backlog: _LinkBacklog, now: float) -> bool:
-        """Credit a link with what it has carried since the last look, and return whether senders are to wait for it."""
+        """Credit a link for the bytes transmitted since the last poll. Return whether senders must pause for it."""
         # Written bytes would not do: a link of CPTCast writes nothing while its announcement waits in the kernel.
         carried_bytes = self._sessions.carried_bytes(session)
         new_bytes = 0 if backlog.carried_bytes is None else carried_bytes - backlog.carried_bytes
@@ -164,7 +164,7 @@ class CongestionControl:
     # ------------------------------------------------------------------ at every member
 
     def pause(self, number: int, source: Session | None = None) -> None:
-        """Observe the pause `number` and pass it on, unless it has come before."""
+        """Obey the `PAUSE` frame with the id `number` and forward it to the neighbours, unless it is a duplicate."""
         if number in self._seen:
             return
         self._seen[number] = None

@@ -22,15 +22,16 @@ if TYPE_CHECKING:
     from causalcast.runtime.transport.endpoint import LinkState
 
 OWED: Final = ("waiting", "buffered")
-"""Tables of a process with messages that only it may have."""
+"""The names of the protocol's tables that hold messages which no other member may have received yet."""
 HANDOVER_S: Final = 1.0
-"""How long a member that leaves waits for them to be empty, which under traffic they never are. For its own last
-message it waits longer.
+"""How long a leaving member waits for the protocol's queues of unforwarded messages to empty.
+
+Under traffic they never do. The member waits longer for the acknowledgement of its own last message.
 """
 
 
 class OverlayDeparture(Departure):
-    """The end of one member of an overlay."""
+    """The graceful leave and shutdown of one member of an overlay."""
 
     _host: OverlayHost
 
@@ -58,7 +59,7 @@ class OverlayDeparture(Departure):
         sent = own.sent
         with own.hurrying():
             while not await host.until(lambda: own.shared >= sent, CONFIRM_SOON_S):
-                # A lost neighbour may have been the only link to other members, so these are called first.
+                # A lost neighbour may have been the only link to other members, so try to reach them before failing.
                 is_alone = not (host.mesh.neighbours() or await host.detector.find_member(LATE_S))
                 if is_alone and is_futile():
                     return False
@@ -79,7 +80,7 @@ class OverlayDeparture(Departure):
         return peer in self._host.mesh.missing
 
     def is_leave_heard(self, *, has_finished: bool) -> bool:
-        # Nobody lists the members of an overlay, so only the messages need a confirmation.
+        # An overlay has no member list to update, so a leave needs only the messages to be acknowledged.
         return not self._host.own_messages
 
     async def _wait_until_confirmed(self) -> None:
@@ -94,12 +95,13 @@ class OverlayDeparture(Departure):
         return super().unfinished(links)
 
     async def finish(self) -> None:
-        """Leave the group, and wait until the others have read all that was sent."""
+        """Leave the group, and wait until the neighbours have read everything that this member has sent."""
         host = self._host
         if host.failure is not None:
             return
         host.stop_holding_writes()
-        host.storage.save_soon()  # now, since the others may take all the time that there is to close
+        # Save now, since waiting for the neighbours may use up the whole timeout of the close.
+        host.storage.save_soon()
         if host.membership.is_member and not host.is_retired:
             await self._pass_all_on()
             host.membership.leave()
@@ -109,10 +111,10 @@ class OverlayDeparture(Departure):
             await host.change()
 
     async def _pass_all_on(self) -> None:
-        """Give the neighbours the messages that they lack, and the names of the members that this one misses."""
+        """Give the neighbours the messages that they lack, and the names of members that are unreachable from here."""
         host = self._host
         end = host.loop.time() + HANDOVER_S
-        # The confirmation comes first, since the neighbours may be about to close too.
+        # Get this member's messages acknowledged first, since the neighbours may be about to close too.
         with host.own_messages.hurrying():
             async with contextlib.nullcontext() if host.handover is None else host.handover.closing():
                 await self._wait_until_confirmed()
@@ -123,7 +125,7 @@ class OverlayDeparture(Departure):
         return any(map(self._host.process.tables().get, OWED))
 
     def last_event(self) -> MembershipChanged | None:
-        """Return the event of this member's own leave, if the application has not taken it."""
+        """Return the event of this member's own leave, if the application has not consumed it."""
         host = self._host
         event = host.inbox.queue[-1] if host.inbox.queue else None
         return event if isinstance(event, MembershipChanged) and host.is_retired else None

@@ -6,8 +6,8 @@
 
 `Group` asks it before each send, and the sessions report their backlogs and the pauses that peers ask for.
 
-A member does not wait for another member to get its messages if the ports of all other members refuse connections, so
-that the survivor of a crash keeps working.
+A member does not wait for acknowledgements if the ports of all other members refuse connections, so that the survivor
+of a crash keeps working.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ class OverlayFlow(FlowControl):
     def __init__(self, host: OverlayHost) -> None:
         super().__init__(host)
         self._full_since: float | None = None
-        """When a broadcast first found no room and no neighbour."""
+        """When a broadcast was first blocked by a full send window while this member had no neighbour."""
 
     def has_room(self) -> bool:
         """Return whether a broadcast may be sent now."""
@@ -54,7 +54,7 @@ class OverlayFlow(FlowControl):
 
     @property
     def obstacle(self) -> str:
-        """What a broadcast waits for."""
+        """A description of what currently blocks a broadcast."""
         host = self._host
         if not host.mesh.watch.full and host.own_messages.has_room:
             return "a congested link of the group to carry what was sent; the member at that link shows it as pacing"

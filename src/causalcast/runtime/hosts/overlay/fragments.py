@@ -1,6 +1,6 @@
 """A message that exceeds the frame limit travels in fragments. This module has no input or output.
 
-Only lists of counts can be so long, when many members have written lately and the limit is small.
+Only lists of per-origin message counts can exceed the limit, if many members have sent lately and the limit is small.
 """
 
 from __future__ import annotations

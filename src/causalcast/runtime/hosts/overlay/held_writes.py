@@ -1,8 +1,9 @@
 """In a quiet group, the announcements and acknowledgements of CPTCast wait for other frames to share a write with.
 
-Each would otherwise cost a write at its sender and a wake-up at its receiver, and together they outnumber the payloads
-three to one. Payloads travel along the tree, and never wait. Only the repair of a broken tree takes up to `HOLD_S`
-longer for each hop. Held frames keep their place in their session, so the order on a link stays, as does the wire.
+Each such frame would otherwise cost a write at its sender and a wake-up at its receiver, and together they outnumber
+the payloads three to one. Payloads travel along the tree, and never wait. Only the repair of a broken tree takes up to
+`HOLD_S` longer for each hop. Held frames keep their place in their session, so the order on a link stays, as does the
+wire format.
 
 An announcement blocks its link until it is answered. In a busy group the wait would let the queue behind it outgrow its
 bound, and writes are shared there anyway. So beyond `HELD_FRAMES` in a period, nothing waits until that period ends.
@@ -22,7 +23,7 @@ if TYPE_CHECKING:
 
 
 class HeldWrites:
-    """The sessions of one member whose frames wait. Periods last `HOLD_S`, and an idle member has no timer."""
+    """Delays the writes of small control frames to the end of a `HOLD_S` period. An idle member has no timer."""
 
     def __init__(self, flush_soon: Callable[[], None]) -> None:
         self._flush_soon = flush_soon
@@ -31,7 +32,7 @@ class HeldWrites:
         self._timer: asyncio.TimerHandle | None = None
 
     def hold(self, session: Session, frames: int) -> bool:
-        """Return whether `session` may wait with so many more `frames`. If so, it is written by the period's end."""
+        """Return whether `frames` more frames may be delayed on `session`. If so, they are sent by the period's end."""
         self.count(frames)
         if self._frames > HELD_FRAMES or not session.connected or (session.unsent and not session.is_held):
             return False
@@ -39,7 +40,7 @@ class HeldWrites:
         return True
 
     def count(self, frames: int) -> None:
-        """Add `frames` to those of the present period, and release all sessions if these are too many."""
+        """Add `frames` to the current period's count, and send all delayed frames if it exceeds `HELD_FRAMES`."""
         if self._timer is None:
             loop = asyncio.get_running_loop()
             # Waking a process costs more than a write, so the members of one machine end their periods together.
@@ -49,7 +50,7 @@ class HeldWrites:
             self._release()
 
     def stop(self) -> None:
-        """End the present period now."""
+        """Send all delayed frames now, and cancel the timer."""
         if self._timer is not None:
             self._timer.cancel()
             self._end_period()

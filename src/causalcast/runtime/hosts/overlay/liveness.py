@@ -1,4 +1,4 @@
-"""The liveness of an overlay reports on the neighbours, and on former neighbours that the failure detector misses.
+"""The liveness of an overlay reports on the neighbours, and on lost neighbours that the failure detector suspects.
 
 All other members are not watched. `failure_detector` calls `tell` with its events, the sessions ask `is_transferring`
 before they end a slow session, and `absence` calls `was_away` after this process itself was paused.
@@ -22,12 +22,12 @@ if TYPE_CHECKING:
 
 
 class OverlayLiveness(Liveness):
-    """The liveness of the neighbours."""
+    """Reports which neighbours of an overlay's member are suspected or lagging."""
 
     _host: OverlayHost
 
     def tell(self, news: MembershipChanged) -> None:
-        """Queue an event of the host's own, unless the application has long stopped taking them."""
+        """Queue a failure detector's event for the application, unless its queue has long been overflowing."""
         host = self._host
         if len(host.inbox.queue) < 4 * QUEUED_EVENTS or host.name in (*news.lagging, *news.back):
             host.announce(news)
@@ -49,7 +49,7 @@ class OverlayLiveness(Liveness):
         yield from host.mesh.uncarried()
         if host.layer is not None:
             yield from host.catch_ups.uncarried()
-            # Every message that is delivered here joins each queue of withheld ones.
+            # Every message that is delivered here is also appended to each lazy link's queue of withheld messages.
             delivered = counts[Tag] + counts[Delivered] + len(host.inbox.queue)
             for peer, length in host.layer.withheld_counts().items():
                 yield Unacknowledged(("withheld", peer), delivered, length, (peer,))
@@ -60,13 +60,13 @@ class OverlayLiveness(Liveness):
         return not (is_linked or host.mesh.book.is_gone(peer))
 
     def was_away(self, seconds: float) -> None:
-        """End all sessions, because this process has not read them for so long that its peers may have moved on."""
+        """End all sessions, because this process has not read them for `seconds` and their unread data is stale."""
         host = self._host
         host.grants.end()
         if host.layer is not None:
             host.layer.was_away(int(seconds * 1e9))
         if host.mesh.me.starts:
-            # The monotonic clock may have stood still, and all ages would be too small.
+            # The monotonic clock may have stood still, so the uptimes announced in hellos would be too small.
             host.mesh.me = replace(host.mesh.me, starts=())
         host.mesh.hang_up(LinkError(f"{host.name} has not read its links for {seconds:,.0f} s"))
 

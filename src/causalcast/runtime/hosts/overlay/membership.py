@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from causalcast.runtime.transport.address import Address
 
 _PROGRESS_BYTES: Final = 4096
-"""A join goes on while its contact sends so much within `JOIN_S`. Heartbeats and refusals are far less."""
+"""The least that a contact must send per `JOIN_S` for a join to go on. Heartbeats and refusals are far smaller."""
 
 
 class OverlayMembership(Membership):
@@ -41,7 +41,7 @@ class OverlayMembership(Membership):
         super().__init__(host)
         self._contacts = host.settings.contacts
         self._contact: ProcessId | None = None
-        """The member that was asked to let this process in, while its session lasts."""
+        """The member that was asked to admit this process, while the session with it lasts."""
         self.is_member = not self._contacts
         """Whether this process has joined or bootstrapped its group, and has not begun to leave."""
 
@@ -95,7 +95,7 @@ class OverlayMembership(Membership):
         host.detector.start(joined=contact is not None)
 
     async def _fetch_rows(self, contact: ProcessId, rows: ReplicatedRows) -> None:
-        """Get the state of `contact`, for as long as some of it comes within `JOIN_S`. Raises `ContactLostError`."""
+        """Fetch the state of `contact`. Raises `ContactLostError` if it disconnects or stalls for `JOIN_S`."""
         host = self._host
         rows.begin_join()
         host.say((contact,), WantRows(rows.archive.digests()))
@@ -107,7 +107,7 @@ class OverlayMembership(Membership):
             raise ContactLostError(host.bootstrap.failure(f"{reason} while its state was coming"))
 
     async def _wait_for_contact(self, is_done: Callable[[], bool]) -> bool:
-        """Wait until `is_done()` or the contact is gone. Return false if it has sent no data for `JOIN_S` before.
+        """Wait until `is_done()` or the contact is lost. Return false if the contact first stalls for `JOIN_S`.
 
         Raises `ApplyError` if the contact's rows cannot be merged with the journal's.
         """
@@ -122,7 +122,7 @@ class OverlayMembership(Membership):
         return True
 
     def meet(self, peer: ProcessId) -> None:
-        """Offer the process a member as a neighbour."""
+        """Offer `peer` to the membership protocol as a new neighbour."""
         host = self._host
         host.grants.end()
         if isinstance(host.overlay, Overlay) and not host.is_retired:
@@ -154,7 +154,7 @@ class OverlayMembership(Membership):
         return self._host.mesh.book.address(peer)
 
     def leave_out(self, message: Outdated) -> None:
-        """Deliver none of these messages, or pass that on to the neighbour that is meant."""
+        """Suppress the messages that `message` marks as older than a restart, or forward it to the member concerned."""
         host = self._host
         session = host.mesh.session_with(message.member)
         if message.member == host.name and host.restarts is not None:
@@ -183,7 +183,7 @@ class OverlayMembership(Membership):
             host.restarts.lost(session.hello)
 
     def leave(self) -> None:
-        """Have the process leave its neighbours."""
+        """Start the protocol's leave, which tells the neighbours."""
         host = self._host
         self.is_member = False
         host.process.leave()

@@ -1,7 +1,8 @@
-"""The members that have disappeared without a graceful shutdown. They show that a lone member is not the last.
+"""Tracks members that vanished without a graceful shutdown, so that a lone member can tell that it is not the last.
 
 No member of an overlay lists the group. But when a part of the group is partitioned, or the rest is killed, some member
-of that part loses a neighbour. It passes that name on when it goes, so the last member of the part knows it too.
+of that part loses a neighbour. It passes the neighbour's name on when it leaves, so the last member of the partition
+knows that name too.
 
 A member forgets a name after `MISSED_S`, but only while it has a neighbour and reaches all seeds. Otherwise it may be
 its own partition that is isolated. So a dead seed stays missing.
@@ -23,28 +24,28 @@ if TYPE_CHECKING:
     from causalcast.model import ProcessId
 
 MISSING_NAMES: Final = 16
-"""A member remembers so many missing members, the latest ones. One is enough to refuse a leave."""
+"""The most missing members to remember; the latest are kept. One missing member is enough to refuse a leave."""
 
 
 class MissingReport(WireMessage, frozen=True, array_like=True, gc=False, tag=210):
-    """The members that the sender misses, as it leaves or closes."""
+    """A leaving or closing member's list of the members that it cannot reach."""
 
     names: tuple[str, ...]
     details: tuple[tuple[int, bool], ...]
     """For each name, the seconds for which it has been missing, and whether its link has failed."""
     left: list[str]
-    """The members that have lately announced their shutdown to the sender. The receiver may have missed that."""
+    """The members that have lately announced their shutdown to the sender, but perhaps not to the receiver."""
 
 
 class _Disappearance(NamedTuple):
     since: float
     has_failed: bool
     has_answered: bool = False
-    """Whether the member has said hello since it was last missed."""
+    """Whether the member has completed a handshake since it was last marked as missing."""
 
 
 class MissingMembers:
-    """The missing members that one member knows of, first-hand or from leavers."""
+    """The members that vanished without a graceful shutdown, as seen here or as reported by leaving neighbours."""
 
     def __init__(self) -> None:
         self._entries: dict[ProcessId, _Disappearance] = {}
@@ -67,7 +68,7 @@ class MissingMembers:
         return name in self._reporters
 
     def add(self, name: ProcessId, *, has_failed: bool, age_s: float = 0) -> None:
-        """Miss `name`, whose link has failed, or which is only late with an answer."""
+        """Mark `name` as missing, either because its link has failed or because its answer is late."""
         entries = self._entries
         if name not in entries or (has_failed and not entries[name].has_failed):
             entries[name] = _Disappearance(time.monotonic() - age_s, has_failed)
@@ -77,13 +78,13 @@ class MissingMembers:
             del entries[min(entries, key=entries.__getitem__)]
 
     def heard_from(self, identity: ProcessId) -> None:
-        """Stop missing `identity` and its earlier runs, because it has connected or shut down gracefully."""
+        """Unmark `identity` and its earlier incarnations as missing, since it has connected or shut down gracefully."""
         self._left_at.pop(identity, None)
         name = member_name(identity)
         self._entries = {each: entry for each, entry in self._entries.items() if member_name(each) != name}
 
     def answered(self, identity: ProcessId, *, is_alone: bool) -> None:
-        """Note that `identity` is running. A member that `is_alone` goes on missing it until they are neighbours.
+        """Note that `identity` is running. If this member `is_alone`, `identity` stays missing until they are linked.
 
         An answer proves only that the other member runs. Without a session it gets none of this member's messages.
         """
@@ -93,7 +94,7 @@ class MissingMembers:
             self._entries[identity] = entry._replace(has_answered=True)
 
     def linked(self, neighbours: Collection[ProcessId]) -> None:
-        """Stop missing the `neighbours` that have `answered`. A session with any other may be dead without a reset."""
+        """Unmark as missing the `neighbours` that have `answered`. Any other session may be dead without a reset."""
         for name in [name for name, entry in self._entries.items() if entry.has_answered and name in neighbours]:
             self.heard_from(name)
 
@@ -108,23 +109,26 @@ class MissingMembers:
         return [name for name, at in self._left_at.items() if time.monotonic() - at < MISSED_S]
 
     def port_closed(self, name: ProcessId) -> None:
-        """Stop missing `name` if it was only late. It may have left since, and announced that to other members."""
+        """Handle a refused connection to `name`: unmark it as missing, if it was only late with an answer.
+
+        It may have left since, and announced its leave to other members.
+        """
         if name in self._entries and not self._entries[name].has_failed:
             del self._entries[name]
 
     def expire(self) -> None:
-        """Take the members that have been missing for `MISSED_S` for dead."""
+        """Forget the members that have been missing for `MISSED_S`, which are presumed dead."""
         now = time.monotonic()
         self._entries = {name: entry for name, entry in self._entries.items() if now - entry.since < MISSED_S}
 
     def report(self) -> MissingReport:
-        """Return the message that passes the entries on."""
+        """Return the message that tells a neighbour which members are missing and which have lately left."""
         now = time.monotonic()
         details = tuple((round(now - entry.since), entry.has_failed) for entry in self._entries.values())
         return MissingReport(tuple(self._entries), details, self._recent_leavers())
 
     def inherit(self, report: MissingReport, leaver: ProcessId, me: ProcessId) -> None:
-        """Add the entries of `leaver`, apart from those about the member `me` and about other leavers."""
+        """Adopt the missing members that `leaver` reports, except this member (`me`) and members known to have left."""
         self._reporters.append(leaver)
         for name, (age_s, has_failed) in zip(report.names, report.details, strict=False):
             self.add(name, has_failed=has_failed, age_s=age_s)

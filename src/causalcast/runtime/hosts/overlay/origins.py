@@ -1,8 +1,10 @@
-"""Two runs of one name both number their messages from 1. This module keeps them apart. It has no input or output.
+"""Tells apart two runs (incarnations) of one member name, which both number their messages from 1.
+
+This module has no input or output.
 
 A contact gives a joiner a new identity if it knows the name. But no member of an overlay knows all names: a seed may
-bootstrap a group of its own, and a member may restart on the other side of a partition. When the parts meet again, the
-second run's messages would pass for the first run's.
+bootstrap a group of its own, and a member may restart in another partition. When the partitions merge, the second run's
+messages would pass for the first run's.
 
 So each member remembers which run a plain name stands for: the first of which it has heard. It calls any other run
 `name+run`. Before a member first mentions an origin on a session, it tells the peer its run for that name. If the two
@@ -31,40 +33,40 @@ if TYPE_CHECKING:
     from causalcast.protocols import WireMessage
 
 _FORGET_TRIES: Final = 4
-"""For each new name, at most so many old ones are considered for being forgotten."""
+"""The most old names to consider for eviction from the table each time a new name is added."""
 _COUNTS: Final = ("counts", "dormant")
 """The fields of a protocol's messages that pair origins with numbers."""
 
 
 class SessionOrigins:
-    """What the two sides of one session have told each other of their runs."""
+    """What the two ends of one session have told each other about which incarnation (run) each name stands for."""
 
     __slots__ = ("aliases", "heard", "told")
 
     def __init__(self) -> None:
         self.aliases: dict[ProcessId, ProcessId] = {}
-        """For each origin that the peer calls otherwise than this member does, this member's name for it."""
+        """Maps the peer's name for an origin to this member's name for it, where the two names differ."""
         self.told: set[ProcessId] = set()
-        """At most `TOLD_NAMES` origins whose run the peer was told."""
+        """The origins whose incarnation (run) the peer has been told; at most `TOLD_NAMES`."""
         self.heard: deque[ProcessId] = deque(maxlen=TOLD_NAMES)
-        """The latest names whose run the peer has told. They cover its `told`, which it will not tell again."""
+        """The latest names whose incarnation the peer has announced, including all that it will not announce again."""
 
     def uses(self, name: ProcessId) -> bool:
-        """Return whether a side may mention `name` without telling its run first."""
+        """Return whether either end of the session may mention `name` without first announcing its incarnation."""
         return name in self.told or name in self.aliases or name in self.heard
 
 
 class OriginRuns:
-    """The run that each plain name stands for at one member.
+    """Records, at one member, which incarnation (run) each member name without a suffix stands for.
 
-    Beyond `ORIGIN_RUNS`, the oldest names are forgotten, apart from those that are in use: their next message would
-    get another id here than elsewhere.
+    Beyond `ORIGIN_RUNS`, the oldest names are forgotten, unless they are in use: their next message would get another
+    id here than elsewhere.
     """
 
     def __init__(self, me: ProcessId, incarnation: int, group: str, is_used: Callable[[ProcessId], bool]) -> None:
-        """`is_used` says whether a session or the protocol still relies on the run of a name."""
+        """`is_used` returns whether a session or the protocol still relies on which incarnation a name stands for."""
         self.rosters: dict[ProcessId, RunRoster] = {}
-        """For each plain name, the roster of its tags, which has its run."""
+        """For each name without a suffix, the roster that its messages' tags use, which holds its incarnation (run)."""
         if me == member_name(me):
             self.rosters[me] = RunRoster(group, incarnation >> 2 & (1 << SUFFIX_BITS) - 1)
         self._group = group
@@ -73,14 +75,14 @@ class OriginRuns:
         """The names of other members in `rosters`, in the order in which they may be forgotten."""
 
     def to_tell(self, origins: Iterable[ProcessId], session: SessionOrigins) -> dict[ProcessId, int]:
-        """Return the runs that the peer of `session` must know to read `origins`, and count these as told."""
+        """Return the incarnations (runs) that the peer of `session` needs to resolve `origins`; mark them as sent."""
         runs = {}
         for origin in origins:
             name = member_name(origin)
             roster = self.rosters.get(name)
             if roster is not None:
                 runs[name] = roster.run
-            # A plain name whose run is not known yet must be told once it is.
+            # A name whose incarnation is still unknown is not marked as sent, so it is announced once that is known.
             if roster is not None or name != origin:
                 session.told.add(origin)
         if len(session.told) > TOLD_NAMES:
@@ -88,7 +90,7 @@ class OriginRuns:
         return runs
 
     def learn(self, runs: Mapping[ProcessId, int], session: SessionOrigins) -> None:
-        """Take note of a peer's `runs`, and update the aliases by which that peer's origins become this member's."""
+        """Record the incarnations (`runs`) that a peer announces, and update the translation of its origins' names."""
         for name, theirs in runs.items():
             if name not in self.rosters:
                 self._make_room()
@@ -114,7 +116,7 @@ class OriginRuns:
 
 
 def origins_in(message: Any) -> Iterable[ProcessId]:
-    """Return the origins that a message of a dissemination names. A `Past` names none that its `State` has not."""
+    """Return the origins that a dissemination message mentions. A `Past` mentions only origins of its `State`."""
     counted = [origin for field in _COUNTS for origin, _ in getattr(message, field, ())]
     return (message.origin, *counted) if hasattr(message, "origin") else counted
 

@@ -1,8 +1,9 @@
 """Where the neighbours of a lost seed meet, so that the group stays in one piece.
 
-Joiners spread over the seeds. Until the protocol has mixed their views, those of one seed may know only each other, and
-be linked to the rest only through that seed. Each part that the loss of seeds leaves behind contains a former neighbour
-of a seed. So the parts merge if all those neighbours link to the same member, their *rendezvous*.
+Joiners spread over the seeds. Until the protocol has mixed their views, the joiners of one seed may know only each
+other, and be linked to the rest only through that seed. Each part that the loss of seeds leaves behind contains a
+former neighbour of a seed. So the parts merge if all former neighbours of seeds link to the same member, their
+*rendezvous*.
 
 The rendezvous is the remaining seed with the smallest name. For the case that none remains, a joiner calls the
 first `SEEK_ADDRESSES` seeds before it enters, and each names its earliest callers of the last `MIXING_S`. The first of
@@ -27,20 +28,23 @@ if TYPE_CHECKING:
     from causalcast.model import ProcessId
 
 MIXING_S: Final = 60.0
-"""After so long, six rounds of its protocol, a joiner's links no longer depend on its contact."""
+"""The time after which a joiner's links no longer depend on its contact: six rounds of the membership protocol."""
 
 
 class Rendezvous:
-    """The recent callers of this member, if it is a seed, and those that the seeds have named to it."""
+    """Tracks the members at which the neighbours of a failed seed can reconnect.
+
+    A seed lists the members that have recently contacted it, and every member keeps the lists that the seeds have sent.
+    """
 
     def __init__(self) -> None:
         self.candidates: dict[ProcessId, Sequence[ProcessId]] = {}
-        """For each of the last `SEEK_ADDRESSES` seeds that have answered, the members that it has named, in order."""
+        """For each of the last `SEEK_ADDRESSES` seeds to answer, the members to connect to if it fails, in order."""
         self._callers: dict[ProcessId, float] = {}
         """At most `BOOK_ENTRIES` callers of the last `MIXING_S` with the time of their first call, in that order."""
 
     def answer(self, caller: ProcessId) -> list[ProcessId]:
-        """Note a call to this member as a seed, and return the members to name to the caller."""
+        """Record that `caller` has contacted this seed, and return the members to connect to if the seeds fail."""
         now = time.monotonic()
         callers = self._callers
         while callers and (len(callers) >= BOOK_ENTRIES or now - next(iter(callers.values())) > MIXING_S):
@@ -49,11 +53,11 @@ class Rendezvous:
         return list(islice(callers, SEEK_ADDRESSES))
 
     def left(self, name: ProcessId) -> None:
-        """Stop naming a member that has shut down gracefully."""
+        """Stop recommending `name` as a member to reconnect to, since it has shut down gracefully."""
         self._callers.pop(name, None)
 
     def learn(self, seed: ProcessId, names: Sequence[ProcessId]) -> None:
-        """Keep the members that `seed` has named, in place of its earlier answer."""
+        """Store the members to connect to if `seed` fails, replacing that seed's earlier list."""
         self.candidates.pop(seed, None)
         self.candidates[seed] = names[:SEEK_ADDRESSES]
         if len(self.candidates) > SEEK_ADDRESSES:

@@ -1,15 +1,16 @@
-"""A bus that restarts and bootstraps an overlay is not given again what its predecessor has handled.
+"""Keeps a bus that restarts and bootstraps an overlay from being redelivered its previous incarnation's messages.
 
 A joiner takes over its contact's counts, so all earlier messages are old to it. But a restarted seed may find nobody,
 and bootstrap a group of its own. When the survivors then call, the two groups merge, and it is sent all that they keep.
 It cannot tell this from a first start, which does get those messages. The survivors can: they have known another
 incarnation under that name, or at that address.
 
-So a founder says in its hellos when it has started, and when the latest members have that have joined through it. For
-each of them that it knows to be a restart, a survivor answers with `Outdated`: its counts at that start. No
-subscription of that member is older, so it is owed none of these messages. The protocol still gets them and passes them
-on. Only the host does not deliver them. For the founder, the loss of its predecessor counts if that was earlier. The
-survivor has called that address ever since, whereas a joiner may have run in between without being its neighbour.
+So a member that bootstraps a group states in its hellos when it started, and when its latest joiners started. For each
+of these members that a survivor knows to have restarted, the survivor answers with `Outdated`, which holds its own
+message counts at the time of that start. No subscription of the restarted member is older, so it need not deliver these
+messages. Its protocol still receives and forwards them, and only the host suppresses their delivery. For the
+bootstrapping member, the survivor uses the time when it lost the previous incarnation, if that was earlier. The
+survivor has dialled that address ever since, whereas a joiner may have run in between without being its neighbour.
 
 For example, a subscriber handles messages 1 to 10 and loses power. It is back after 3 s. The publisher notices the loss
 only when it sends message 11. It says that 10 messages are outdated, and the subscriber gets message 11 alone.
@@ -37,19 +38,19 @@ if TYPE_CHECKING:
     from causalcast.runtime.transport.frames import Hello
 
 MARK_S: Final = 0.1
-"""The times of deliveries are remembered to within this."""
+"""The resolution, in seconds, with which delivery times are recorded."""
 MARKS: Final = 256
-"""So many such times are remembered. A survivor notices a silent loss within fewer, since it is sending."""
+"""The most delivery times to record. A member that is sending notices a lost neighbour before they run out."""
 STARTS: Final = 8
-"""A founder tells the starts of so many members that have joined through it, the latest ones."""
+"""The most joiners whose start times a bootstrapping member announces in its hellos; the latest are kept."""
 STARTED_NAME_BYTES: Final = 96
-"""Joiners with longer names are left out, since a hello has a limit."""
+"""The longest name of a joiner whose start time is announced, since the size of a hello is limited."""
 HOLDERS: Final = 256
-"""So many names and addresses of other members are remembered, the latest ones."""
+"""The most names and addresses for which to remember the incarnation that holds them; the latest are kept."""
 
 
 class Outdated(WireMessage, frozen=True, array_like=True, gc=False, tag=218):
-    """The messages up to these counts are older than `member`."""
+    """Tells the restarted `member` not to deliver the messages up to these per-origin counts, which predate it."""
 
     member: str
     counts: tuple[tuple[str, int], ...]
@@ -67,27 +68,30 @@ class _Holder(NamedTuple):
 
     incarnation: int
     loss: _Mark | None = None
-    """When this member has lost it as a neighbour, if it has."""
+    """The time and log position at which this member lost the incarnation as a neighbour, or `None`."""
     predecessor: _Holder | None = None
 
 
 class Restarts:
-    """Both sides of the rule at one bus."""
+    """Tells restarted buses which messages predate them, and suppresses such messages after this bus's own restart."""
 
     def __init__(self, layer: SafeLinks) -> None:
         self.outdated: dict[ProcessId, int] = {}
-        """By origin, the last message that this member is not to deliver. An entry goes when a later one comes."""
+        """For each origin, the counter up to which deliveries are suppressed.
+
+        An entry is removed once it is reached.
+        """
         self._layer = layer
         self._times = array("d")
         self._positions = array("q")
-        """The two fields of the latest `MARKS` marks. Arrays take far less memory than tuples."""
+        """With `_times`, the latest `MARKS` pairs of a time and a log position. Arrays use less memory than tuples."""
         self._next_mark_at = -math.inf
         self._holders: dict[Address | str, _Holder] = {}
 
     # ------------------------------------------------------------------ the survivor
 
     def mark(self) -> None:
-        """Note the time of the messages that have come since the last call."""
+        """Record the current time as the delivery time of the messages that have arrived since the last call."""
         position = self._layer.position
         times = self._times
         positions = self._positions
@@ -106,14 +110,15 @@ class Restarts:
     def lost(self, hello: Hello) -> None:
         """Take note that the neighbour that has said `hello` has left or failed.
 
-        It is not answered again. Its clock may stand still while it is away, and its start would then seem later.
+        That incarnation is sent no further `Outdated`. Its clock may stand still while it is suspended, and its start
+        would then seem later than it was.
         """
         for key, holder in self._holders.items():
             if holder.incarnation == hello.incarnation:
                 self._holders[key] = _Holder(hello.incarnation, loss=_Mark(time.monotonic(), self._layer.position))
 
     def met(self, hello: Hello, address: Address) -> None:
-        """Take note of a peer that has said `hello`, and listens at `address`."""
+        """Record which incarnation now holds the name in `hello` and the listening `address`."""
         holders = self._holders
         for key in (member_name(hello.sender), address):
             predecessor = self._predecessor(key, hello.incarnation)
@@ -123,7 +128,7 @@ class Restarts:
             del holders[next(iter(holders))]
 
     def answers(self, hello: Hello, address: Address, greeted_at: float) -> Iterator[Outdated]:
-        """Yield what to tell the restarted members among `Hello.starts`.
+        """Yield an `Outdated` message for each member in `Hello.starts` that is known to have restarted.
 
         `greeted_at` is a `time.monotonic` before the hello was made, so that no start is estimated too late.
         """
@@ -141,7 +146,7 @@ class Restarts:
                 yield Outdated(member, counts)
 
     def _predecessor(self, key: Address | str, incarnation: int) -> _Holder | None:
-        """Return who had a name or an address before `incarnation`, if anybody is known to."""
+        """Return the incarnation that held the name or address `key` before `incarnation`, if one is known."""
         holder = self._holders.get(key)
         if holder is None:
             return None
@@ -163,6 +168,6 @@ class Restarts:
         return counter <= end
 
     def owed(self, gaps: Iterable[Gap]) -> tuple[Gap, ...]:
-        """Return the parts of `gaps` that are not outdated."""
+        """Return the parts of `gaps` whose messages do not predate this member's restart."""
         firsts = ((gap, max(gap.first, self.outdated.get(gap.origin, 0) + 1)) for gap in gaps)
         return tuple(Gap(gap.origin, first, gap.last, gap.topic) for gap, first in firsts if first <= gap.last)

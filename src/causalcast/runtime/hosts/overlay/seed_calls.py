@@ -2,7 +2,7 @@
 
 A seed listens for only `SEED_LISTENING_S` before it bootstraps a group, and may then publish and close within a moment.
 So while no address of its list answers, a bus calls them all every `SEED_CALL_S`, however long that lasts. Only the
-members that notice the loss do so, which are the seed's former neighbours.
+members that notice the loss make these calls, which are the seed's former neighbours.
 """
 
 from __future__ import annotations
@@ -23,12 +23,12 @@ if TYPE_CHECKING:
 
 
 class SeedCalls:
-    """The calls of one bus. At most one call to each address is under way."""
+    """Keeps dialling the lost seeds of one bus, with at most one attempt in progress for each address."""
 
     def __init__(
         self, mesh: Sessions, join_list: JoinList, call: Callable[[Address], Coroutine[Any, Any, ProcessId | None]]
     ) -> None:
-        """`call` returns the member that has answered at an address, which may be this one."""
+        """`call` dials an address and returns the member that answers there, which may be this member itself."""
         self._mesh = mesh
         self._join_list = join_list
         self._call = call
@@ -36,13 +36,13 @@ class SeedCalls:
         self._has_answer = False
 
     def begin(self) -> None:
-        """Call the addresses of the list until a member answers at one."""
+        """Start dialling the addresses of the `join` list, and repeat until a member answers at one of them."""
         self._has_answer = False
         if self._join_list.addresses and (self._calling is None or self._calling.done()):
             self._calling = self._mesh.spawn(self._run(), "causalcast calls its lost seeds")
 
     def stop(self) -> None:
-        """End the calls."""
+        """Stop dialling the seeds."""
         if self._calling is not None:
             self._calling.cancel()
 
