@@ -23,7 +23,7 @@ class Address(NamedTuple):
 
     @classmethod
     def parse(cls, text: str) -> Address:
-        """`host:port`, `[ipv6]:port` or `:port`; raises `InvalidAddressError`."""
+        """Parse `host:port`, `[ipv6]:port` or `:port`. Raises `InvalidAddressError`."""
         host, colon, port = text.rpartition(":")
         if host.startswith("[") and host.endswith("]"):
             host = host[1:-1]
@@ -46,7 +46,7 @@ def is_loopback(host: str) -> bool:
 
 
 def _is_host(text: str) -> bool:
-    """Return whether a look-up can be asked for it; asyncio fails with a `UnicodeError` for what cannot."""
+    """Return whether `text` can be passed to the resolver. For other text, asyncio raises `UnicodeError`."""
     try:
         text.encode("idna")
     except UnicodeError:

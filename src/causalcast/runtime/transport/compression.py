@@ -28,13 +28,13 @@ _FASTEST: Final = 1
 
 
 class Deflater:
-    """The sending side. It leaves short writes as they are, and rests after bytes that have not shrunk."""
+    """The compressor of one connection. It skips short writes, and pauses after incompressible data."""
 
     def __init__(self) -> None:
         self._rest = 0
         self._before = 0
         self._after = 0
-        """The sizes of what was deflated since the last verdict."""
+        """The bytes that went into and came out of the compressor since the ratio was last evaluated."""
 
     @cached_property
     def _stream(self) -> zlib._Compress:
@@ -64,10 +64,10 @@ class Deflater:
 
 
 class Inflater:
-    """The receiving side. No record yields more than `RECORD_BYTES`.
+    """The decompressor of one connection. No record yields more than `RECORD_BYTES`.
 
-    A record is unpacked as its bytes come. On a slow line it takes longer than a link may be silent, and a link that
-    saw no progress meanwhile would be closed, and begin its frame again.
+    A record is unpacked as its bytes arrive. On a slow network a record takes longer than a link may be silent, and a
+    link that saw no progress meanwhile would be closed, and begin its frame again.
     """
 
     def __init__(self) -> None:
@@ -84,7 +84,7 @@ class Inflater:
         return zlib.decompressobj(-zlib.MAX_WBITS)
 
     def unpack(self, data: bytes) -> bytes:
-        """Return the content of the records, as far as they have come. Raises `LinkError`."""
+        """Return the decompressed content of the records that have arrived so far. Raises `LinkError`."""
         buffer = self._buffer
         parts = list[bytes | bytearray]()
         buffer += data
@@ -99,7 +99,7 @@ class Inflater:
         return b"".join(parts)
 
     def _begin_record(self) -> bool:
-        """Take the word of the next record from the buffer, and return whether there is one."""
+        """Consume the header of the next record from the buffer, and return whether a record follows."""
         if self._plain or len(self._buffer) < _WORD.size:
             return False
         (word,) = _WORD.unpack_from(self._buffer)

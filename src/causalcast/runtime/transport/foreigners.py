@@ -1,4 +1,7 @@
-"""`Foreigners` applies the time limit of `protocols.deployments` to the connections that one member dials."""
+"""`Foreigners` limits how long a configured seed may refuse this member as part of another deployment.
+
+See `protocols.deployments` for the rule.
+"""
 
 from __future__ import annotations
 
@@ -16,10 +19,10 @@ if TYPE_CHECKING:
 
 
 class Foreigners:
-    """The addresses of a member's own list at which it is refused as foreign.
+    """Tracks the configured addresses that refuse this member because it seems to be of another deployment.
 
-    An address counts only while the list leads there. A dial may also reach the former address of a host name, and the
-    user has not chosen whoever has that address now.
+    An address counts only while an entry of `join` or `peers` resolves to it. A dial may also reach the former address
+    of a host name, and the user has not chosen the process that has that address now.
     """
 
     def __init__(self, deployment: Deployment, names: MemberNames) -> None:
@@ -35,18 +38,19 @@ class Foreigners:
 
     @property
     def conflict(self) -> str:
-        """The refusal that an operator is told of; empty if there is none."""
+        """The reason, for operators, why a configured address refuses this member as foreign; empty if none does."""
         return self._refusals.reason(self._loop.time())
 
     def is_listed(self, address: Address) -> bool:
-        """Return whether the list leads to where the last answer at `address` came from. That costs O(entries)."""
+        """Return whether a configured entry resolves to the IP address that last answered at `address`. O(entries)."""
         host = self._reached.get(address, address.host)
         return any(each.port == address.port and self._names.leads_to(each, host) for each in self.entries)
 
     def answered(self, address: Address, host: str, refusal: LinkError | None) -> None:
-        """Note how the process at `host` has answered a dial of `address`, and overrule the guess if that is due.
+        """Record how `host` answered a dial of `address`, and override a lasting refusal as another deployment.
 
-        The member's hellos then have no digest for `PATIENCE_S`, in which the groups merge or one of them yields.
+        The member's hellos then omit the deployment digest for `PATIENCE_S`, during which the groups merge or resolve
+        their split brain.
         """
         if address in self.entries:
             self._reached[address] = host
@@ -58,7 +62,7 @@ class Foreigners:
             self._overruling = self._loop.call_later(PATIENCE_S, self.stop)
 
     def stop(self) -> None:
-        """Let the comparison of lists count again."""
+        """End the override, so that members of other deployments are again recognized by their address lists."""
         self._deployment.is_overruled = False
         if self._overruling is not None:
             self._overruling.cancel()

@@ -1,13 +1,13 @@
 """A connection ends when the machine at its other end has not answered for a while, whether it is busy or idle.
 
-Heartbeats tell whether a *process* is alive, and idle links rest from them to save CPU. Whether the *path* is alive is
+Heartbeats tell whether a *process* is alive, and idle links suspend them to save CPU. Whether the *path* is alive is
 left to the kernels, by TCP's keep-alive (RFC 1122, section 4.2.3.6): after a quiet period, the kernel sends `PROBES`
-probes, `PROBE_S` apart. The other kernel answers even for a process that is stopped or does not read.
+probes, `PROBE_S` apart. The peer's kernel answers even for a process that is stopped or does not read.
 
 A kernel sends no probe while it retransmits, and retransmits for a quarter of an hour. A leaf whose router restarts
-just before the leaf acknowledges a message would thus stay deaf. So `KeepAlive` also looks at each connection that has
-written, and applies the same time limit. `TCP_USER_TIMEOUT` cannot do that: it also ends the connection to a reader
-that is merely slow. Only Linux tells enough for this second rule.
+just before the leaf acknowledges a message would thus receive nothing for that time. So `KeepAlive` also polls each
+connection that has written, and applies the keep-alive's time limit to it. `TCP_USER_TIMEOUT` cannot do that: it also
+ends the connection to a receiver that is merely slow. Only Linux reports enough for this second rule.
 """
 
 from __future__ import annotations
@@ -43,16 +43,16 @@ class Watched(Protocol):
         """Call `KeepAlive.has_written` at the next write."""
 
     def drop(self, error: LinkError) -> None:
-        """Close at once."""
+        """Abort the connection at once, with `error` as the reason."""
 
 
 class KeepAlive:
-    """The keep-alive of all connections of an endpoint. It has one timer, and none while nothing is written."""
+    """Detects dead network paths on all connections of an endpoint, with one timer that runs only after writes."""
 
     def __init__(self, timers: SharedTimers) -> None:
         self._timers = timers
         self.period_s = KEEP_ALIVE_S
-        """The quiet period that this process asks for in its hellos. Set it before there is a connection."""
+        """The idle seconds before a TCP keep-alive probe that this process requests. Set it before connecting."""
         self._sockets: dict[Watched, tuple[Any, int]] = {}
         """For each connection whose writes are watched, its socket and the seconds in which an answer is due."""
         self._unconfirmed: dict[Watched, None] = {}
@@ -60,9 +60,9 @@ class KeepAlive:
         self._timer: asyncio.TimerHandle | None = None
 
     def begin(self, connection: Watched, connected: Any, peer_period_s: int) -> None:
-        """Turn keep-alive on for the socket `connected`, as far as the system can. The longer period counts."""
+        """Enable TCP keep-alive on the socket `connected`, with the longer of both sides' idle periods."""
         period_s = min(max(self.period_s, peer_period_s), KEEP_ALIVE_MOST_S)
-        # The second is macOS's name for the first.
+        # `TCP_KEEPALIVE` is macOS's name for `TCP_KEEPIDLE`.
         options = {"TCP_KEEPIDLE": period_s, "TCP_KEEPALIVE": period_s, "TCP_KEEPINTVL": PROBE_S, "TCP_KEEPCNT": PROBES}
         with suppress(OSError, ValueError):
             connected.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
@@ -97,7 +97,7 @@ class KeepAlive:
         for connection in list(self._unconfirmed):
             connected, limit_s = self._sockets[connection]
             retransmissions, probes, in_flight, quiet_ms, unsent = _progress(connected)
-            # A reader that has stopped is probed rarely, so one open probe proves nothing.
+            # The kernel rarely probes a receiver that has stopped reading, so one unanswered probe proves nothing.
             if (retransmissions or probes > 1) and quiet_ms >= 1000 * limit_s:
                 dead[connection] = limit_s
             elif not (in_flight or unsent):

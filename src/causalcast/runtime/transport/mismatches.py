@@ -1,7 +1,7 @@
-"""`Mismatches` has the dialled addresses at which a member runs with another secret, or another use of TLS.
+"""`Mismatches` records the dialled addresses at which a member runs with another secret or TLS setting.
 
-Such a member is not absent. A bus that bootstrapped a group beside it would miss its messages without a gap, as it
-would in the middle of a rolling restart that turns TLS on.
+Such a member is running, not absent. A bus that bootstrapped a second group beside it would miss its messages without
+reporting a gap, for example in the middle of a rolling restart that turns TLS on.
 """
 
 from __future__ import annotations
@@ -19,11 +19,11 @@ if TYPE_CHECKING:
     from causalcast.runtime.transport.dialling import Candidate
 
 MISMATCHES: Final = 16
-"""So many addresses are remembered. One is enough to keep a bus from bootstrapping."""
+"""The most addresses with a wrong secret or TLS setting to record. One is enough to keep a bus from bootstrapping."""
 
 
 class Mismatches:
-    """The addresses whose latest dial has failed for one of these reasons."""
+    """The addresses whose latest dial has failed because the member there has another secret or TLS setting."""
 
     def __init__(self) -> None:
         self._reasons: dict[Address, str] = {}
@@ -31,13 +31,13 @@ class Mismatches:
     def note(self, address: Address, failure: str) -> None:
         """Record the outcome of a dial. `failure` is empty unless a member has refused it."""
         self._reasons.pop(address, None)
-        # A close frame has the same code for any refusal, so only its text tells the cause.
+        # All refusals share one close code, so only the text of the reason tells the cause.
         if failure.endswith((SAME_SECRET, SAME_TLS)) and len(self._reasons) < MISMATCHES:
             self._reasons[address] = failure if str(address) in failure else f"{address}: {failure}"
 
     @property
     def first(self) -> str:
-        """The address and the reason of one mismatch; empty if there is none."""
+        """One address with a wrong secret or TLS setting, and the reason, as text; empty if there is none."""
         return next(iter(self._reasons.values()), "")
 
 

@@ -5,23 +5,23 @@ from __future__ import annotations
 from typing import Final
 
 MOST_PARTS: Final = 1024
-"""So many parts are joined into one, because tiny reads would take far more memory than their bytes."""
+"""The most chunks of a frame to keep before joining them, since tiny reads would take far more memory than data."""
 
 
 class PartialBody:
-    """A body whose header has been checked. Its bytes are copied once, when it is complete."""
+    """The partly received body of a frame whose header is checked. Its bytes are copied once, when it is complete."""
 
     __slots__ = ("_parts", "missing", "size")
 
     def __init__(self, data: bytes, start: int, size: int) -> None:
-        """The body has `size` bytes, and begins with those of `data` from `start` on."""
+        """The body has `size` bytes in total, and its first bytes are `data[start:]`."""
         self.size = size
         self.missing = start + size - len(data)
-        """How many bytes have yet to come."""
+        """How many bytes of the frame's body have not been received yet."""
         self._parts: list[bytes | memoryview] = [memoryview(data)[start:]]
 
     def complete(self, data: bytes) -> bytes | None:
-        """Return the body if it ends within `data`, where it then takes `missing` bytes. Otherwise keep `data`."""
+        """Return the whole body if the first `missing` bytes of `data` complete it. Otherwise buffer `data`."""
         parts = self._parts
         if len(data) >= self.missing:
             return b"".join((*parts, memoryview(data)[: self.missing]))

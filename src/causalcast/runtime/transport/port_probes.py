@@ -1,7 +1,8 @@
-"""`PortProbes` finds out whether the ports of missing members refuse connections, as those of ended processes do.
+"""`PortProbes` finds out whether the ports of unreachable members refuse connections, as after a process ends.
 
-A refusal alone proves no end, since a proxy that restarts and a firewall that rejects packets look the same. The caller
-decides what it is worth. A probe sends no byte, so a running member takes it for a health check.
+A refusal alone does not prove that a process has ended, since a proxy that restarts and a firewall that rejects packets
+also refuse. The caller decides how far to trust it. A probe sends no byte, so a running member treats it as a health
+check.
 """
 
 from __future__ import annotations
@@ -19,16 +20,17 @@ if TYPE_CHECKING:
 PROBE_PAUSE_S: Final = 0.5
 """The pause between two probes of one address."""
 PROBED_PORTS: Final = 128
-"""So many addresses are probed during one wait. Any further one counts as silent."""
+"""The most addresses to probe during one wait for unreachable members. Further addresses count as silent."""
 
 
 class _Probe(asyncio.Protocol):
     def __init__(self, owner: object) -> None:
-        self._owner = owner  # a simulated network tells the caller's host by it, as it does for a `Connection`
+        # A simulated network finds the calling host through `_owner`, as it does for a `Connection`.
+        self._owner = owner
 
 
 class PortProbes:
-    """The probes of one wait. Each address that was asked for is probed again and again, until `stop`."""
+    """Repeatedly tests whether some addresses refuse TCP connections, from the first query for each until `stop`."""
 
     def __init__(self, endpoint: object, names: MemberNames) -> None:
         self._endpoint = endpoint
@@ -43,12 +45,12 @@ class PortProbes:
         return address in self._refusing
 
     def stop(self) -> None:
-        """End all probes. Their latest results stay."""
+        """Cancel all port probes. Their latest results stay available."""
         for task in self._probing.values():
             task.cancel()
 
     async def wait_stopped(self) -> None:
-        """Do what `stop` does, and wait until no task of a probe is left."""
+        """Cancel all port probes, and wait until their tasks have ended."""
         self.stop()
         await asyncio.gather(*self._probing.values(), return_exceptions=True)
 

@@ -1,6 +1,7 @@
-"""Written bytes may wait for seconds in the kernel, whose send buffer grows to 4 MiB on a congested line.
+"""Written bytes may wait for seconds in the kernel, whose send buffer grows to 4 MiB on a congested network link.
 
-Congestion control needs their number. It says nothing of delivery, since the next kernel may be that of a proxy.
+Congestion control needs to know how many bytes wait there. The count says nothing of delivery, since the acknowledging
+kernel may be that of a proxy.
 """
 
 from __future__ import annotations

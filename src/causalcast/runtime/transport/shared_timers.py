@@ -1,10 +1,10 @@
 """Periodic work that may be done early shares the wake-up of the heartbeats.
 
-Waking a process costs more CPU than the periodic work of all its parts. So a part that has nothing urgent to do names
-only its deadline. It is called with the last round of heartbeats before that, and its own timer never fires.
+Waking a process costs more CPU than all its periodic work. So a component that has nothing urgent to do gives only a
+deadline. It is called with the last round of heartbeats before the deadline, and its own timer never fires.
 
-For example, with heartbeats at 2, 4 and 6 s, a deadline of 5 s is served at 4 s. Where heartbeats rest, as in a tree or
-an overlay, it is served at 5 s.
+For example, with heartbeats at 2, 4 and 6 s, a deadline of 5 s is served at 4 s. Where heartbeats are suspended, as on
+LoCaMu or an overlay, it is served at 5 s.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 
 class SharedTimers:
-    """The deadlines of one endpoint's periodic work. Each callback has at most one."""
+    """Timers of one endpoint that may fire early, together with its heartbeats. Each callback has at most one."""
 
     def __init__(self) -> None:
         self._deadlines: dict[Callable[[], object], tuple[float, asyncio.TimerHandle]] = {}
@@ -30,7 +30,7 @@ class SharedTimers:
         return timer
 
     def call_due_before(self, loop_time: float) -> None:
-        """Call now what cannot wait until `loop_time`, the latest time of the next heartbeats."""
+        """Run now the callbacks whose deadline is before `loop_time`, the latest time of the next heartbeats."""
         for callback, (deadline, timer) in list(self._deadlines.items()):
             if deadline < loop_time and not timer.cancelled():
                 timer.cancel()

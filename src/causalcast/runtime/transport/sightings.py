@@ -1,12 +1,13 @@
-"""Buses tell each other at which IP address they have seen a host whose name does not lead there.
+"""Bus members tell each other the IP addresses at which they have seen hosts whose names DNS does not resolve to them.
 
 A worker gives its host name as its address. Under Kubernetes, no other pod can look that up. A member that has been
-connected to such a host can dial the address that it has seen. One that knows the host only from others needs their
-word, so each hello has some of these addresses. They come after all that the resolver says, see `names`.
+connected to such a host can dial the address that it has seen. A member that knows the host only second-hand needs
+another member's report, so each hello has some of these addresses. They are tried after the addresses from the
+resolver, see `names`.
 
 For example, the pods b and c have joined through a. In its hello, a tells c that it has seen b at 10.0.0.2.
 
-An entry goes when its name turns out to lead to that address, so a deployment whose names work tells next to nothing.
+An entry is dropped once DNS resolves its name to its address, so a deployment whose names work sends almost none.
 """
 
 from __future__ import annotations
@@ -19,13 +20,13 @@ if TYPE_CHECKING:
     from collections.abc import Iterable
 
 HOSTS: Final = 128
-"""So many hosts are remembered, the latest ones."""
+"""The most hosts whose observed IP address is remembered. The oldest are dropped first."""
 TOLD_BYTES: Final = 1024
-"""So many bytes of them go into one hello, whose size has a limit. The next hello goes on with the others."""
+"""The most bytes of observed addresses in one hello, whose size is limited. The next hello continues the list."""
 
 
 class Sightings:
-    """By host name, the IP address at which this member or another has seen that host."""
+    """A map from host names to the IP addresses at which this member or another has seen each host."""
 
     def __init__(self) -> None:
         self._addresses: dict[str, str] = {}
@@ -43,17 +44,17 @@ class Sightings:
             del self._addresses[next(iter(self._addresses))]
 
     def forget(self, host: str) -> None:
-        """Drop `host`, whose name works or was deleted. The word of others does not bring it back."""
+        """Forget the observed address of `host`, whose name resolves or was deleted. Peers cannot restore it."""
         self.saw(host, "")
 
     def learn(self, told: Iterable[tuple[str, str]]) -> None:
-        """Take over the hosts of a hello that are unknown here."""
+        """Add the observed addresses from a peer's hello, for hosts that this member does not know yet."""
         for host, address in told:
             if host not in self._addresses and address and not is_loopback(address):
                 self.saw(host, address)
 
     def to_tell(self) -> tuple[tuple[str, str], ...]:
-        """Return the entries for the next hello, the latest first."""
+        """Return the observed addresses to send in the next hello: first any left over, then the latest."""
         known = self._addresses
         hosts = [each for each in self._untold if known.get(each)]
         hosts += [each for each in reversed(known) if known[each] and each not in hosts]

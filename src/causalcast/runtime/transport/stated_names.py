@@ -27,7 +27,7 @@ logger = logger_named("causalcast")
 
 
 class StatedNames:
-    """The host names in the hellos of one member's peers. Each causes at most one warning."""
+    """Checks that the host names that peers advertise can be resolved. Each name causes at most one warning."""
 
     def __init__(self, me: str, names: MemberNames, connected: Callable[[], Iterable[Hello | None]]) -> None:
         """`connected` gives the hellos of the peers that are connected now."""
@@ -35,10 +35,10 @@ class StatedNames:
         self._names = names
         self._connected = connected
         self._hosts: set[str] = set()
-        """The names that are being checked, or have had their warning."""
+        """The host names whose DNS check is in progress, or has already logged a warning."""
 
     def needs_check(self, hello: Hello, address: Address | None) -> bool:
-        """Return whether the caller must run `check` for a peer that this member would dial at `address`."""
+        """Return whether to `check` that the host name in `hello` resolves. The peer would be dialled at `address`."""
         host = hello.host
         if address is None or address.host != host or not host or is_ip_address(host):
             return False
