@@ -16,7 +16,7 @@ from causalcast.lab.sweeps import grid, summary, task
 from causalcast.lab.sweeps.observe import prepare
 from causalcast.model import Delivered
 from causalcast.protocols import stack
-from causalcast.protocols.stack import StackProcess
+from causalcast.protocols.stacks import StackProcess
 from causalcast.simulation import (
     Broadcasts,
     ChurnTrace,

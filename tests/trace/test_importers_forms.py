@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 
 from causalcast.trace import JsonLinesWriter, TraceEvent, read_jsonl
 from causalcast.trace.importers import ImportUnusable, ShivizPatterns, opentelemetry, shiviz, tla
-from causalcast.trace.importers.shiviz import GOVECTOR
+from causalcast.trace.importers.shiviz_logs import GOVECTOR
 from tests.trace.inputs import AB, CHILD, PARENT, SAVED, clocked, document, rejections, rows, span, write
 from tests.trace.public_logs import EVENT_FIRST, EXCERPTS, LOGS
 

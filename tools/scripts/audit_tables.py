@@ -34,8 +34,8 @@ REFERENCE = {
     ),
     "the importers": (
         "audit/broadcasts/carried/check.py",
-        "trace/importers/shiviz.py",
-        "trace/importers/tla.py",
+        "trace/importers/shiviz_logs.py",
+        "trace/importers/tla_traces.py",
         "trace/importers/spans.py",
     ),
 }

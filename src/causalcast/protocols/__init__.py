@@ -37,7 +37,7 @@ algorithm.
 from causalcast.protocols.layers import BaseProcess, Dissemination, Layer, Membership
 from causalcast.protocols.port import BroadcastMessage, CarriedMessage, Port, Process, Random, Timer, WireMessage
 from causalcast.protocols.registry import DEFAULT_STACK, STACKS, stack
-from causalcast.protocols.stack import PROPERTIES, Stack, StackProcess
+from causalcast.protocols.stacks import PROPERTIES, Stack, StackProcess
 
 __all__ = [
     "DEFAULT_STACK",

@@ -14,7 +14,7 @@ from causalcast.model.loading import LoadError
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-    from causalcast.protocols.stack import Stack
+    from causalcast.protocols.stacks import Stack
 
 LAYERS: Final = ("membership", "dissemination", "ordering")
 _WORD: Final = re.compile(r"""(["']).*?(?<!\\)\1|=\s*(?P<word>[^\W\d][\w-]*)(?=\s*[,)])""")

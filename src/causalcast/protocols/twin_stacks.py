@@ -9,7 +9,7 @@ from causalcast.protocols.dissemination.relay import Relay
 from causalcast.protocols.membership import StaticMembership
 from causalcast.protocols.ordering import VV, ClassicalVV, StableClassicalVV, StableVV, TCBDelivery
 from causalcast.protocols.ordering.fixed_tcb_printed import PrintedTCB, PrintedTCBDelivery
-from causalcast.protocols.stack import Stack
+from causalcast.protocols.stacks import Stack
 
 _DELIVERY: Final = frozenset({"P1", "P2", "P3", "P4"})
 _STABILITY: Final = _DELIVERY | {"P5", "P6"}

@@ -11,7 +11,7 @@ from causalcast.lab.sweeps import observe, task
 from causalcast.protocols.locamu.process import LoCaMuProcess
 from causalcast.protocols.overlay.cptcast import CPTCast
 from causalcast.protocols.overlay.safelinks import SafeLinks
-from causalcast.protocols.stack import StackProcess
+from causalcast.protocols.stacks import StackProcess
 from causalcast.protocols.tcb.ordering import TCBOrdering
 from causalcast.runtime import limits
 from tests.lab.scenes import FIVE, Rows, S, measured, runs_of

@@ -12,7 +12,7 @@ from causalcast.model import Delivered, Event, SnapshotError, Stable
 from causalcast.model.view import View
 from causalcast.protocols import STACKS
 from causalcast.protocols.earlier.fixed_tcb import message_of, snapshot_of
-from causalcast.protocols.stack import ProcessState
+from causalcast.protocols.stacks import ProcessState
 from causalcast.simulation.world.steps import Broadcast, JoinStep
 from causalcast.simulation.world.world import World
 from tests.protocols.tcb.worlds import SEEDS, STACK, judged, others

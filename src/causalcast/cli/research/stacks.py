@@ -11,7 +11,7 @@ import typer
 from causalcast.protocols import PROPERTIES, STACKS
 from causalcast.protocols import stack as stack_named
 from causalcast.protocols.capabilities import CAPABILITIES
-from causalcast.protocols.stack import SOCKETS
+from causalcast.protocols.stacks import SOCKETS
 
 if TYPE_CHECKING:
     from causalcast.protocols import Stack

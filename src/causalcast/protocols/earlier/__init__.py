@@ -19,7 +19,7 @@ from causalcast.protocols.earlier import locamu, overlay, tcb, vcube
 
 if TYPE_CHECKING:
     from causalcast.protocols.releases import Release
-    from causalcast.protocols.stack import StackProcess
+    from causalcast.protocols.stacks import StackProcess
 
 
 def change_rules(process: StackProcess, old: Release, new: Release) -> None:

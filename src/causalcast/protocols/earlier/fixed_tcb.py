@@ -16,7 +16,7 @@ import msgspec
 
 from causalcast.model import SnapshotError
 from causalcast.protocols.ordering.fixed_tcb_graph import Phantom, TaggedMessage, decode_state
-from causalcast.protocols.stack import ProcessState
+from causalcast.protocols.stacks import ProcessState
 from causalcast.protocols.tcb.snapshots.snapshot import (
     DotNodeState,
     TagState,

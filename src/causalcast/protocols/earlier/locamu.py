@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from causalcast.protocols.locamu.messages import Copy
     from causalcast.protocols.locamu.routing import Route
     from causalcast.protocols.releases import Release
-    from causalcast.protocols.stack import StackProcess
+    from causalcast.protocols.stacks import StackProcess
 
 
 class EarlierOrdering(TreeOrdering, Earlier):

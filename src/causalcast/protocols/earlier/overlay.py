@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from causalcast.protocols.overlay.history.identity import MessageId
     from causalcast.protocols.port import BroadcastMessage
     from causalcast.protocols.releases import Release
-    from causalcast.protocols.stack import StackProcess
+    from causalcast.protocols.stacks import StackProcess
 
 
 class EarlierPlumtree(Plumtree, Earlier):

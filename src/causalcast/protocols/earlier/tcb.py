@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from causalcast.model import ProcessId
     from causalcast.protocols.port import WireMessage
     from causalcast.protocols.releases import Release
-    from causalcast.protocols.stack import StackProcess
+    from causalcast.protocols.stacks import StackProcess
     from causalcast.protocols.tcb.wire.messages import Dotted, Have, PayloadId
 
 _UNKNOWN: Final = Departure(None, may_vote=False)

@@ -15,7 +15,7 @@ from causalcast.protocols.vcube.vcube_ps import VCubePS
 if TYPE_CHECKING:
     from causalcast.model import Gap
     from causalcast.protocols.releases import Release
-    from causalcast.protocols.stack import StackProcess
+    from causalcast.protocols.stacks import StackProcess
     from causalcast.protocols.vcube.messages import Publication
     from causalcast.protocols.vcube.topic import PubSubTopic
 

@@ -21,7 +21,7 @@ from causalcast.protocols.overlay.path import Path
 from causalcast.protocols.overlay.pc import PC
 from causalcast.protocols.overlay.plumtree import Plumtree
 from causalcast.protocols.overlay.prc import PRC
-from causalcast.protocols.stack import Stack
+from causalcast.protocols.stacks import Stack
 
 OVERLAY_STACKS: Final = (
     Stack(

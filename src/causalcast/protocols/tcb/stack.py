@@ -8,7 +8,7 @@ from __future__ import annotations
 from typing import Final
 
 from causalcast.protocols.dissemination import Direct
-from causalcast.protocols.stack import Stack
+from causalcast.protocols.stacks import Stack
 from causalcast.protocols.tcb.membership import DotMembership
 from causalcast.protocols.tcb.ordering import TCBOrdering
 

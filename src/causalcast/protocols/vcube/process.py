@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, ClassVar, Protocol, cast
 
 from causalcast.model import ProtocolViolationError
-from causalcast.protocols.stack import Stack, StackProcess
+from causalcast.protocols.stacks import Stack, StackProcess
 from causalcast.protocols.vcube.messages import Publication
 
 if TYPE_CHECKING:

@@ -10,7 +10,7 @@ from typing import Any, Final
 
 from causalcast.protocols.ordering.fixed_tcb import TCB
 from causalcast.protocols.ordering.fixed_tcb_graph import Phantom, TaggedMessage  # noqa: TC001 - msgspec reads the annotation
-from causalcast.protocols.stack import Stack
+from causalcast.protocols.stacks import Stack
 from causalcast.protocols.vcube.broadcast.aggregating_repair import RepairedAggregatingTree
 from causalcast.protocols.vcube.broadcast.aggregating_tree import AggregatingSingleTree, Packet
 from causalcast.protocols.vcube.broadcast.aggregation import CausalMessage, ChangedVector, DirectBarrier

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, Final
 import msgspec
 
 from causalcast.protocols.ordering.fixed_tcb import TCB
-from causalcast.protocols.stack import Stack, StackProcess
+from causalcast.protocols.stacks import Stack, StackProcess
 from causalcast.protocols.topics import any_of
 from causalcast.protocols.vcube.broadcast.aggregating_repair import RepairedAggregatingTree
 from causalcast.protocols.vcube.broadcast.aggregation import CausalMessage, ChangedVector

@@ -15,13 +15,13 @@ from causalcast.trace.importers.items import (
     Item,
     Rejected,
 )
-from causalcast.trace.importers.jaeger import jaeger
-from causalcast.trace.importers.opentelemetry import opentelemetry
-from causalcast.trace.importers.schema1 import schema1
-from causalcast.trace.importers.shiviz import ShivizPatterns, shiviz
+from causalcast.trace.importers.jaeger_spans import jaeger
+from causalcast.trace.importers.opentelemetry_spans import opentelemetry
+from causalcast.trace.importers.schema1_events import schema1
+from causalcast.trace.importers.shiviz_logs import ShivizPatterns, shiviz
 from causalcast.trace.importers.sink import Imported, write_import
-from causalcast.trace.importers.tla import TlaFields, tla
-from causalcast.trace.importers.zipkin import zipkin
+from causalcast.trace.importers.tla_traces import TlaFields, tla
+from causalcast.trace.importers.zipkin_spans import zipkin
 
 __all__ = [
     "CLOCKS_FILE",

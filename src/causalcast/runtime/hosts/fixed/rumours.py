@@ -36,7 +36,7 @@ if TYPE_CHECKING:
 
     from causalcast.model import ProcessId
     from causalcast.protocols import Stack
-    from causalcast.protocols.stack import StackProcess
+    from causalcast.protocols.stacks import StackProcess
     from causalcast.protocols.vcube.topology.membership import VCube
     from causalcast.runtime.hosts.durable.host import DurableHost
     from causalcast.runtime.hosts.fixed.sparse_mesh import SparseMesh

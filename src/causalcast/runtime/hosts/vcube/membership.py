@@ -33,7 +33,7 @@ from causalcast.runtime.transport.joining import JoinError
 if TYPE_CHECKING:
     from collections.abc import Collection
 
-    from causalcast.protocols.stack import StackProcess
+    from causalcast.protocols.stacks import StackProcess
     from causalcast.runtime.hosts.vcube.host import VCubeHost
 
 _ASK_AGAIN_S: Final = 0.5
