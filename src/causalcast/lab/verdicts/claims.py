@@ -19,7 +19,6 @@ HOLDS: Final = "holds"
 OTHER_READING: Final = "holds under another reading"
 CONTRADICTED: Final = "the work contradicts itself"
 UNEXPLAINED: Final = "differs, cause unknown"
-CLAIM_VERDICTS: Final = (HOLDS, OTHER_READING, CONTRADICTED, UNEXPLAINED, NOT_COMPARABLE)
 
 
 class PublishedClaim(NamedTuple):
@@ -62,7 +61,7 @@ class PublishedClaim(NamedTuple):
 
     @property
     def verdict(self) -> str:
-        """One of `CLAIM_VERDICTS`.
+        """One of `HOLDS`, `OTHER_READING`, `CONTRADICTED`, `UNEXPLAINED` and `NOT_COMPARABLE`.
 
         One row that is not comparable, or one difference without a tested cause, decides for the whole claim. A claim
         whose rows all agree still needs another reading if they agree only on a setting that the work does not state.
