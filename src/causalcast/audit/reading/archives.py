@@ -17,7 +17,8 @@ import tarfile
 import tempfile
 import zipfile
 import zlib
-from typing import IO, TYPE_CHECKING, Any, Final, NamedTuple
+from compression import zstd
+from typing import IO, TYPE_CHECKING, Any, Final, NamedTuple, cast
 
 import pyarrow as pa
 
@@ -40,7 +41,16 @@ _OPENERS: Final[dict[str, Callable[[IO[bytes]], Any]]] = {"gzip": gzip.open, "bz
 _DIRECTORY_ENTRY: Final = b"PK\x01\x02"
 _MOST_PADDING: Final = 4 * 2**20
 """Bytes that are read behind a tar's last file. `tar` pads to whole records, by default of 10 KiB."""
-_DAMAGE: Final = (tarfile.TarError, zipfile.BadZipFile, zlib.error, lzma.LZMAError, EOFError, RuntimeError, ValueError)
+_DAMAGE: Final = (
+    tarfile.TarError,
+    zipfile.BadZipFile,
+    zlib.error,
+    lzma.LZMAError,
+    zstd.ZstdError,
+    EOFError,
+    RuntimeError,
+    ValueError,
+)
 
 
 class Unpacked(NamedTuple):
@@ -108,6 +118,8 @@ def decompressed(file: IO[bytes], compression: str) -> IO[bytes]:
     """Return the content of a file, given the name of its compression, which is empty for none."""
     if not compression:
         return file
+    if compression == "zstd":
+        return cast("IO[bytes]", zstd.ZstdFile(file))
     return lzma.LZMAFile(file) if compression == "xz" else pa.CompressedInputStream(file, compression)
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import itertools
 import lzma
 import re
+from compression import zstd
 from typing import IO, TYPE_CHECKING, Final
 
 import numpy as np
@@ -42,7 +43,7 @@ def blocks(path: str, compression: str = "", first: int = 0, last: int = -1, siz
             while first != last and (block := stream.read(size if last < 0 else min(size, last - first))):
                 first += len(block)
                 yield block
-        except lzma.LZMAError as error:
+        except (lzma.LZMAError, zstd.ZstdError) as error:
             raise OSError(str(error)) from error
 
 

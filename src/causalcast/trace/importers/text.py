@@ -8,6 +8,7 @@ import gzip
 import lzma
 import tempfile
 import zlib
+from compression import zstd
 from functools import partial
 from typing import IO, TYPE_CHECKING, Any, Final
 
@@ -21,7 +22,12 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 _BLOCK: Final = 2**20
-_OPENERS: Final[dict[str, Callable[[IO[bytes]], Any]]] = {"gzip": gzip.open, "bz2": bz2.open, "xz": lzma.open}
+_OPENERS: Final[dict[str, Callable[[IO[bytes]], Any]]] = {
+    "gzip": gzip.open,
+    "bz2": bz2.open,
+    "xz": lzma.open,
+    "zstd": zstd.open,
+}
 
 
 @contextlib.contextmanager
@@ -69,7 +75,7 @@ def _utf8(path: Path, file: IO[bytes], compression: str) -> Iterator[bytes]:
         yield from as_utf8(iter(partial(file.read, _BLOCK), b""), path)
     except UndecodableError as error:
         raise ImportUnusable(path, NOT_UTF8, error.line) from None
-    except (OSError, EOFError, zlib.error, lzma.LZMAError) as error:
+    except (OSError, EOFError, zlib.error, lzma.LZMAError, zstd.ZstdError) as error:
         raise ImportUnusable(path, f"cannot be read: {error}") from error
 
 
