@@ -31,7 +31,7 @@ def test_a_member_of_tcb_imports_no_other_host():
 
 def test_a_cluster_has_imported_every_host_before_a_member_starts():
     late = re.findall(r"from (\S+) import .*# noqa: PLC0415", Path(launch.__file__).read_text())
-    program = "import sys, causalcast.testing; print(*sys.modules)"
+    program = "import sys, causalcast.virtual.seams; print(*sys.modules)"
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True)
     assert late
     assert {*late} <= {*done.stdout.split()}

@@ -48,7 +48,7 @@ def test_the_digests_of_every_system_are_repeatable(recorded):
         ("runtime/journal/inputs.py", "def one_by_one(", "Met.__name__ = 'Renamed'\ndef one_by_one(", "same ("),
         ("runtime/journal/inputs.py", "tag=1)", "tag=999)", "journal"),
         ("runtime/hosts/base.py", "(group %s)", "(in group %s)", "DIFFERS in log;"),
-        ("testing/network.py", "FIRST_PORT: Final = ", "FIRST_PORT: Final = 1 + ", "DIFFERS in network"),
+        ("virtual/network.py", "FIRST_PORT: Final = ", "FIRST_PORT: Final = 1 + ", "DIFFERS in network"),
     ],
     ids=["a renamed class", "another stored form", "another log line", "another port"],
 )

@@ -8,7 +8,7 @@ import pytest
 
 from causalcast.protocols.locamu import locamu
 from causalcast.runtime.hosts.locamu import flow
-from causalcast.testing.network import Wire
+from causalcast.virtual.network import Wire
 from tests.mqtt.virtual import VirtualNode, simulate
 
 BELOW_A_HUB = ("hq", "hq.hub", "hq.hub.oslo", "hq.hub.rome")

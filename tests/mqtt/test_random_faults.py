@@ -27,7 +27,7 @@ from causalcast.mqtt.directory import PrefixDirectory
 from causalcast.mqtt.messages import MqttPublication
 from causalcast.mqtt.retained import RetainedMessages
 from causalcast.mqtt.sessions import MqttSession, SessionLedger, SharedMessage
-from causalcast.testing.network import Wire
+from causalcast.virtual.network import Wire
 from harness.mqtt import password_line
 from harness.mqtt_packets import framed, publish, subscribe
 from tests.effort import examples

@@ -14,9 +14,9 @@ from causalcast.mqtt.server import MqttServer
 from causalcast.mqtt.settings import MqttPort, MqttSettings
 from causalcast.runtime.api.internals import GroupInternals
 from causalcast.testing import Cluster
-from causalcast.testing.disk import Disk
-from causalcast.testing.network import Wire
-from causalcast.testing.process import VirtualMachine, VirtualProcess
+from causalcast.virtual.disk import Disk
+from causalcast.virtual.network import Wire
+from causalcast.virtual.process import VirtualMachine, VirtualProcess
 from harness.mqtt_packets import connect, framed
 from tests.mqtt.nodes import RawClient, parse_publish
 

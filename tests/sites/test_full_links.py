@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from causalcast.testing import Cluster
-from causalcast.testing.network import CLIENT, Wire
+from causalcast.virtual.network import CLIENT, Wire
 from chaos.full_links import Weather, run
 from tests.effort import examples
 

@@ -10,7 +10,7 @@ import redis.asyncio
 from causalcast.cli.common.errors import CommandError
 from causalcast.runtime.hosts.tcb.calls import CallLines
 from causalcast.testing import Cluster
-from causalcast.testing.process import VirtualMachine, VirtualProcess
+from causalcast.virtual.process import VirtualMachine, VirtualProcess
 
 ENDLESS = "while true do end"
 

@@ -23,7 +23,7 @@ from causalcast.testing import Cluster
 from chaos.groups.plan import OVERLAYS
 
 if TYPE_CHECKING:
-    from causalcast.testing.network import VirtualNetwork
+    from causalcast.virtual.network import VirtualNetwork
 
 STACKS: Final = ("tcb-dynamic", "pc", "cptcast", "vcube-ps", "locamu", "locamu(routed=true)")
 ADDRESSES: Final = {machine: f"{machine}:7400" for machine in ("one", "three", "two")}

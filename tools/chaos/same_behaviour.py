@@ -24,7 +24,7 @@ import msgspec
 
 from causalcast.runtime.hosts.durable.host import DurableHost
 from causalcast.runtime.journal.journal import Journal
-from causalcast.testing.network import Wire
+from causalcast.virtual.network import Wire
 from chaos.buses import plan as bus_plans
 from chaos.buses import run as bus_runs
 from chaos.buses.readers import Readers

@@ -9,11 +9,9 @@
         causal_cluster.settle()
         assert paris["visits"] == tokyo["visits"] == 2
 
-From the bottom: `disk`, `process` and `network` are the machines, and `bottleneck` gives links a rate. `loop` is the
-event loop with its clock, and `threads` has the journal's threads as its steps. `seams` leads the product to all these.
-`site` runs a site of the store, which `redis_client` talks to, `program` runs any other process, and `cluster` is
-the interface. The fixture is in `causalcast.pytest_plugin`. Apart from all these, `merges` checks the `merge` of an
-overlay's state.
+`causalcast.virtual` has the machines, their network and the event loop. `site` runs a site of the store on them, which
+`redis_client` talks to, and `cluster` is the interface. The fixture is in `causalcast.pytest_plugin`. Apart from all
+these, `merges` checks the `merge` of an overlay's state.
 
 Each machine has its own time of day. Since a reading of the clock takes time, budgets of time count work. A reader that
 stops holds its writer up, and a broken link is silent. No virtual time passes until a forked child has ended.

@@ -8,7 +8,7 @@ import pytest
 
 import causalcast
 from causalcast import Stable
-from causalcast.testing.bottleneck import Bottleneck
+from causalcast.virtual.bottleneck import Bottleneck
 from tests.runtime.contract.scene import got, named, next_message, promise, until
 
 

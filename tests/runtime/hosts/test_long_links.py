@@ -12,8 +12,9 @@ import causalcast
 from causalcast import Delivered, MembershipChanged
 from causalcast.runtime.hosts.tcb.rpc_server import RpcServer
 from causalcast.runtime.links.rpc import REQUEST
-from causalcast.testing import Cluster, bottleneck
-from causalcast.testing.bottleneck import Bottleneck
+from causalcast.testing import Cluster
+from causalcast.virtual import bottleneck
+from causalcast.virtual.bottleneck import Bottleneck
 from tests.runtime.internals import host_of
 
 ROUND_TRIP_S = 0.22

@@ -16,8 +16,8 @@ from causalcast.runtime.hosts.recorder import FAILING_S
 from causalcast.runtime.journal import volume
 from causalcast.runtime.journal.journal import HUNG_S, SYNC_INTERVAL_S
 from causalcast.testing import Cluster
-from causalcast.testing.disk import Disk
-from causalcast.testing.process import VirtualMachine, VirtualProcess
+from causalcast.virtual.disk import Disk
+from causalcast.virtual.process import VirtualMachine, VirtualProcess
 from tests.runtime.contract.scene import next_message
 from tests.runtime.internals import host_of, send_envelope
 

@@ -5,7 +5,8 @@ import asyncio
 import pytest
 
 from causalcast.store.server.clients import connection
-from causalcast.testing import Cluster, network
+from causalcast.testing import Cluster
+from causalcast.virtual import network
 
 MESSAGES = 1500
 

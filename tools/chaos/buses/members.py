@@ -10,8 +10,8 @@ import random
 from collections import Counter
 from typing import TYPE_CHECKING, Any, Final
 
-from causalcast.testing.disk import Disk
-from causalcast.testing.network import Wire
+from causalcast.virtual.disk import Disk
+from causalcast.virtual.network import Wire
 from chaos.buses.archive import Archive
 from chaos.buses.plan import NEW_NAMES
 from chaos.buses.programs import Process
@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
     from pathlib import Path
 
-    from causalcast.testing.loop import VirtualLoop
+    from causalcast.virtual.loop import VirtualLoop
     from chaos.buses.readers import Reader
     from chaos.buses.record import Record
 

@@ -12,13 +12,13 @@ from typing import TYPE_CHECKING, Any, Final
 from unittest.mock import patch
 from weakref import WeakKeyDictionary
 
-from causalcast.testing.loop import VirtualLoop
-from causalcast.testing.process import CURRENT
+from causalcast.virtual.loop import VirtualLoop
+from causalcast.virtual.process import CURRENT
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from causalcast.testing.process import VirtualProcess
+    from causalcast.virtual.process import VirtualProcess
 
 true_time: Final = VirtualLoop.time
 """Returns the time of a loop, whichever process asks."""

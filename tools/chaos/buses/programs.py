@@ -14,7 +14,7 @@ import re
 from typing import TYPE_CHECKING, Any, Final
 
 import causalcast
-from causalcast.testing.process import VirtualMachine, VirtualProcess
+from causalcast.virtual.process import VirtualMachine, VirtualProcess
 from chaos.buses.record import READ_TOPICS, TOPICS
 from chaos.buses.services import ServiceProgram
 from chaos.buses.verdicts import Call
@@ -22,7 +22,7 @@ from chaos.buses.verdicts import Call
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine
 
-    from causalcast.testing.network import Wire
+    from causalcast.virtual.network import Wire
     from chaos.buses.members import Member, World
     from chaos.buses.readers import Reader
     from chaos.buses.record import Life

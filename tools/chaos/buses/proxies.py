@@ -11,13 +11,13 @@ import errno
 import os
 from typing import TYPE_CHECKING, Any, Final
 
-from causalcast.testing.network import Wire
-from causalcast.testing.process import CURRENT
+from causalcast.virtual.network import Wire
+from causalcast.virtual.process import CURRENT
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection
 
-    from causalcast.testing.network import VirtualNetwork
+    from causalcast.virtual.network import VirtualNetwork
 
 STALL_S: Final = 2.0
 """For so long before its end, a proxy takes bytes and passes none on."""

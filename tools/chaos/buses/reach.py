@@ -30,7 +30,7 @@ from chaos.buses.plan import SMALL_BYTES
 if TYPE_CHECKING:
     from collections.abc import Collection
 
-    from causalcast.testing.network import VirtualNetwork
+    from causalcast.virtual.network import VirtualNetwork
     from chaos.buses.proxies import Proxies
     from chaos.buses.record import Life, Record
 

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final, cast
 
 from causalcast.testing import Cluster
-from causalcast.testing.process import CURRENT
+from causalcast.virtual.process import CURRENT
 from chaos.buses.faults import Faults
 from chaos.buses.members import World
 from chaos.buses.pauses import NetworkLoop, own_clocks, true_time
@@ -28,7 +28,7 @@ from harness.limits import set_limits_by_path
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from causalcast.testing.loop import VirtualLoop
+    from causalcast.virtual.loop import VirtualLoop
     from chaos.buses.programs import Process
     from chaos.groups.plan import Plan
 

@@ -5,6 +5,6 @@ out, `fleet` has what an operator does and the strict check, and `days` tells th
 operation costs, and `growth` bounds these costs. `run` plays the days and compares them.
 """
 
-from chaos.fleets.moved_modules import alias_moved_modules
+from chaos.moved_modules import PATHS_UP_TO_0_10, alias_moved_modules
 
-alias_moved_modules()
+alias_moved_modules(PATHS_UP_TO_0_10, unless="support")

@@ -14,7 +14,7 @@ import asyncio
 import random
 from typing import TYPE_CHECKING, Final
 
-from causalcast.testing.network import Wire
+from causalcast.virtual.network import Wire
 from chaos.fleets.world import SITE_SIZE, FleetMember, names_of
 from chaos.groups import checks, tags
 from chaos.groups.run import comes_true

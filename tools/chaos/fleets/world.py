@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from causalcast import Event, Group
-    from causalcast.testing.loop import VirtualLoop
+    from causalcast.virtual.loop import VirtualLoop
     from chaos.groups.members import Run
     from chaos.groups.oracle import Life, Oracle
     from chaos.groups.plan import Plan

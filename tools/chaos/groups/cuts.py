@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
 
-    from causalcast.testing.network import VirtualNetwork
+    from causalcast.virtual.network import VirtualNetwork
     from chaos.groups.plan import Fault
 
 

@@ -14,7 +14,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from causalcast import CausalcastError, GroupClosedError, JoinError, JournalError, datatypes
-from causalcast.testing.process import CURRENT
+from causalcast.virtual.process import CURRENT
 from chaos.sites.calls import CALLS, EXPIRING, make_call
 from chaos.sites.checks import CONVERGE_S
 from chaos.sites.ledger import MARKER

@@ -23,8 +23,8 @@ from typing import TYPE_CHECKING, Final, Self
 
 from prometheus_client.parser import text_string_to_metric_families
 
-from causalcast.testing.disk import files_in
 from causalcast.testing.site import metric_values
+from causalcast.virtual.disk import files_in
 from chaos.sites.plan import FIXED_LIMITS
 from chaos.sites.world import Exit
 from harness.network import Network

@@ -9,9 +9,9 @@ import traceback
 from typing import TYPE_CHECKING, Final
 
 from causalcast.store.engine.places.ciphers import Sealer
-from causalcast.testing.bottleneck import Bottleneck
-from causalcast.testing.disk import MEAN_SYNC_S
 from causalcast.testing.site import KILLED
+from causalcast.virtual.bottleneck import Bottleneck
+from causalcast.virtual.disk import MEAN_SYNC_S
 from chaos.sites.world import Exit
 
 if TYPE_CHECKING:

@@ -1,4 +1,4 @@
-"""One run on the production hosts in virtual time, in a `causalcast.testing.Cluster`.
+"""One run on the production hosts in virtual time, on the machines of `causalcast.virtual`.
 
 Each member is a process on a machine of its own, with the failure detectors, flow control and evictions of
 `causalcast.open`. Only the clock, the chance and the network are simulated, so a seed repeats a run exactly. Computing
@@ -14,7 +14,7 @@ import tempfile
 import time
 from itertools import permutations
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, cast
+from typing import TYPE_CHECKING, Final
 
 import causalcast
 from causalcast.lab.deployed.links import LinkModel, end_of_faults_ns
@@ -27,9 +27,9 @@ from causalcast.protocols import stack
 from causalcast.runtime.limits import GRACE_S
 from causalcast.simulation import Crash, Pause
 from causalcast.support.waiting import poll_until
-from causalcast.testing.bottleneck import Bottleneck, InSeries
-from causalcast.testing.cluster import PORT, Cluster
-from causalcast.testing.program import Program
+from causalcast.virtual.bottleneck import Bottleneck, InSeries
+from causalcast.virtual.program import Program
+from causalcast.virtual.runner import VirtualRunner, cancel_other_tasks
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -39,8 +39,8 @@ if TYPE_CHECKING:
     from causalcast.lab.sweeps.records import RunRecord
     from causalcast.model import ProcessId
     from causalcast.simulation.model.layout import Outage
-    from causalcast.testing.loop import VirtualLoop
     from causalcast.trace import TraceSink
+    from causalcast.virtual.loop import VirtualLoop
 
 FORMING_S: Final = 120.0
 """How long the members may take to connect, once all have entered."""
@@ -54,6 +54,9 @@ LONGEST_S: Final = 86_400.0
 """A run without `until_ns` whose applications are still active after so long is stopped."""
 TIME_OF_DAY_S: Final = 1_700_000_000
 """Where the members' wall clocks begin. Some frames carry that time, so it must not vary."""
+ENDING_S: Final = 120.0
+"""How long the killed members may take to release what they hold."""
+PORT: Final = 7400
 SECRET: Final = "the members of one run, in one interpreter"
 
 
@@ -64,13 +67,13 @@ def measure(run: LabRun, trace: TraceSink | None = None, events: TraceSink | Non
     with (
         _without_logging(),
         tempfile.TemporaryDirectory(prefix="causalcast-hosts-") as folder,
-        Cluster(run.seed, time_of_day=TIME_OF_DAY_S) as cluster,
+        VirtualRunner(run.seed, TIME_OF_DAY_S) as runner,
     ):
-        hosted = _HostedRun(run, cast("VirtualLoop", cluster.network.loop), Path(folder), playback)
+        hosted = _HostedRun(run, runner.loop, Path(folder), playback)
         try:
-            ended = cluster.run(hosted.lead(), timeout=float("inf"))
+            ended = runner.run(hosted.lead(), timeout=float("inf"))
         finally:
-            cluster.run(hosted.end())
+            runner.run(hosted.end(), timeout=ENDING_S)
     return playback.record(ended, time.process_time() - started, {})
 
 
@@ -142,6 +145,8 @@ class _HostedRun:
             program.kill()
         closing = (self._programs[name].run(group.close(0)) for name, group in self._groups.items())
         await asyncio.gather(*closing, return_exceptions=True)
+        await asyncio.sleep(1)  # for the connections and timers that are still closing
+        await cancel_other_tasks()
 
     def _clock_ns(self) -> int:
         return round(self._loop.time() * 1e9)

@@ -6,7 +6,7 @@ import pytest
 
 import causalcast
 from causalcast.testing import Cluster
-from causalcast.testing.bottleneck import Bottleneck
+from causalcast.virtual.bottleneck import Bottleneck
 from tests.runtime.contract.scene import until
 from tests.runtime.internals import group_of, host_of
 from tests.runtime.plant import TOPIC, play

@@ -2,7 +2,7 @@ import random
 
 import pytest
 
-from causalcast.testing.disk import Disk
+from causalcast.virtual.disk import Disk
 
 
 @pytest.fixture

@@ -4,8 +4,8 @@ import asyncio
 
 import causalcast
 from causalcast.testing import Cluster
-from causalcast.testing.network import Wire
-from causalcast.testing.process import VirtualMachine, VirtualProcess
+from causalcast.virtual.network import Wire
+from causalcast.virtual.process import VirtualMachine, VirtualProcess
 
 
 class Peer:

@@ -9,7 +9,7 @@ from causalcast.audit import assert_causal
 from causalcast.protocols.ordering.idle import phantom_delay_ns
 from causalcast.runtime.limits import HEARTBEAT_S, SILENCE_S
 from causalcast.testing import Cluster
-from causalcast.testing.network import Wire
+from causalcast.virtual.network import Wire
 from tests.effort import examples
 from tests.runtime.internals import host_of
 from tests.runtime.takers import Takers

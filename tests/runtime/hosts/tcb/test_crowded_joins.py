@@ -15,7 +15,7 @@ from causalcast.runtime.limits import HANDSHAKE_S, SEARCH_S, SEARCHED_ADDRESSES
 from causalcast.runtime.links.dynamic_mesh import DynamicMesh
 from causalcast.runtime.transport.frames import LinkError
 from causalcast.testing import Cluster
-from causalcast.testing.process import VirtualMachine, VirtualProcess
+from causalcast.virtual.process import VirtualMachine, VirtualProcess
 from tests.runtime.internals import RUN_CALLBACK
 
 CALLBACK_S = 150e-6

@@ -1,8 +1,8 @@
-"""This module leads the product's use of time, chance, sockets, threads, forks and disks to the loop of a cluster.
+"""This module leads the product's use of time, chance, sockets, threads, forks and disks to a virtual loop.
 
-While a cluster is open, the runtime, the data types and the store see stand-ins in place of some modules of the
+While `Seams` is entered, the runtime, the data types and the store see stand-ins in place of some modules of the
 standard library. So production pays nothing for the seams. Those modules themselves are not changed, and the
-application and its libraries keep the real ones. A stand-in acts only in the cluster's thread, and only while no other
+application and its libraries keep the real ones. A stand-in acts only in the loop's thread, and only while no other
 loop runs there: real members can run beside it. The loop of an async test or a notebook counts as none, see `adopt`.
 
 Passing a clock and a disk down as arguments would touch about 200 calls, cost every request a little, and miss the
@@ -36,16 +36,16 @@ from causalcast.runtime.journal.tail import machine_start
 from causalcast.runtime.links.clocks import wall_clock
 from causalcast.runtime.transport.resolver import NameTable, table_of_process
 from causalcast.store import primitives
-from causalcast.testing.loop import VirtualSocket
-from causalcast.testing.network import VirtualNameTable
-from causalcast.testing.process import CLOCK, CURRENT
-from causalcast.testing.threads import InstantWorker, SteppedWorker
+from causalcast.virtual.loop import VirtualSocket
+from causalcast.virtual.network import VirtualNameTable
+from causalcast.virtual.process import CLOCK, CURRENT
+from causalcast.virtual.threads import InstantWorker, SteppedWorker
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from causalcast.testing.disk import Disk
-    from causalcast.testing.loop import VirtualLoop
+    from causalcast.virtual.disk import Disk
+    from causalcast.virtual.loop import VirtualLoop
 
 _PACKAGES: Final = (
     "causalcast.runtime.",

@@ -12,15 +12,15 @@ from typing import TYPE_CHECKING, Any, Final
 
 from causalcast.runtime.transport.resolver import NameTable
 from causalcast.support.waiting import poll_until
-from causalcast.testing.process import CURRENT
+from causalcast.virtual.process import CURRENT
 
 if TYPE_CHECKING:
     import random
     from collections.abc import Callable, Sequence
 
     from causalcast.runtime.transport.resolver import Answer
-    from causalcast.testing.bottleneck import Bottleneck
-    from causalcast.testing.process import VirtualProcess
+    from causalcast.virtual.bottleneck import Bottleneck
+    from causalcast.virtual.process import VirtualProcess
 
 MEAN_DELAY_S: Final = 0.002
 SLOW_DELAY_S: Final = 0.05

@@ -13,8 +13,8 @@ if TYPE_CHECKING:
     import asyncio
     from collections.abc import Callable, Iterator
 
-    from causalcast.testing.loop import VirtualLoop
-    from causalcast.testing.process import VirtualProcess
+    from causalcast.virtual.loop import VirtualLoop
+    from causalcast.virtual.process import VirtualProcess
 
 
 class InstantWorker:

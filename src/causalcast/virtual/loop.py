@@ -13,8 +13,8 @@ from contextlib import contextmanager
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
-from causalcast.testing.network import VirtualNetwork
-from causalcast.testing.process import CURRENT, VirtualProcess
+from causalcast.virtual.network import VirtualNetwork
+from causalcast.virtual.process import CURRENT, VirtualProcess
 
 if TYPE_CHECKING:
     import contextvars

@@ -1,20 +1,20 @@
-"""A program of the caller's own on a machine of a cluster, which can be stopped, resumed and killed as a process."""
+"""A program of the caller's own on a simulated machine, which can be stopped, resumed and killed as a process."""
 
 from __future__ import annotations
 
 import random
 from typing import TYPE_CHECKING, Any
 
-from causalcast.testing.disk import Disk
-from causalcast.testing.network import Wire
-from causalcast.testing.process import VirtualMachine, VirtualProcess
+from causalcast.virtual.disk import Disk
+from causalcast.virtual.network import Wire
+from causalcast.virtual.process import VirtualMachine, VirtualProcess
 
 if TYPE_CHECKING:
     import asyncio
     from collections.abc import Coroutine
     from pathlib import Path
 
-    from causalcast.testing.loop import VirtualLoop
+    from causalcast.virtual.loop import VirtualLoop
 
 
 class Program:

@@ -10,7 +10,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from causalcast.runtime.transport.resolver import NameTable
-    from causalcast.testing.disk import Disk
+    from causalcast.virtual.disk import Disk
 
 
 CURRENT: Final[contextvars.ContextVar[VirtualProcess | None]] = contextvars.ContextVar("process", default=None)
