@@ -25,22 +25,22 @@ class DurableFlow(FlowControl):
     def __init__(self, host: DurableHost) -> None:
         super().__init__(host)
         self.full: set[DurableLink] = set()
-        """The links whose resend buffer is at its bound. A broadcast waits while there is one."""
+        """The links whose resend buffer is full. Broadcasts wait while this set is not empty."""
         self.allowance = 0
-        """How many more broadcasts have room, even if nothing becomes stable. It spares `has_room` the count."""
+        """How many more broadcasts fit the send window even if nothing becomes stable. It is a cache for `has_room`."""
 
     def has_room(self) -> bool:
         """Return whether a broadcast may be sent now."""
         return not self.full and (self.allowance > 0 or self.renew_allowance())
 
     def renew_allowance(self) -> bool:
-        """Count how many broadcasts have room, and return whether one has."""
+        """Recompute how many broadcasts fit the send window, and return whether any does."""
         self.allowance = UNSTABLE_MESSAGES - self._host.process.unstable
         return self.allowance > 0
 
     @property
     def obstacle(self) -> str:
-        """What a broadcast waits for."""
+        """A description of what blocks broadcasts: missing acknowledgements, or too many unstable messages."""
         if self.full:
             return f"{', '.join(sorted(link.peer for link in self.full))} to acknowledge"
         return f"own messages to become stable ({self._host.process.unstable} are not)"
@@ -49,18 +49,18 @@ class DurableFlow(FlowControl):
         """React to a broadcast that has filled the send window. Subclasses may stop waiting for failed members here."""
 
     def spend(self) -> None:
-        """Count a message that was just sent."""
+        """Charge a message that was just sent to the send window."""
         self.allowance -= 1
         if self.full or self.allowance <= 0:
             self.on_no_room()
 
     def relieve(self) -> None:
-        """Stop waiting for the full links whose peers have failed. By default, senders wait for all."""
+        """Stop blocking broadcasts on full links to failed peers. By default, every full link keeps blocking them."""
 
     def forget_drained(self) -> None:
-        """Stop waiting for the links that are below their bound again."""
+        """Stop blocking broadcasts on the links whose resend buffer is no longer full."""
         self.full = {link for link in self.full if link.full}
 
     def find_full_links(self) -> None:
-        """Wait for the links that a replay has left at their bound."""
+        """Block broadcasts on the links whose resend buffer is full after a journal replay."""
         self.full = {link for link in self._host.links.values() if link.full}

@@ -1,7 +1,7 @@
-"""The inbox of a host with durable links also pauses single links, and records how its queue is rearranged.
+"""The event queue of a host with durable links, which also pauses single links and journals its own reordering.
 
-A link is paused while `PENDING_MESSAGES` of its peer's messages wait for their causes, and resumes at half as many.
-Every change of the queue's order is an input in the journal, so that a replay builds the same queue.
+A link is paused while `PENDING_MESSAGES` of its peer's messages wait for their causal predecessors, and resumes at half
+as many. Every change of the queue's order is an input in the journal, so that a replay builds an identical queue.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
 
 class DurableInbox(Inbox):
-    """An inbox whose queue a journal can rebuild."""
+    """A queue of events for the application that can be rebuilt from a journal."""
 
     _host: DurableHost
     folds = True
@@ -31,9 +31,9 @@ class DurableInbox(Inbox):
     def __init__(self, host: DurableHost) -> None:
         super().__init__(host)
         self.paused_links: set[DurableLink] = set()
-        """The links that are not read, because too many messages of their peer wait for causes."""
+        """The links that are not read, because too many of their peer's messages wait for causal predecessors."""
         self._more_pending = 0
-        """How many messages beyond `PENDING_MESSAGES` may wait for causes now."""
+        """How many messages beyond `PENDING_MESSAGES` may currently wait for their causal predecessors."""
 
     def replace_by_gaps(self, gaps: Sequence[Gap]) -> None:
         """Take note that messages in the queue were just replaced by `gaps`."""
@@ -56,7 +56,7 @@ class DurableInbox(Inbox):
         self.queue.appendleft(event)
 
     def remove_own_stable(self) -> None:
-        """Take the `Stable` events of own messages from the queue, and leave all other events in it."""
+        """Consume the queued `Stable` events of this member's own messages, and leave all other events queued."""
         host = self._host
         queue = self.queue
         events = list(queue)
@@ -78,7 +78,7 @@ class DurableInbox(Inbox):
         return host.take()
 
     def update_reading(self, link: DurableLink | None = None) -> None:
-        """Pause or resume the reading of the links. `link` has just brought messages, and may have too many pending."""
+        """Pause or resume reading on the links. `link` has just brought messages, and may have too many undelivered."""
         host = self._host
         self._measure()
         pending = host.process.pending
@@ -89,11 +89,11 @@ class DurableInbox(Inbox):
         host.mesh.update_reading()
 
     def allow_more_pending(self, count: int) -> None:
-        """Let `count` messages of a peer beyond `PENDING_MESSAGES` wait for their causes."""
+        """Let `count` more messages of each peer than `PENDING_MESSAGES` wait for their causal predecessors."""
         self._more_pending = count
 
     def restore(self, state: HostState) -> None:
-        """Continue from a snapshot. The queue then begins with the events that are not done."""
+        """Restore the queue from a snapshot. It begins with consumed events that the application had not finished."""
         host = self._host
         self.topic_filter.left = dict.fromkeys(state.unsubscribed)
         self.queue.extend(events(state, host.roster, one_roster=host.one_roster))

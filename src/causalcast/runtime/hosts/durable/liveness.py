@@ -26,13 +26,13 @@ class DurableLiveness(Liveness):
     _host: DurableHost
 
     def prepare(self) -> None:
-        """Take over the suspicions of a recovered process. `DurableHost.start` calls this before it listens."""
+        """Restore the suspicions of a recovered protocol. `DurableHost.start` calls this before it listens."""
 
     async def start(self) -> None:
         """Start a failure detector that runs from the moment at which the host listens."""
 
     def stop(self) -> None:
-        """Stop what `prepare` and `start` have begun."""
+        """Stop the failure detector, and any other work that `prepare` and `start` have begun."""
 
     def unacknowledged(self, counts: Mapping[type, int]) -> Iterator[Unacknowledged]:
         for peer, link in self._host.links.items():
@@ -53,7 +53,7 @@ class DurableLiveness(Liveness):
         return self._host.mesh.refusal(name)
 
     def announce_suspicions(self, unstarted: Collection[ProcessId] = ()) -> MembershipChanged | None:
-        """Queue and return the event of `PeerTable.news`. It is an input, since a replay has no failure detector."""
+        """Queue and return an event for changed suspicions. It is journalled, as a replay has no failure detector."""
         news = self.peers.news(unstarted)
         if news is not None:
             self._host.perform(Noticed(news))

@@ -1,4 +1,4 @@
-"""What the membership of every host with durable links shares: peers may know more of a member than it does itself.
+"""The membership logic of all hosts with durable links, which handles a member that has lost state.
 
 The mesh calls `outdated` when a peer refuses this process because it has lost state. The launcher calls `first_hello`
 to find out whether the peers of an old journal run a compatible release.
@@ -24,7 +24,7 @@ class DurableMembership(Membership):
     _host: DurableHost
 
     async def first_hello(self) -> None:
-        """Wait until the hello of any member has passed, for as long as a running one takes to dial this one."""
+        """Wait until any member's handshake is accepted, or for as long as a running member would take to redial."""
         host = self._host
         await host.until(lambda: self.is_evicted or host.mesh.versions.has_accepted_member, 1.5 * REDIAL_MOST_S)
 
@@ -36,7 +36,7 @@ class DurableMembership(Membership):
         return has_run and bool(host.links) and host.replay.release < OLDEST_RELEASE
 
     def outdated(self, peer: ProcessId, reason: str) -> None:
-        """End this member, because `peer` knows a state of this process that the process has lost."""
+        """Treat this member as evicted, because `peer` has seen a later state of it than it has now."""
         host = self._host
         if not self.is_evicted:
             self.is_evicted = True

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 
 
 class Departure(ABC):
-    """The interface of departure, with the rules that most protocols share."""
+    """Decides whether a member may leave or close without losing messages, by the rules that most protocols share."""
 
     gives_joiners_its_backlog = True
     """Whether a member that joins gets the messages that are kept for unreachable members, and can pass them on."""
@@ -34,11 +34,14 @@ class Departure(ABC):
     def __init__(self, host: BaseHost) -> None:
         self._host = host
         self.leaves = host.storage.recorder is None
-        """Whether closing is for good. Otherwise the member is expected back with its journal."""
+        """Whether closing leaves the group permanently.
+
+        Otherwise the member is expected to restart from its journal.
+        """
 
     @abstractmethod
     async def finish(self) -> None:
-        """Leave, if closing is for good, and wait until the others have what was sent."""
+        """Leave the group if closing is permanent, and wait until the other members have this member's messages."""
 
     def last_event(self) -> MembershipChanged | None:
         """Return the event of this member's own leave for the trace, if the application has not consumed it."""
@@ -55,7 +58,7 @@ class Departure(ABC):
             await self.wait_to_be_heard()
 
     async def wait_to_be_heard(self) -> None:
-        """Wait until another member has all that this one has sent, and would learn of a leave. It changes nothing."""
+        """Wait until another member has all of this member's messages, and would learn of a leave. No state changes."""
         return
 
     @property
@@ -67,14 +70,14 @@ class Departure(ABC):
         """Wait until another member has acknowledged the messages so far, and return true.
 
         Return false once this member is evicted, or `is_futile()`. A closed connection is no acknowledgement. Unlike
-        `wait_to_be_heard`, this needs no fresh answer if the messages were acknowledged earlier.
+        `wait_to_be_heard`, this method needs no fresh reply if the messages were acknowledged earlier.
         """
         await poll_until(lambda: not self.has_unacknowledged or self._host.membership.is_evicted or is_futile())
         return not self.has_unacknowledged
 
     @property
     def recipients(self) -> Collection[ProcessId]:
-        """Those of the `membership.counted` members that may be sent the messages which nobody has acknowledged."""
+        """The current members to which this member may send the messages that nobody has acknowledged."""
         return self._host.membership.counted
 
     def serves_latecomer(self, *, was_running: bool) -> bool:
@@ -87,17 +90,17 @@ class Departure(ABC):
 
     @property
     def missing(self) -> Collection[ProcessId]:
-        """The members that were once reachable and still count, and have disappeared without a graceful shutdown."""
+        """The current members that were once reachable, and have disappeared without a graceful shutdown."""
         host = self._host
         absent = set(host.liveness.watched).difference(host.liveness.peers.reachable())
         return [peer for peer in absent if host.liveness.heard_s(peer) is not None and not self.is_known_to_leave(peer)]
 
     def is_known_to_leave(self, peer: ProcessId) -> bool:
-        """Return whether a member that was watched a moment ago is known to leave."""
+        """Return whether `peer`, which was monitored until a moment ago, is known to be leaving gracefully."""
         return False
 
     def has_ignored_close(self, peer: ProcessId, waited_s: float) -> bool:
-        """Return whether `peer` has turned out to be silent while this member has closed, which took `waited_s`."""
+        """Return whether `peer` was silent throughout this member's close, which took `waited_s`, and so seems dead."""
         return ABSENT_S < waited_s <= (self._host.liveness.heard_s(peer) or 0.0)
 
     def kept_messages(self) -> dict[tuple[ProcessId, str], int]:
@@ -107,18 +110,21 @@ class Departure(ABC):
     def loss_test(self, successor: BaseHost) -> Callable[[ProcessId, str, int], bool]:
         """Return a test of whether the group of `successor` may lack a message that this evicted member has had.
 
-        It takes the message's origin, topic and counter.
+        The test's arguments are the message's origin, topic and counter.
         """
         return lambda *_: True
 
     def is_leave_heard(self, *, has_finished: bool) -> bool:
-        """Return whether another member is known to have this one's leave. `has_finished`: `finish` has returned."""
+        """Return whether another member is known to have received this member's leave.
+
+        `has_finished` says whether `finish` has returned.
+        """
         return has_finished
 
     def unreachable_for_good(self, *, only_own: bool) -> dict[ProcessId, Address]:
-        """Return the former members that lack a message which this one has sent or consumed, and can never get it.
+        """Return the former members that lack a message which this member has sent or consumed, and can never get it.
 
-        They were members when the last way to them ended, and may have ended since.
+        They were still members when the last path to them was lost, and may have stopped since.
         """
         return {}
 
@@ -131,11 +137,11 @@ class Departure(ABC):
         self.leaves = self._host.failure is None
 
     def expect_return(self) -> None:
-        """Have `close` leave this member in its group, which then keeps its messages."""
+        """Make `close` keep this member in its group, so that the group buffers messages until it returns."""
         self.leaves = False
 
     def unfinished(self, links: Sequence[LinkState]) -> str:
-        """Return, for the log, what is left undone when the time to close is up."""
+        """Return a text for the log that says what is still unacknowledged when `close` times out."""
         behind = [f"{link.peer} ({link.unacknowledged} frames)" for link in links if link.unacknowledged]
         if not behind:
             return "not every member has acknowledged its shutdown"

@@ -1,7 +1,7 @@
 """The flow control role decides whether the application may send now, and explains why it may not.
 
-`Group` asks `has_room` before every send, so that method must be cheap. A sender that finds no room waits in
-`BaseHost.change`, and asks again after each input. Backpressure on received messages is the task of the inbox.
+`Group` asks `has_room` before every send, so that method must be cheap. A sender that finds the send window full waits
+in `BaseHost.change`, and asks again after each input. Backpressure on received messages is the task of the inbox.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ class FlowControl(ABC):
     """The interface of flow control."""
 
     paces_topics = False
-    """Whether one topic may have room while another has none, see `has_room_in`."""
+    """Whether each topic has its own send window, see `has_room_in`."""
 
     def __init__(self, host: BaseHost) -> None:
         self._host = host
@@ -28,7 +28,7 @@ class FlowControl(ABC):
         """Return whether a broadcast may be sent now."""
 
     def shows_room(self) -> bool:
-        """Return what `has_room` does, without asking a peer for more room."""
+        """Return whether a broadcast may be sent now, without asking a peer to widen the send window."""
         return self.has_room()
 
     def has_room_in(self, topic: str) -> bool:
@@ -38,11 +38,11 @@ class FlowControl(ABC):
     @property
     @abstractmethod
     def obstacle(self) -> str:
-        """What a broadcast waits for, in words that follow "it waits for"."""
+        """A description of what blocks broadcasts, phrased to follow the words "it waits for"."""
 
     @property
     def obstacle_kind(self) -> ObstacleKind:
-        """The kind of `obstacle`, if there is one."""
+        """The category of the cause that blocks broadcasts, if they are blocked."""
         return "disk" if self._host.storage.unwritable else "other"
 
     def raise_if_stuck(self) -> None:

@@ -1,8 +1,8 @@
 """The liveness role tells which peers are reachable, when each was last heard, and how far each lags behind.
 
-A subclass wraps its protocol's failure detector, and states the facts of `PeerFacts` and `LagFacts`. `peers` and
-`lag_watch` derive all reports from those facts, so that a status means the same on every protocol. A suspicion may be
-wrong and may end. Removing a member for good is the task of the membership role.
+A subclass wraps its protocol's failure detector, and implements `PeerFacts` and `LagFacts`. `peers` and `lag_watch`
+derive all reports from these two interfaces, so that a status has one meaning on every protocol. A suspicion may be
+wrong and may end. Removing a member permanently is the task of the membership role.
 """
 
 from __future__ import annotations
@@ -26,13 +26,13 @@ if TYPE_CHECKING:
 
 
 class Liveness(ABC):
-    """The reports about peers that do not depend on the protocol."""
+    """The protocol-independent part of failure detection, which reports the reachability and lag of peers."""
 
     def __init__(self, host: BaseHost) -> None:
         self._host = host
         self.lag_watch = LagWatch(self, host.loop.time, host.grants.end, host.log)
         self.peers = PeerTable(self)
-        """How the other members are doing. All reports about them come from here."""
+        """The status of the other members. All reports about their reachability come from this table."""
 
     @property
     def suspects(self) -> Mapping[ProcessId, float]:
@@ -57,7 +57,7 @@ class Liveness(ABC):
         return None
 
     def heard_s(self, name: ProcessId) -> float | None:
-        """Return the seconds since `name` was last heard, or `None` if that is not known."""
+        """Return the seconds since the last traffic from the peer `name`, or `None` if that is not known."""
         return self._host.mesh.heard_s(name)
 
     def link_states(self) -> tuple[LinkState, ...]:
@@ -69,17 +69,17 @@ class Liveness(ABC):
         """Return what peers have yet to acknowledge, for `LagWatch`. `counts` are the group's, by type of event."""
 
     def probe_laggards(self) -> None:
-        """Gather the evidence by which `unacknowledged` tells the slow peers, where the links alone do not show it."""
+        """Probe peers so that `unacknowledged` can identify slow ones, if the links alone do not show their lag."""
         return
 
     @property
     def is_held_up(self) -> bool:
-        """Whether this member does not write or does not read, for a reason of its own."""
+        """Whether this member is stalled by a local cause: an unwritable journal, a full queue, or its eviction."""
         host = self._host
         return bool(host.storage.unwritable or host.inbox.full_queue.report or host.membership.is_evicted)
 
     def is_behind_on(self, peer: ProcessId) -> bool:
-        """Return whether the acknowledgements of `peer` are known to wait behind data that it has sent here."""
+        """Return whether the acknowledgements of `peer` are known to be queued behind its data to this member."""
         return False
 
     def is_between_links(self, peer: ProcessId) -> bool:
@@ -87,7 +87,7 @@ class Liveness(ABC):
         return False
 
     def _raw_link_states(self) -> tuple[LinkState, ...]:
-        """Return what `link_states` does, without the obstacles that follow from the state of a peer."""
+        """Return the state of every link as the mesh reports it, without the notes on unreachable peers."""
         return self._host.mesh.states()
 
     def links_and_peers(
@@ -109,7 +109,7 @@ class Liveness(ABC):
         return [link.peer for link in self.link_states() if link.connected]
 
     def rejection(self, peers: Mapping[ProcessId, PeerStatus]) -> str:
-        """Return the obstacle of a member that all its peers refuse; empty for any other.
+        """Return a description of the problem if all peers refuse this member's connections, and otherwise empty.
 
         Of two members that refuse each other, one that has had a connection is taken to be right. Otherwise one wrong
         restart would take both out of service.

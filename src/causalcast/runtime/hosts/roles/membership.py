@@ -1,4 +1,4 @@
-"""The membership role knows this member's identity, who else is in the group, and whether this member still is.
+"""The membership role knows this member's identity, the other members, and whether this member has left or is evicted.
 
 The host calls it to enter the group, and reports the protocol's membership events to it. `Group` calls it to list and
 evict members, and reads `is_evicted` and `left` to end iteration. Once either is true, the inbox gets no further event.
@@ -29,30 +29,30 @@ class Membership(ABC):
         self.found_nobody = False
         """Whether this member has bootstrapped its group because no other address of its list answered."""
         self.is_evicted = False
-        """Whether this member was evicted or has lost a split brain. No event comes after those in the queue."""
+        """Whether this member was evicted or has lost a split brain. No further events are queued afterwards."""
         self.left = False
-        """Whether this member has left its group. No event comes after those in the queue."""
+        """Whether this member has left its group. No further events are queued afterwards."""
         self.ending = ""
-        """Why the member `is_evicted`, if that was not a plain eviction."""
+        """The reason why this member counts as evicted, such as lost state. It is empty for a plain eviction."""
 
     @property
     def identity(self) -> ProcessId:
-        """The origin of this member's messages."""
+        """This member's unique identity, which is the origin in the tags of its messages."""
         return self._host.name
 
     @property
     def is_leaving(self) -> bool:
-        """Whether this member has begun to leave its group, also in an earlier process."""
+        """Whether this member has begun to leave its group, in this run or before a restart."""
         return self.left
 
     @property
     def must_join_anew(self) -> bool:
-        """Whether the member of the journal has ended, so that a start must begin with a new journal."""
+        """Whether the journal's member has left or been evicted, so that it must rejoin with a new journal."""
         return False
 
     @property
     def members(self) -> tuple[ProcessId, ...] | None:
-        """The members that the host knows now, itself included; `None` if they are those of the settings."""
+        """The current members, including this member, or `None` if the members are fixed by the settings."""
         return None
 
     def evict(self, name: ProcessId) -> None:
@@ -73,7 +73,7 @@ class Membership(ABC):
         return f"{name!r} is not a member; {self._host.name} knows {', '.join(self.members or ())}"
 
     def _remove(self, identity: ProcessId) -> None:
-        """Evict another member. The role of each stack that offers "evict" overrides this."""
+        """Evict another member. The subclass of each protocol that supports eviction overrides this method."""
         raise refusal(self._host.stack, "evict", f"evict({identity!r})")
 
     def found(self) -> None:
@@ -82,7 +82,7 @@ class Membership(ABC):
 
     @property
     def has_namesake(self) -> bool:
-        """Whether another group has lately answered that it has a running member of this one's name."""
+        """Whether another group has recently answered that it has a running member with this member's name."""
         return False
 
     def first_event(self) -> MembershipChanged | None:
@@ -92,26 +92,27 @@ class Membership(ABC):
         if isinstance(event, MembershipChanged) and self.identity in event.joined:
             host.take()
             if host.storage.undone is not None:
-                host.storage.undone.append(event)  # at once, since a snapshot may follow before the member has entered
+                # Add the event now, since a snapshot may be taken before the member has finished joining.
+                host.storage.undone.append(event)
             return event
         return None
 
     @property
     @abstractmethod
     def counted(self) -> Collection[ProcessId]:
-        """The other members that this one knows of, and that have neither left nor been removed."""
+        """The other members that this member knows of, and that have neither left nor been removed."""
 
     def known_members(self) -> Iterable[ProcessId]:
-        """Return the members that may still run, even if this one does not watch them, the latest first."""
+        """Return the members that may still be running, even if they are not monitored, the most recent first."""
         return self.counted
 
     @property
     def split_off(self) -> Mapping[ProcessId, Address]:
-        """The members of this deployment that have lately answered from a second group, and where they listen."""
+        """The members of this deployment that recently answered from a second group (split brain), with addresses."""
         return {}
 
     def evicted_s(self, peer: ProcessId) -> float | None:
-        """Return for how long a bus has treated one of the `counted` as evicted, where it cannot remove that member."""
+        """Return for how many seconds a bus has treated `peer` as evicted, on a protocol that cannot remove it."""
         return None
 
     @abstractmethod
@@ -131,7 +132,7 @@ class Membership(ABC):
     def check_bootstrap(self) -> None:
         """Raise `JoinError` if this member is a bus that would start a second group beside a member that refuses it.
 
-        A bus that has been evicted goes on, since its subscribers get a gap anyway.
+        A bus member that rejoins after an eviction is exempt, since its subscribers get a gap anyway.
         """
         host = self._host
         is_new_bus = host.settings.policy.starts_without_absentees and host.settings.way_back is None
