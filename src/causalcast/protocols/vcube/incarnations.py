@@ -1,9 +1,10 @@
 """A member that returns without its state is a new incarnation: it keeps its slot, and is a new publisher.
 
-The *epoch* of an incarnation is the second at which it began, and 32 random bits. A founder's epoch is 0. The larger
-epoch has the slot. The random bits are the suffix of the identity, so no clock makes two publishers share a counter.
+The *epoch* of an incarnation is the second at which it began, and 32 random bits. An initial member's epoch is 0. The
+incarnation with the larger epoch owns the slot. The random bits are the suffix of the identity, so no clock makes two
+publishers share a counter.
 
-Barriers and counters name a publisher by its *column*: its suffix and its slot. A founder's column is its slot.
+Barriers and counters name a publisher by its *column*: its suffix and its slot. An initial member's column is its slot.
 """
 
 from __future__ import annotations
@@ -25,17 +26,17 @@ _IDENTITY: Final = re.compile(r"(.+)\+([0-9a-f]{8})")
 
 
 def column_of(slot: int, epoch: int) -> int:
-    """Return the column of an incarnation of the member at `slot`."""
+    """Return the integer that identifies, as a publisher, the incarnation with `epoch` of the member at `slot`."""
     return epoch % (1 << SUFFIX_BITS) << SLOT_BITS | slot
 
 
 def first_notice(epoch: int) -> int:
-    """Return the number after which `epoch` numbers its notices. So they overrule those of earlier epochs."""
+    """Return the base from which `epoch` numbers its subscription notices, so that they override earlier epochs'."""
     return epoch >> SUFFIX_BITS << NOTICE_BITS
 
 
 def is_notice(number: int) -> bool:
-    """Return whether a change with this `number` was made by a notice, and is not just the beginning of an epoch."""
+    """Return whether the subscription change `number` comes from a notice, and not from the start of an epoch."""
     return number % (1 << NOTICE_BITS) > 0
 
 
@@ -47,7 +48,7 @@ def origin_of(column: int, roster: Roster) -> ProcessId:
 
 
 class Columns(dict[str, int]):
-    """The column of each identity. It raises `ProtocolViolationError` for a non-member."""
+    """Maps a publisher's identity to its integer key (column). Raises `ProtocolViolationError` for a non-member."""
 
     def __missing__(self, origin: ProcessId) -> int:
         match = _IDENTITY.fullmatch(origin)
@@ -58,12 +59,12 @@ class Columns(dict[str, int]):
 
 @lru_cache(maxsize=8)
 def columns_of(roster: Roster) -> Columns:
-    """Return one table for all processes of a group."""
+    """Return the map from publisher identities to integer keys, which all processes of a group share."""
     return Columns(roster.slots)
 
 
 class Counters(dict[int, int]):
-    """A counter for each column, 0 at first."""
+    """A counter for each publisher, keyed by its column. A missing entry reads as 0."""
 
     __slots__ = ()
 

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 
 class Inventory:
-    """A view of the table of topics. Most questions cost O(topics)."""
+    """A read-only view of a process's topics. Most queries cost O(topics)."""
 
     def __init__(self, topics: Mapping[str, PubSubTopic], left: Mapping[str, LeftTopic], membership: VCube) -> None:
         self._topics = topics
@@ -28,16 +28,16 @@ class Inventory:
         self._membership = membership
 
     def held_back(self) -> int:
-        """Return how many publications have come and are not delivered, including those set aside."""
+        """Return how many publications are received and not delivered, including ones whose causes seem lost."""
         topics = self._topics.values()
         return sum(len(topic.waits) + len(topic.early) + sum(map(len, topic.aside.values())) for topic in topics)
 
     def repairing(self, among: Iterable[str] | None = None) -> list[str]:
-        """Return the topics with a repair under way. With `among`, only those topics are examined."""
+        """Return the topics that are recovering lost publications. `among` limits the topics that are examined."""
         return [name for name, topic in self._items(among) if topic.repair.is_under_way(self._membership.correct)]
 
     def published(self, origin: ProcessId, among: Iterable[str] | None = None) -> dict[str, int]:
-        """Return, by topic, how far `origin` is known to have published. `among` is as for `repairing`."""
+        """Return, by topic, the last known counter of `origin`. `among` limits the topics that are examined."""
         column = self._membership.columns[origin]
         return {name: topic.last[column] for name, topic in self._items(among) if topic.last[column]}
 
@@ -65,7 +65,7 @@ class Inventory:
         return [membership.roster.names[each] for each in others if (each ^ membership.slot).bit_length() == cluster]
 
     def queued(self, name: str) -> range:
-        """Return the counters of the own publications of a topic that wait for their turn."""
+        """Return the counters of this process's publications to a topic that are queued and not yet sent."""
         queue = self._topics[name].queue if name in self._topics else ()
         first, last = (
             next((each.counter for each in order if isinstance(each, Publication)), 0)
@@ -74,7 +74,7 @@ class Inventory:
         return range(first, last + 1 if last else 0)
 
     def in_memory(self, *, with_retained: bool) -> Iterator[Publication]:
-        """Yield the own publications that wait for their turn, and with `with_retained` all retained waves."""
+        """Yield the own publications that are not yet sent, and with `with_retained` all kept for retransmission."""
         for topic in self._topics.values():
             yield from (each for each in topic.queue if isinstance(each, Publication))
             if with_retained:

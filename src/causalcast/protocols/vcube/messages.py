@@ -27,16 +27,16 @@ SUB: Final = 1
 UNS: Final = 2
 ASK: Final = 3
 KINDS: Final = (PUB, SUB, UNS, ASK)
-"""Kinds of waves: a publication, a subscription, its end, and the question of where publishers are."""
+"""The kinds of broadcast: a publication, a subscribe, an unsubscribe, and a query for the publishers' counters."""
 
 BYTES_PER_PUBLICATION: Final = 512
-"""The memory of a publication beside its payload, about."""
+"""The approximate memory that a publication takes in addition to its payload."""
 
 NUMBER_LIMIT: Final = 1 << 63
-"""No counter reaches it."""
+"""The exclusive upper bound of counters and notice numbers."""
 
 UNASKED: Final = NUMBER_LIMIT - 1
-"""The `change` of an `Aware` that answers nothing, and invites a `Since`."""
+"""The `change` of an unsolicited `Aware`, which invites the receiver to request missed publications."""
 
 _payload_of: Final = attrgetter("payload")
 
@@ -44,53 +44,53 @@ _payload_of: Final = attrgetter("payload")
 class Publication(BroadcastMessage, frozen=True, array_like=True, gc=True, dict=True, tag=43):
     """PUB: a message to a topic, with its causal barrier.
 
-    What there is to work out of it is kept beside it, where the same object comes to many processes.
+    Derived values are cached on the object, because in a simulation many processes receive one shared object.
     """
 
     topic: str
     counter: int
     """The publication's number among those of its publisher on the topic."""
     past: tuple[int, ...]
-    """The barrier, as column, counter, column, counter, ..."""
+    """The causal barrier, which lists the direct dependencies as publisher column, counter, column, counter, ..."""
     payload: bytes
     earlier: tuple[Publication, ...] = ()
-    """The publications just before this one that travel in its wave."""
+    """The publisher's preceding publications that are batched with this publication."""
 
     @cached_property
     def unfolded(self) -> tuple[Publication, ...]:
-        """The publications of this one's wave, in order, each by itself."""
+        """The publications of this batch, in order, each as a separate unbatched publication."""
         return (*self.earlier, Publication(self.origin, self.topic, self.counter, self.past, self.payload))
 
     @property
     def fingerprint(self) -> tuple[int, bytes]:
-        """The counter, and eight bytes that tell this publication from another with that counter."""
+        """The counter, and an eight-byte digest that distinguishes this publication from another with that counter."""
         digest = blake2b(self.payload, digest_size=8, key=blake2b(repr(self.past).encode()).digest())
         return self.counter, digest.digest()
 
     @cached_property
     def memory(self) -> int:
-        """About how many bytes the publications of this one's wave take in memory."""
+        """The approximate memory, in bytes, of this publication and the ones batched with it."""
         payloads = len(self.payload) + sum(map(len, map(_payload_of, self.earlier)))
         return BYTES_PER_PUBLICATION * (1 + len(self.earlier)) + payloads
 
     @cached_property
     def counters(self) -> tuple[int, ...]:
-        """The counters of the barrier."""
+        """The counters of the publication's direct dependencies."""
         return self.past[1::2]
 
     @cached_property
     def pairs(self) -> tuple[tuple[int, int], ...]:
-        """The barrier, as column and counter together."""
+        """The publication's direct dependencies, as pairs of publisher column and counter."""
         return tuple(zip(self.past[::2], self.counters, strict=True))
 
     @cached_property
     def positions(self) -> dict[int, int]:
-        """By column, its first position in `pairs`."""
+        """By publisher column, the index of its first entry among the direct dependencies in `pairs`."""
         return {column: position for position, (column, _) in reversed(tuple(enumerate(self.pairs)))}
 
     @cached_property
     def first_ones(self) -> int:
-        """The set of those whose first publication the barrier names."""
+        """The bit set of the initial members whose first publication is a direct dependency of this publication."""
         found = 0
         for column, counter in self.pairs:
             if counter == 1 and column <= SLOT_MASK:
@@ -99,7 +99,7 @@ class Publication(BroadcastMessage, frozen=True, array_like=True, gc=True, dict=
 
     @cached_property
     def later_ones(self) -> tuple[int, ...]:
-        """The counters of the barrier other than 1."""
+        """The counters of the direct dependencies that are not an initial member's first publication."""
         return tuple([counter for column, counter in self.pairs if counter != 1 or column > SLOT_MASK])
 
     @cached_property
@@ -112,7 +112,7 @@ class Publication(BroadcastMessage, frozen=True, array_like=True, gc=True, dict=
 
     @cached_property
     def acknowledged(self) -> Ack:
-        """What says that it has come, and nothing else."""
+        """The plain acknowledgement of this publication, which carries no further information."""
         return Ack(PUB, self.origin, self.topic, self.counter, (), (), ())
 
     def message(self, roster: Roster) -> Message:
@@ -122,7 +122,7 @@ class Publication(BroadcastMessage, frozen=True, array_like=True, gc=True, dict=
         if known is not None and known.tag.roster is roster:
             return known
         past = self.past
-        if len(past) == 2 and past[0] <= SLOT_MASK:  # the usual barrier in a burst
+        if len(past) == 2 and past[0] <= SLOT_MASK:  # During a burst, the causal barrier usually has a single entry.
             context: tuple[tuple[ProcessId, int], ...] = ((roster.names[past[0]], past[1]),)
         else:
             context = tuple([(origin_of(past[at], roster), past[at + 1]) for at in range(0, len(past), 2)])
@@ -137,94 +137,96 @@ class Publication(BroadcastMessage, frozen=True, array_like=True, gc=True, dict=
 
 
 class Notice(WireMessage, frozen=True, array_like=True, gc=False, tag=44):
-    """SUB, UNS or ASK of a process."""
+    """A process's announcement that it subscribes (SUB) or unsubscribes (UNS), or its query for counters (ASK)."""
 
     kind: int
     origin: str
     topic: str
     number: int
-    """Its number among the origin's notices: it tells waves apart, and later changes of a subscription from earlier."""
+    """The origin's sequence number for the notice. It identifies the broadcast, and orders subscription changes."""
     missing: tuple[int, ...]
-    """Of an ASK: slots of those who may not know that the origin subscribes, and do not answer for themselves; if there
-    are any, everybody answers with all that was delivered."""
+    """In an ASK, the slots of the members that may not know that the origin subscribes.
+
+    These members do not answer for themselves. If there are any, every member answers with all its delivery counters.
+    """
 
 
 class Ack(WireMessage, frozen=True, array_like=True, gc=False, tag=45):
-    """ACK: a wave has reached the whole cluster that the sender served, and what was gathered there."""
+    """ACK: says that a broadcast has reached the sender's whole subtree, and carries the answers gathered there."""
 
     kind: int
     origin: str
     topic: str
     number: int
-    """With `kind` and `origin`: which wave."""
+    """Identifies the acknowledged broadcast, together with `kind` and `origin`."""
     found: tuple[int, ...]
-    """Of a SUB: slot, number of its last change, 1 if it is subscribed, ... Of an ASK: slot, counter, ..."""
+    """The answers. For a SUB: slot, number of its last change, 1 if subscribed, ... For an ASK: column, counter."""
     missing: tuple[int, ...]
-    """Slots of those who were not waited for."""
+    """The slots of the members in the subtree whose acknowledgement was not waited for."""
     waiting: tuple[Publication, ...]
-    """In the answer to an ASK: the publications that have come there and are not delivered.
+    """In the answer to an ASK, the publications that members of the subtree have received and not delivered.
 
     For a PUB: a later or different publication that a subscriber has, without its content. See `recovery.reuse`.
     """
 
 
 class Decline(WireMessage, frozen=True, array_like=True, gc=False, tag=46):
-    """The sender is no subscriber and has no view of the topic: somebody else must serve its cluster."""
+    """Says that the sender does not subscribe and knows no subscribers, so another member must serve its cluster."""
 
     kind: int
     origin: str
     topic: str
     number: int
-    """With `kind` and `origin`: which wave."""
+    """Identifies the declined broadcast, together with `kind` and `origin`."""
     change: int
     """Number of the sender's last change of its subscription."""
 
 
 class Handover(WireMessage, frozen=True, array_like=True, gc=False, tag=47):
-    """The publisher is suspected: bring its publication to everyone instead of it."""
+    """Asks the receiver to send a publication to all subscribers on behalf of its suspected publisher."""
 
     publication: Publication
 
 
 class Since(WireMessage, frozen=True, array_like=True, gc=False, tag=55):
-    """Tells a member that was not waited for that the sender's subscription is complete."""
+    """Tells a member that the sender's subscription is complete, and requests the publications that it has missed."""
 
     topic: str
     change: int
     """Number of the sender's last change of its subscription."""
     last: tuple[int, ...]
-    """Slot, counter, ...: everything of that publisher up to it was before the subscription or is delivered."""
+    """Column, counter, ...: up to where each publisher's publications are delivered or predate the subscription."""
     words: tuple[int, ...]
-    """All that the sender knows of subscriptions: slot, number of the last change, 1 if subscribed, ..."""
+    """All subscription states that the sender knows: slot, number of the last change, 1 if subscribed, ..."""
     is_stalled: bool = False
-    """Whether the sender waits for a cause. Then it must also learn what the receiver has never had."""
+    """Whether the sender waits for a missing cause, and so must also learn what the receiver has never had."""
     held_back: tuple[tuple[int, int, int], ...] = ()
-    """What the sender has beyond `last`, as ranges: column, first counter, last counter."""
+    """The sender's undelivered publications beyond `last`, as ranges: column, first counter, last counter."""
     can_ask_again: bool = False
-    """Whether the sender tells many members at once, and would rather fetch a long answer in a `repair`."""
+    """Whether the sender asks many members at once, and prefers to fetch a long answer later from one of them."""
 
     def has(self, column: int, wave: Publication) -> bool:
-        """Return whether all of `wave`, whose publisher has `column`, is in `held_back`."""
+        """Return whether the sender already holds every publication of the batch `wave` of the publisher `column`."""
         start = wave.counter - len(wave.earlier)
         return any(each == column and first <= start and wave.counter <= last for each, first, last in self.held_back)
 
 
 class Aware(WireMessage, frozen=True, array_like=True, gc=False, tag=56):
-    """The answer to `Since`: from now on the sender counts the subscriber in."""
+    """The answer to `Since`, which confirms that the sender now treats the receiver as a subscriber."""
 
     topic: str
     change: int
-    """The one that it answers, or `UNASKED`."""
+    """The subscription change number of the `Since` that is answered, or `UNASKED` for an unsolicited message."""
     lost: tuple[int, ...]
-    """Slot, counter, ...: the subscriber must skip that publisher's publications up to it, see `lost_to`."""
+    """Column, counter, ...: up to where the subscriber must skip each publisher's publications. See `lost_to`."""
     words: tuple[int, ...]
-    """All that the sender knows of subscriptions, its own among them."""
+    """All subscription states that the sender knows, its own included."""
     ahead: tuple[int, ...] | None = None
-    """Column, counter, ...: where the sender is further than the subscriber was."""
+    """Column, counter, ...: the sender's delivery counters that exceed the ones that the subscriber reported."""
 
 
 class Missed(WireMessage, frozen=True, array_like=True, gc=False, tag=57):
-    """A publication that came to the sender, and perhaps not to the receiver, of which it did not know."""
+    """A retransmitted publication, sent to a subscriber that may have missed it."""
 
     publication: Publication
 
@@ -239,7 +241,7 @@ def slot_of(origin: str, roster: Roster) -> int:
 
 @lru_cache(maxsize=8)
 def set_of(members: tuple[ProcessId, ...], roster: Roster) -> int:
-    """Their slots as a set; one object for all processes of a group. Raises `NotAMemberError` for a non-member."""
+    """Return the slots of `members` as a bit set, cached for the group. Raises `NotAMemberError` for a non-member."""
     found = 0
     for name in members:
         found |= 1 << roster.slot(name)
@@ -253,20 +255,20 @@ def check_topic(topic: str) -> None:
 
 
 def check_number(*numbers: int) -> None:
-    """Raises `ProtocolViolationError` for what cannot count anything."""
+    """Raise `ProtocolViolationError` if any of `numbers` is outside the range of a counter."""
     for number in numbers:
         if not 0 <= number < NUMBER_LIMIT:
             raise ProtocolViolationError(f"{number} is no number of a message")
 
 
 def check_slots(slots: tuple[int, ...], roster: Roster) -> None:
-    """Raises `ProtocolViolationError` for a slot that nobody has."""
+    """Raise `ProtocolViolationError` if any of `slots` belongs to no member."""
     if slots and not 0 <= min(slots) <= max(slots) < len(roster):
         raise ProtocolViolationError(f"{slots} are no slots of {len(roster)} members")
 
 
 def check_entries(numbers: tuple[int, ...], size: int, roster: Roster) -> None:
-    """Raises `ProtocolViolationError` for what is not made of so many numbers at a time, the first of them a slot."""
+    """Raise `ProtocolViolationError` unless `numbers` are entries of `size` numbers that each begin with a member."""
     if len(numbers) % size:
         raise ProtocolViolationError(f"{numbers} say nothing of members")
     check_slots(numbers[::size] if size == 3 else tuple(column & SLOT_MASK for column in numbers[::2]), roster)
@@ -274,34 +276,34 @@ def check_entries(numbers: tuple[int, ...], size: int, roster: Roster) -> None:
 
 
 def chain_of_tags(origin: ProcessId, first: int, count: int, roster: Roster) -> Iterator[Tag]:
-    """Return the tags of `count` publications from the counter `first` on, each of which follows just the last."""
+    """Return the tags of `count` publications from the counter `first` on, each depending only on its predecessor."""
     contexts = zip(zip(repeat(origin), range(first - 1, first - 1 + count)))
     return map(Tag, repeat(origin), range(first, first + count), contexts, repeat(()), repeat(roster))
 
 
 def chain_of_messages(chain: Sequence[Publication], roster: Roster) -> Iterator[Message]:
-    """Do what `Publication.message` does for consecutive publications, each of which follows just the last."""
+    """Return the application's messages for consecutive publications that each depend only on their predecessor."""
     first = chain[0]
     tags = chain_of_tags(first.origin, first.counter, len(chain), roster)
     return map(Message, map(_payload_of, chain), tags, repeat(first.topic))
 
 
 class PublicationKeys(NamedTuple):
-    """The numbers by which a group's tables know a publication, worked out once for all who get the same object."""
+    """The keys that identify a publication in a process's tables. They are computed once and cached on the object."""
 
     roster: Roster
     column: int
-    """The column of the publisher."""
+    """The integer that identifies the publisher's incarnation: its suffix and its slot."""
     dot: tuple[int, int]
     """The publisher's column and the publication's counter."""
     key: tuple[int, int, int, str]
-    """The key of the publication's wave."""
+    """The key of the publication's broadcast in the table of unacknowledged broadcasts."""
     chained: int
-    """How many of the last publications of the wave each have only the one before them in their barrier."""
+    """How many publications at the end of the batch each depend only on their predecessor."""
 
 
 def check_publication(publication: Publication, roster: Roster) -> PublicationKeys:
-    """Raises `ProtocolViolationError` for what nobody publishes."""
+    """Validate `publication` and return its table keys. Raises `ProtocolViolationError` if it is malformed."""
     beside: dict[str, Any] = publication.__dict__
     keys: PublicationKeys | None = beside.get("_keys")
     if keys is not None and keys.roster is roster:
@@ -314,7 +316,7 @@ def check_publication(publication: Publication, roster: Roster) -> PublicationKe
     for distance, each in enumerate(reversed(publication.earlier), 1):
         if each.earlier or each.counter + distance != counter or each.origin != origin or each.topic != topic:
             raise ProtocolViolationError(f"{each.origin}:{each.counter} is no part of the wave of {origin}:{counter}")
-        # Most publications of a wave follow just the one before them.
+        # Most publications of a batch depend only on their predecessor, and need no further check.
         if each.counter < 2 or each.past != (column, each.counter - 1):
             _check_barrier(each, roster)
         elif chained == distance:
@@ -348,7 +350,7 @@ def _check_barrier(publication: Publication, roster: Roster) -> int:
 
 
 def check_ack(ack: Ack, roster: Roster) -> int:
-    """The column of the wave's source; raises `ProtocolViolationError` for what nobody acknowledges."""
+    """Validate `ack` and return the column of the broadcast's source. Raises `ProtocolViolationError` if malformed."""
     check_number(ack.number)
     check_topic(ack.topic)
     has_news = ack.found or ack.missing or ack.waiting
@@ -371,7 +373,7 @@ def check_ack(ack: Ack, roster: Roster) -> int:
 
 
 def gather(found: dict[int, int], ack: Ack) -> None:
-    """Merge what `ack` has found into `found`, where the later word or the higher counter wins."""
+    """Merge the answers in `ack` into `found`. The later subscription change or the higher counter wins."""
     numbers = ack.found
     if ack.kind == SUB:
         for index in range(0, len(numbers), 3):

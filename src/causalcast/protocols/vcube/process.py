@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
 
 class TopicLayer(Protocol):
-    """What a dissemination that carries topics answers; see `Process` in `port` for the meaning."""
+    """The interface of a dissemination layer that handles topics itself. `Process` in `port` explains the methods."""
 
     def subscribe(self, name: str) -> None: ...
 
@@ -44,7 +44,7 @@ class TopicLayer(Protocol):
 
 
 class TopicOrdering:
-    """The ordering of a stack whose dissemination delivers in order: it passes on what its application does."""
+    """The ordering layer above a dissemination that already delivers in causal order. It only delegates calls."""
 
     wire_types: ClassVar[tuple[type[BroadcastMessage], ...]] = ()
 
@@ -54,21 +54,21 @@ class TopicOrdering:
         self.topics = topics
 
     def start(self) -> None:
-        """Nothing to do: nobody subscribes by itself."""
+        """Do nothing, since no subscription begins until the application asks for it."""
 
     def timer(self, timer: Timer) -> None:
-        """No timers here."""
+        """Do nothing, since this layer sets no timers."""
 
     def broadcast(self, payload: bytes) -> Tag:
         """Publish to the group."""
         return self.topics.publish("", payload)
 
     def receive(self, message: BroadcastMessage) -> None:
-        """Nothing comes up this way."""
+        """Raise `ProtocolViolationError`, since the layer below delivers directly and passes no message up."""
         raise ProtocolViolationError(f"{type(message).__name__} belongs to no topic")
 
     def take(self, event: Event) -> None:
-        """The application receives `event`."""
+        """Record that the application consumes `event`, so that its later publications depend on it."""
         self.topics.taken(event)
 
     def pending(self, origin: ProcessId) -> int:
@@ -77,7 +77,7 @@ class TopicOrdering:
 
     @property
     def unstable(self) -> int:
-        """No stability here."""
+        """Always 0, since this ordering does not track causal stability."""
         return 0
 
     def words(self) -> int:
@@ -90,12 +90,12 @@ class TopicOrdering:
 
     @property
     def operations(self) -> int:
-        """Entries of barriers that decisions about delivery have looked at."""
+        """The number of causal barrier entries that delivery checks have compared so far."""
         return self.topics.operations
 
 
 class TopicProcess(StackProcess):
-    """One process of such a stack."""
+    """One process of a protocol whose dissemination layer handles topics and causal order itself."""
 
     __slots__ = ("_publish", "_taken")
 
@@ -130,7 +130,7 @@ class TopicProcess(StackProcess):
 
 
 class TopicStack(Stack):
-    """An entry of the registry for such a stack."""
+    """The registry entry of a protocol whose dissemination layer handles topics and causal order itself."""
 
     def of_topic(self, port: Port, roster: Roster) -> StackProcess:
         membership = self.membership(port, roster)

@@ -4,7 +4,7 @@ Source: de Araujo 2019, sections 5.3 and 5.6.7. Each topic has a root, drawn fro
 to the root, which numbers them and sends them down its VCube tree: SUB and UNS to all nodes of the tree, PUB where
 there are subscribers, over relays that do not subscribe. In SRPT-S every process is a node of the tree. In SRPT-B only
 the brokers are, the first ones of the roster; the others are spread over them evenly, and a broker hands publications
-to those of its own that subscribe.
+to each of its assigned members that subscribes.
 
 | The thesis, which has no listing | Here |
 |---|---|
@@ -12,10 +12,10 @@ to those of its own that subscribe.
 | the root and the relays send it down the tree | `_down` |
 | a broker serves its own subscribers | `_serve`, `_local` |
 
-Causal order needs no barrier: all publications of a topic take the same way, a publication is handed to the root after
-what its publisher has taken came from there, and links are numbered per topic, so that each is a queue. Keeps P1, P2
-and P3 per topic while nobody crashes: the root is what all depends on. A subscription is complete when its SUB comes
-back to where it was asked for: everybody on the way knows it then, and what the root sends later follows it.
+Causal order needs no barrier: all publications of a topic take the same route, a publication reaches the root after the
+causes that its publisher has consumed have left it, and links are numbered per topic, so that each is a queue. Keeps
+P1, P2 and P3 per topic while nobody crashes, since everything depends on the root. A subscription is complete when its
+SUB returns to the subscriber: every node on the route then knows of it, and whatever the root sends later follows it.
 
 Per publication: the hand-over, a copy per subscriber and relay (and per broker). The root sends log2(n) copies of
 everything. Per process and topic: the set of subscribers, two counters per link used.
@@ -71,7 +71,7 @@ class Routed(WireMessage, frozen=True, array_like=True, gc=False, tag=54):
 
 
 class RoutedAck(WireMessage, frozen=True, array_like=True, gc=False, tag=69):
-    """The sender and all below it have the copy with this number on the link."""
+    """Acknowledges that the sender's whole subtree has the message with this sequence number on the link."""
 
     topic: str
     link: int
@@ -79,34 +79,37 @@ class RoutedAck(WireMessage, frozen=True, array_like=True, gc=False, tag=69):
 
 @lru_cache(maxsize=65_536)
 def root_of(topic: str, nodes: int) -> int:
-    """The slot of a topic's root: as good as random, the same everywhere."""
+    """Return the slot of a topic's root, from a hash of the name, so that all members agree on it."""
     return zlib.crc32(topic.encode(errors="surrogatepass")) % nodes
 
 
 class TreeTopic:
-    """One topic at one process."""
+    """One process's state for one topic of the single-tree baseline SRPT."""
 
     __slots__ = ("asked", "inbound", "members", "outbound", "own", "published", "queued", "served", "unacked", "view")
 
     def __init__(self, view: int, members: int, *, subscribed: bool, served: int) -> None:
         self.view = view
-        """At a node of the tree: the nodes with subscribers."""
+        """At a tree node, the bit set of the tree nodes that serve any subscriber."""
         self.members = members
-        """At a node of the tree: all subscribers."""
+        """At a tree node, the bit set of all subscribers of the topic."""
         self.served = served
-        """At a broker: those of its own that subscribe."""
+        """At a broker, the bit set of its assigned members that subscribe."""
         self.own = subscribed
-        """Whether this process delivers."""
+        """Whether this process delivers the topic's publications to its application."""
         self.asked = subscribed
-        """Whether its application's last word was to subscribe."""
+        """Whether the application's last request for this topic was to subscribe."""
         self.published = 0
         self.inbound: dict[int, int] = {}
-        """By sender: up to which number of its link all has come."""
+        """By sender, the link sequence number up to which all messages have arrived."""
         self.outbound: dict[int, int] = {}
         self.queued: dict[tuple[int, int], Routed] = {}
-        """By sender and number: what overtook something on its link."""
+        """By sender and link sequence number, the messages that arrived out of order."""
         self.unacked: dict[tuple[int, int], list[int]] = {}
-        """By child and number, shared by the copies of one message: how many are open, the parent, and its number."""
+        """By child and link number, a message's count of unacknowledged copies, its parent and the parent's number.
+
+        All copies of one message share the list.
+        """
 
 
 class SRPT(Dissemination):
@@ -121,18 +124,18 @@ class SRPT(Dissemination):
         self._port = port
         self._membership = membership
         self.nodes = len(membership.roster) if brokers is None else max(1, min(brokers, len(membership.roster)))
-        """How many processes, the first ones, are nodes of the trees."""
+        """The number of processes, from the start of the roster, that are nodes of the trees."""
         self._topics: dict[str, TreeTopic] = {}
         self.false_positives = 0
-        """Publications received for nobody here."""
+        """The number of publications that this process received although it serves no subscriber."""
         self.operations = 0
-        """Messages looked at."""
+        """The number of received messages that this process has handled."""
         self.sent = 0
 
     # ------------------------------------------------------------------ the application
 
     def subscribe(self, name: str) -> None:
-        """Ask the root, through its broker; nothing happens if that is done already. Raises `TopicError`."""
+        """Send a subscription to the topic's root, unless one is already requested. Raises `TopicError`."""
         if len(name.encode(errors="surrogatepass")) > MAX_TOPIC_BYTES or len(self._topics) >= TOPICS:
             raise TopicError(f"{name[:50]!r} cannot name a topic, or is one too many")
         topic = self._topic(name)
@@ -141,7 +144,7 @@ class SRPT(Dissemination):
             self._hand(SUB, name, topic, 0, b"")
 
     def preset(self, name: str, subscribers: Sequence[ProcessId]) -> None:
-        """Begin with `subscribers`, of which every node of the tree knows."""
+        """Create the topic with initial `subscribers`, which every tree node knows without any message."""
         roster = self._membership.roster
         slot = self._membership.slot
         members = set_of(tuple(subscribers), roster)
@@ -156,7 +159,7 @@ class SRPT(Dissemination):
             self._port.announce(Subscribed(name))
 
     def unsubscribe(self, name: str) -> None:
-        """Tell the root; nothing happens if it does not subscribe."""
+        """Send an unsubscription to the topic's root, unless this process does not subscribe."""
         topic = self._topics.get(name) or self._topic(name)
         if topic.asked:
             topic.asked = False
@@ -175,11 +178,11 @@ class SRPT(Dissemination):
         return self._tag(self._membership.name, topic.published)
 
     def taken(self, event: Event) -> None:
-        """All order is the root's."""
+        """Record nothing about the consumed `event`, since the topic's root alone orders publications."""
         assert not isinstance(event, Delivered) or event.message.tag.counter
 
     def pending(self, origin: ProcessId) -> int:
-        """Publications of `origin` that overtook something."""
+        """Return how many messages of `origin` arrived out of order and wait for an earlier one on their link."""
         self._membership.roster.slot(origin)
         return sum(each.origin == origin for topic in self._topics.values() for each in topic.queued.values())
 
@@ -200,7 +203,7 @@ class SRPT(Dissemination):
         return topic
 
     def _nodes_of(self, members: int) -> int:
-        """The nodes that serve any of these."""
+        """Return the bit set of the tree nodes that serve any of `members`."""
         view = members & everyone(self.nodes)
         rest = members >> self.nodes
         while rest:
@@ -209,11 +212,11 @@ class SRPT(Dissemination):
         return view
 
     def _broker(self, slot: int) -> int:
-        """The node that serves a process."""
+        """Return the slot of the tree node that acts as the broker of the process `slot`."""
         return slot if slot < self.nodes else (slot - self.nodes) % self.nodes
 
     def _flock(self, node: int) -> int:
-        """The set of those that a node serves, itself among them."""
+        """Return the bit set of the processes that the tree node `node` serves, itself included."""
         if node >= self.nodes:
             return 0
         found = 1 << node
@@ -221,7 +224,7 @@ class SRPT(Dissemination):
             found |= 1 << slot
         return found
 
-    # ------------------------------------------------------------------ the way
+    # ------------------------------------------------------------------ routing
 
     def _hand(self, kind: int, name: str, topic: TreeTopic, counter: int, payload: bytes) -> None:
         root = root_of(name, self.nodes)
@@ -239,7 +242,7 @@ class SRPT(Dissemination):
         self._port.send((self._membership.roster.names[slot],), copy)
 
     def receive(self, sender: ProcessId, message: WireMessage) -> None:
-        """Raises `ProtocolViolationError`."""
+        """Handle a message from `sender` in link order. Raises `ProtocolViolationError` if it is invalid."""
         peer = self._membership.slot_of(sender)
         if isinstance(message, RoutedAck):
             self._acknowledged(peer, message)
@@ -282,7 +285,7 @@ class SRPT(Dissemination):
         self._port.send((self._membership.roster.names[parent],), RoutedAck(name, link))
 
     def _down(self, routed: Routed, topic: TreeTopic, height: int, parent: int | None = None) -> None:
-        """Send on below, and to those it serves. `parent` is to get an acknowledgement."""
+        """Forward `routed` to the subtree and to this node's subscribers. `parent` is to get an acknowledgement."""
         membership = self._membership
         me = membership.slot
         origin = membership.roster.slots[routed.origin]
@@ -344,11 +347,11 @@ class SRPT(Dissemination):
             self._port.announce(Unsubscribed(routed.topic))
 
     def tables(self) -> dict[str, int]:
-        """The sizes of what must be empty at rest."""
+        """Return the size of each table that must be empty when the protocol is idle."""
         return {"queued": sum(len(topic.queued) + len(topic.unacked) for topic in self._topics.values())}
 
     def words(self) -> int:
-        """Two words per link used, and the sets."""
+        """Count the words of metadata: for each topic, two for its member sets and two for each link in use."""
         return sum(2 + len(topic.inbound) + len(topic.outbound) for topic in self._topics.values())
 
 
@@ -372,7 +375,7 @@ class FewBrokersSRPT(BrokeredSRPT):
 
 
 class ManyBrokersSRPT(BrokeredSRPT):
-    """SRPT-B with a broker for each other process."""
+    """SRPT-B in which half of the processes are brokers."""
 
     share = 2
     __slots__ = ()

@@ -46,7 +46,7 @@ class TaggedCopy(TreeCopy, frozen=True, array_like=True, gc=False, tag=53):
 
 
 class CausalTree(RepairedTree):
-    """Repaired trees that carry vectors."""
+    """Crash-tolerant broadcast trees whose messages carry vector clock entries."""
 
     wire_types = (CausalCopy, TreeAck, Complete, Known)
     copy = CausalCopy
@@ -54,7 +54,7 @@ class CausalTree(RepairedTree):
 
 
 class CausalSingleTree(RepairedSingleTree):
-    """One repaired tree that carries vectors."""
+    """One crash-tolerant broadcast tree for all sources, whose messages carry vector clock entries."""
 
     wire_types = (CausalCopy, TreeAck, Complete, Known)
     copy = CausalCopy
@@ -62,7 +62,7 @@ class CausalSingleTree(RepairedSingleTree):
 
 
 class TaggedTree(RepairedTree):
-    """Repaired trees that carry dots."""
+    """Crash-tolerant broadcast trees whose messages carry the tags of tagged causal broadcast."""
 
     wire_types = (TaggedCopy, TreeAck, Complete, Known)
     copy = TaggedCopy
@@ -230,4 +230,4 @@ REPAIRED_STACKS: Final = (
         promises=_ORDER | {"P4", "P5", "P6"},
     ),
 )
-"""Stacks that go on when members crash."""
+"""The protocols whose VCube trees are repaired when members crash."""

@@ -1,4 +1,4 @@
-"""The processes of the VCube stacks that come back from a journal, and the form in which they are stored.
+"""The processes of the VCube protocols that recover from a journal, and the form in which they are stored.
 
 Each struct here lists the attributes of one class that must survive, under their names there. Its order is the stored
 form: add a field at the end only, with a default. Caches and tallies are left out. Sets of members are integers of any
@@ -198,14 +198,14 @@ def _packed(members: int) -> bytes:
 
 
 def _sorted(value: object) -> object:
-    """`value` with its sets in order, so that equal states are stored alike."""
+    """Return `value` with its sets sorted, so that equal states have equal encodings."""
     if isinstance(value, dict) and isinstance(next(iter(value.values()), None), set):
         return {key: sorted(each) for key, each in value.items()}
     return sorted(value) if isinstance(value, set) else value
 
 
 def _read(kind: type[StoredAttributes], source: object, **given: object) -> StoredAttributes:
-    """The state of `source`; the fields that are `given` have another form there."""
+    """Copy the attributes of `source` into a stored struct of `kind`. `given` overrides individual fields."""
     values: dict[str, Any] = {
         name: given[name] if name in given else getattr(source, name) for name in kind.__struct_fields__
     }
@@ -213,7 +213,7 @@ def _read(kind: type[StoredAttributes], source: object, **given: object) -> Stor
 
 
 def _write(state: StoredAttributes, target: Any, **given: Any) -> Any:
-    """Undo `_read`, and return `target`."""
+    """Copy the stored fields of `state` into the attributes of `target`, and return `target`."""
     places = OF_PARTS if isinstance(state, PubSubState) else {}
     for field, value in (msgspec.structs.asdict(state) | given).items():
         part, name = places.get(field, ("", field))
@@ -227,7 +227,7 @@ def _read_topic(topic: PubSubTopic) -> StoredAttributes:
 
 
 def _by_column(stored: list[Any] | dict[int, Any]) -> dict[int, Any]:
-    """Release 0.5.0 stored lists by slot."""
+    """Return `stored` as a dictionary by publisher column. Release 0.5.0 stored a list by slot."""
     return stored if isinstance(stored, dict) else {slot: each for slot, each in enumerate(stored) if each}
 
 
@@ -277,7 +277,7 @@ def _restore_dissemination(layer: Any, stored: msgspec.Raw) -> None:
 
 
 class CubeProcess(StackProcess):
-    """One process of a VCube stack that recovers."""
+    """One process of a VCube protocol that can be saved to a snapshot and restored."""
 
     __slots__ = ()
 

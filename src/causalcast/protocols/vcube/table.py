@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 class TopicTable:
     """The topics of one process, by name.
 
-    Invariant: whatever may change a topic first touches it in the `agenda`, as `get`, `new` and `all` do.
+    Invariant: before a topic may change, it is marked as changed in the `agenda`, as `get`, `new` and `all` do.
     """
 
     __slots__ = ("_membership", "_pubsub", "agenda", "left", "topics")
@@ -36,12 +36,12 @@ class TopicTable:
         self._membership = membership
         self.topics: dict[str, PubSubTopic] = {}
         self.left: dict[str, LeftTopic] = {}
-        """The topics that were left and freed. `get` revives one."""
+        """The saved counters of the unsubscribed topics whose other state was freed. `get` restores such a topic."""
         self.agenda = Agenda()
 
     @property
     def is_blank(self) -> bool:
-        """Whether this process has neither done nor learnt anything."""
+        """Whether this process has no state for any topic, current or former."""
         return not (self.topics or self.left)
 
     def get(self, name: str) -> PubSubTopic | None:
@@ -51,7 +51,7 @@ class TopicTable:
             topic = self.left.pop(name).revived(name)
             self.topics[name] = topic
         elif topic is None and not name:
-            # Everybody subscribes, from the start, to the topic without a name: the group.
+            # The topic with the empty name is the whole group, to which every initial member subscribes from the start.
             members = len(self._membership.roster)
             topic = PubSubTopic(name, None if self._pubsub.epoch else everyone(members))
             self.topics[name] = topic
@@ -77,7 +77,7 @@ class TopicTable:
         return self.topics.values()
 
     def has_short_queue(self, name: str, size: int) -> bool:
-        """Whether the own publications that wait for their turn in the topic `name` take less than `size` bytes."""
+        """Whether this process's queued, unsent publications to the topic `name` take less than `size` bytes."""
         topic = self.topics.get(name)
         for operation in () if topic is None else topic.queue:
             size -= operation.memory if isinstance(operation, Publication) else 0
@@ -86,7 +86,7 @@ class TopicTable:
         return True
 
     def begun_agenda(self) -> Agenda:
-        """Return the agenda, which notes changes only from its first use on."""
+        """Return the schedule of periodic topic checks, which starts to track changes at the first call."""
         if not self.agenda.has_begun:
             self.agenda.begin(self.topics.values())
         return self.agenda

@@ -12,7 +12,7 @@ if TYPE_CHECKING:
 
 
 class PubSubTally:
-    """Counts so far. No part of the protocol's state: pickles as empty."""
+    """Statistics of a VCube-PS process for experiments. They are not protocol state, and pickle as empty."""
 
     __slots__ = ("acks", "barriers", "false_positives", "operations", "sent", "waited")
 
@@ -20,19 +20,19 @@ class PubSubTally:
         self.sent = sent
         """Copies of PUB, SUB, UNS and ASK sent, by kind (figures 5.6 and 5.7)."""
         self.acks = 0
-        """Acknowledgements sent."""
+        """The number of acknowledgements that this process has sent."""
         self.false_positives = 0
         """Publications received without a subscription (section 5.6.6)."""
         self.operations = 0
-        """Entries of barriers that decisions about delivery have looked at."""
+        """The number of causal barrier entries that delivery checks have compared."""
         self.waited = 0
-        """Publications that were not delivered when they came (section 5.6.4)."""
+        """The number of publications that could not be delivered on arrival (section 5.6.4)."""
         self.barriers: dict[int, int] = {}
-        """Publications by the size of their causal barrier (figure 5.9)."""
+        """A histogram of publications by the size of their causal barrier (figure 5.9)."""
 
     def __reduce__(self) -> tuple[type[PubSubTally], tuple[SentTally]]:
         return PubSubTally, (self.sent,)
 
     def published(self, barrier: int, count: int = 1) -> None:
-        """Count publications with so many direct dependencies."""
+        """Count `count` publications that each have `barrier` direct dependencies."""
         self.barriers[barrier] = self.barriers.get(barrier, 0) + count

@@ -1,4 +1,4 @@
-"""What one process keeps of one topic: who subscribes, what is delivered, what waits.
+"""One process's state for one topic: the subscribers, the delivery counters and the waiting publications.
 
 Source: de Araujo 2019, section 5.5.1 and algorithm 4 (UPDATE, CHECKDELIVERY, CHECKCB), corrected.
 
@@ -6,7 +6,7 @@ Source: de Araujo 2019, section 5.5.1 and algorithm 4 (UPDATE, CHECKDELIVERY, CH
   printed UPDATE forgets the numbers of members that have left, and an old SUB record brings them back.
 * `last` stands for `last_delvs` and `first_rec` in one: the counter up to which publications of a publisher are
   delivered here or were before the subscription. With it CHECKCB (lines 95 to 98) waits for exactly what surely comes.
-* A waiting publication is filed under one that it misses, instead of scanning all at every delivery.
+* A waiting publication is indexed by one missing cause, so a delivery does not scan all waiting publications.
 """
 
 from __future__ import annotations
@@ -29,30 +29,30 @@ if TYPE_CHECKING:
     from causalcast.protocols.vcube.topology.membership import VCube
 
 Operation: TypeAlias = "Publication | int"
-"""A publication, or SUB or UNS."""
+"""A queued request of the application: a publication, a subscribe (SUB) or an unsubscribe (UNS)."""
 
 RETAINED: Final = 1_024
-"""Of the publications to a topic a process keeps the last ones, for subscribers that it learns of late."""
+"""How many of a topic's latest publications a process keeps, for subscribers that it learns of late."""
 
 _SHORT_BARRIER: Final = 8
-"""Up to so many entries, a loop over a barrier is cheaper than the indexes that a `Publication` builds on demand."""
+"""The most entries for which a loop over a causal barrier is cheaper than building a publication's indexes."""
 
 
 class Stage(IntEnum):
-    """Where a process's own subscription is."""
+    """The phase of a process's own subscription to a topic."""
 
     OUT = 0
     ASKING_ALL = 1
-    """SUB is on its way: others may count it in, and it does not know yet whom to send to."""
+    """The subscription is being announced. Publications may arrive, but the other subscribers are not known yet."""
     COUNTING = 2
-    """All know; now it asks what was published before that."""
+    """All members know of the subscription, and the process is asking them which publications predate it."""
     IN = 3
     LEAVING = 4
-    """UNS is queued or on its way: it still sends on, and delivers nothing."""
+    """The unsubscription is queued or being announced. The process still forwards publications, but delivers none."""
 
 
 class PubSubTopic:
-    """One topic at one process.
+    """One process's state for one topic of VCube-PS.
 
     Invariants: `last[column]` only grows. Each publication in `waits` is filed in `waiting` under one publication that
     it lacks.
@@ -99,87 +99,96 @@ class PubSubTopic:
     )
 
     def __init__(self, name: str, view: int | None = None) -> None:  # noqa: PLR0915 - one for each field
-        """With a `view` the process is subscribed from the start, with those."""
+        """Create the topic. With a `view`, the process subscribes from the start, together with that set of members."""
         self.name = name
         self.stage = Stage.OUT if view is None else Stage.IN
         self.view = view or 0
-        """The set of subscribers that it knows of."""
+        """The bit set of the subscribers that this process knows of."""
         self.viewing = view is not None
-        """Whether it keeps a view: from its SUB until nothing is on its way through it after its UNS."""
+        """Whether this process tracks the subscribers: from its SUB until it has nothing to forward after its UNS."""
         self.member = view is not None
-        """What its last change said."""
+        """Whether this process's last announced change was a subscription, and not an unsubscription."""
         self.changes: dict[int, int] = {}
-        """By slot: the number of the last change known of its subscription."""
+        """By slot, the number of the last known change of that member's subscription."""
         self.change = 0
         """The number of the last change of this process's own subscription."""
         self.repair = Repair()
         self.last = Counters()
-        """By publisher: everything up to this counter is delivered here, or was before the subscription. `reach` says
-        more."""
+        """By publisher, the counter up to which publications are delivered here or predate the subscription.
+
+        See also `reach`.
+        """
         self._begun = 0
-        """The set of those whose `last` is not 0: most of what a first publication needs is there in one look."""
+        """The bit set of the initial members whose `last` is not 0, to check many first publications in one step."""
         self.kept: dict[int, Publication] = {}
-        """By publisher: its latest wave. Those before it are everywhere, or it would not have published again."""
+        """By publisher, its latest batch. Earlier ones have reached everyone, or it would not have published again."""
         self.fingerprints: dict[int, tuple[int, bytes]] = {}
-        """By publisher: the `Publication.fingerprint` of its latest wave that is not kept any more, see `reuse`."""
+        """By publisher, the `Publication.fingerprint` of its latest batch that is no longer kept. See `reuse`."""
         self.retained: list[Publication] = []
-        """The last ones that came, and its own; `forget` leaves the last `RETAINED`, at twice that by itself."""
+        """The latest received and own publications, kept for retransmission.
+
+        `forget` trims them to `RETAINED`, and runs automatically at twice that number.
+        """
         self.retained_earlier = 0
-        """How many more publications those in `retained` carry, see `Publication.earlier`."""
+        """The number of further publications that are batched inside the entries of `retained`."""
         self.retained_bytes = 0
-        """The `memory` of all in `retained`."""
+        """The approximate memory, in bytes, of all publications that are kept for retransmission."""
         self.retained_in: list[int] = []
-        """The period in which each of `retained` came, without those of the present period; see `expiry`."""
+        """The period in which each entry of `retained` arrived, except for the current period's. See `expiry`."""
         self.unretained: dict[int, tuple[int, int]] = {}
-        """By publisher whose kept wave is not retained any more: the wave's counter, and since which period."""
+        """By publisher whose latest batch is in `kept` but no longer in `retained`: its counter, and since when."""
         self.left_for = 0
-        """How many periods have ended since the topic was left."""
+        """How many periods have ended since this process unsubscribed from the topic."""
         self.forgotten = Counters()
-        """By publisher: the last one that was retained and is not any more; empty if there is none."""
+        """By publisher, the counter of the last publication that was dropped from the retransmission buffer."""
         self.unsendable: dict[int, int] = {}
-        """By publisher: the last one that was skipped here, or is a direct cause of one that is `forgotten`."""
+        """By publisher, the last counter that was skipped here, or that a dropped publication directly depends on."""
         self.unaware: dict[int, int] = {}
-        """By slot of a subscriber: the set of those who may not know of it, for they were not waited for. They are sent
-        what is published, and not relied on to send it on."""
+        """By subscriber slot, the bit set of the members that may not know of its subscription.
+
+        The subscription did not wait for these members. They are sent publications, but not relied on to forward them.
+        """
         self.untold = 0
-        """The set of those that have learnt of this subscriber since its last ASK, which called them unaware."""
+        """The members that have learnt of this subscription since this process's last ASK listed them as unaware."""
         self.bypassed = 0
-        """The set of those that its latest wave, or one that it has sent as an heir since, has not waited for."""
+        """The members that this process did not wait for in its latest own broadcast, or in one made as heir since."""
         self.asked: dict[int, int] = {}
-        """By slot: the number of the ASK that said so last."""
+        """By subscriber slot, the number of the last ASK that listed the members unaware of its subscription."""
         self.asking = 0
-        """Number of the ASK that its subscription waits for."""
+        """The number of this process's latest query for the publishers' counters (ASK), whose answers it awaits."""
         self.finished: dict[int, int] = {}
-        """By suspected publisher: up to which counter this process has brought its publications to everyone."""
+        """By suspected publisher, the counter up to which this process has broadcast its publications on its behalf."""
         self._barrier: dict[ProcessId, int] = {}
         self._taken: list[Tag] = []
-        """What the application has taken and `_barrier` does not know yet, at most one for each member."""
+        """The tags of consumed publications that are not yet merged into `_barrier`, at most about one per member."""
         self.waiting: dict[tuple[int, int], list[Publication]] = {}
-        """By a missing publication: those filed under it."""
+        """By the column and counter of a missing cause, the publications that wait for it."""
         self.waits: set[tuple[int, int]] = set()
-        """All that wait, by column and counter."""
+        """The publisher column and counter of each publication that waits for a cause."""
         self.aside: dict[tuple[int, int], dict[tuple[int, int], Publication]] = {}
-        """By a missing publication that nobody has: those filed under it, at most what was on its way from publishers
-        that are gone."""
+        """By a missing cause that no member seems to have, the publications that wait for it.
+
+        These are at most the publications that were in flight from publishers that are gone.
+        """
         self.early: dict[tuple[int, int], Publication] = {}
-        """What came while the subscription was not complete."""
+        """The publications that arrived before this process's subscription was complete."""
         self.joining: dict[int, dict[int, int]] = {}
-        """By slot of one whose subscription is between SUB and ASK: what was delivered here since the SUB."""
+        """By slot of a member that is between its SUB and its ASK, the counters delivered here since that SUB."""
         self.queue: deque[Operation] = deque()
         self.busy = False
-        """Whether a wave of its own is on its way: the next one waits for its end."""
+        """Whether an own broadcast to this topic is unacknowledged, so that the next one must wait."""
         self._firsts: tuple[int, ...] | None = None
         self._firsts_of = 0
 
     def __getstate__(self) -> tuple[None, dict[str, Any]]:
-        """With nothing put off: two that differ only in that are the same."""
+        """Return the state in canonical form, with deferred barrier updates applied, so that equal topics match."""
         self._settle()
         state = {name: getattr(self, name) for name in self.__slots__}
         return None, state | {"last": Counters(sorted(self.last.items())), "kept": dict(sorted(self.kept.items()))}
 
     @property
     def intended(self) -> bool:
-        """Whether the application's last word was to subscribe. A publication is queued only while that holds."""
+        """Whether the application's last request was to subscribe. A publication is queued only while that holds."""
         if self.queue:
             return not isinstance(last := self.queue[-1], int) or last == SUB
         return self.stage in {Stage.ASKING_ALL, Stage.COUNTING, Stage.IN}
@@ -187,7 +196,7 @@ class PubSubTopic:
     # ------------------------------------------------------------------ who subscribes
 
     def changed(self, slot: int, number: int, subscribed: bool) -> None:
-        """UPDATE (lines 81 to 87): a process subscribes, or no longer."""
+        """Record that `slot` subscribes or unsubscribes, unless a later change is known (UPDATE, lines 81 to 87)."""
         if number > self.changes.get(slot, -1):
             self.changes[slot] = number
             self.view = self.view | 1 << slot if subscribed else self.view & ~(1 << slot)
@@ -196,7 +205,7 @@ class PubSubTopic:
             self._firsts = None
 
     def assume(self, members: int, *, subscribed: bool = True) -> None:
-        """Count `members` as subscribers, or no longer, except for those that have said what they are."""
+        """Assume that `members` subscribe, or that they do not, except for members whose state is already known."""
         members &= ~sum(1 << slot for slot in self.changes)
         self.view = self.view | members if subscribed else self.view & ~members
         self._firsts = None
@@ -204,14 +213,15 @@ class PubSubTopic:
     def may_have_carried(self, slot: int, epoch_start: int) -> bool:
         """Return whether the member at `slot` may have had publications of this topic in its links.
 
-        `epoch_start` is the `first_notice` of its successor, or 0. News of that one may have overwritten the answer.
+        `epoch_start` is the `first_notice` of its successor, or 0. The successor's subscription state may have
+        overwritten the member's own.
         """
         change = self.changes.get(slot, 0)
         has_subscribed = bool(self.view >> slot & 1) or is_notice(change)
         return self.stage is not Stage.IN or has_subscribed or 0 < epoch_start <= change
 
     def witnesses(self, membership: VCube) -> int:
-        """Return the set of those whom a narrow repair asks.
+        """Return the bit set of the members to ask for lost publications while none is known to be missing.
 
         These are the neighbours in the topic's trees, and the present or former subscribers that the trees leave out.
         """
@@ -227,11 +237,11 @@ class PubSubTopic:
         self._firsts = None
 
     def words(self) -> tuple[int, ...]:
-        """All that is known of subscriptions: slot, number of the last change, 1 if subscribed, ..."""
+        """Return all known subscription states: slot, number of the last change, 1 if subscribed, ..."""
         return tuple(each for slot, number in self.changes.items() for each in (slot, number, self.view >> slot & 1))
 
     def begin(self, slot: int) -> None:
-        """Forget the view: only this process is known to subscribe."""
+        """Reset the known subscribers for a new subscription, so that only this process, at `slot`, is known."""
         self.view = 1 << slot
         self.viewing = True
         self.member = True
@@ -241,7 +251,7 @@ class PubSubTopic:
         self._firsts = None
 
     def end(self) -> None:
-        """The view serves nobody any more."""
+        """Forget the topic's subscribers, because this process has unsubscribed and has nothing left to forward."""
         self.view = 0
         self.viewing = False
         self.changes.clear()
@@ -250,14 +260,14 @@ class PubSubTopic:
         self._firsts = None
 
     def relied_on(self, membership: VCube) -> int:
-        """The set of those who are relied on to send publications on."""
+        """Return the bit set of the members that are relied on to forward: trusted, and aware of all subscribers."""
         relied_on = membership.correct
         for members in self.unaware.values():
             relied_on &= ~members
         return relied_on
 
     def firsts(self, membership: VCube) -> tuple[int, ...]:
-        """For each cluster of this process the first subscriber that is relied on, or -1."""
+        """Return, for each cluster of this process, the first subscriber that is relied on to forward, or -1."""
         if self._firsts is None or self._firsts_of != membership.correct:
             self._firsts_of = membership.correct
             self._firsts = membership.firsts(self.view & self.relied_on(membership) if self.unaware else self.view)
@@ -266,7 +276,7 @@ class PubSubTopic:
     # ------------------------------------------------------------------ what is delivered
 
     def waits_or_set_aside(self, publication: Publication, dot: tuple[int, int]) -> bool:
-        """Whether this publication has come and is not delivered."""
+        """Whether `publication` has already arrived and is waiting for a cause."""
         return dot in self.waits or (
             bool(self.aside) and any(dot in self.aside.get(cause, ()) for cause in publication.pairs)
         )
@@ -274,7 +284,7 @@ class PubSubTopic:
     def arrived(
         self, publication: Publication, dot: tuple[int, int], columns: dict[ProcessId, int]
     ) -> Sequence[Publication]:
-        """What can be delivered now that `publication`, not known before, has come."""
+        """Record the arrival of a new `publication`, and return the publications that can now be delivered."""
         missing = self._missing(publication)
         if missing is not None:
             self.waits.add(dot)
@@ -292,17 +302,17 @@ class PubSubTopic:
 
     @property
     def holds_nothing(self) -> bool:
-        """Whether a delivery can set nothing free, and no other member's subscription needs a record of it."""
+        """Whether a delivery can unblock no publication, and no other member's subscription needs a record of it."""
         return not (self.waiting or self.waits or self.aside or self.joining or self.unaware)
 
     def reach(self, column: int, counter: int) -> None:
-        """Everything of this publisher up to `counter` is delivered, or was before the subscription."""
+        """Record that the publications of `column` up to `counter` are delivered or predate the subscription."""
         self.last[column] = counter
         if column <= SLOT_MASK:
             self._begun |= 1 << column
 
     def retain(self, publication: Publication, columns: dict[ProcessId, int], *, keeps_all: bool = False) -> None:
-        """Keep it for subscribers that this process learns of late. With `keeps_all`, `RETAINED` does not apply."""
+        """Keep `publication` for retransmission to late subscribers. With `keeps_all`, `RETAINED` does not apply."""
         retained = self.retained
         retained.append(publication)
         self.retained_earlier += len(publication.earlier)
@@ -311,7 +321,7 @@ class PubSubTopic:
             self.forget(columns)
 
     def drop_wave(self, column: int) -> None:
-        """Keep only the fingerprint of a publisher's latest wave."""
+        """Drop a publisher's latest batch, and keep only its fingerprint."""
         wave = self.kept.pop(column)
         if wave.counter > self.fingerprints.get(column, (0,))[0]:
             self.fingerprints[column] = wave.fingerprint
@@ -333,7 +343,7 @@ class PubSubTopic:
         self.drop_oldest(dropped, columns)
 
     def drop_oldest(self, count: int, columns: dict[ProcessId, int]) -> None:
-        """Drop the first `count` of `retained`."""
+        """Drop the oldest `count` entries of the retransmission buffer."""
         forgotten = self.forgotten
         for oldest in self.retained[:count]:
             column = columns[oldest.origin]
@@ -351,7 +361,9 @@ class PubSubTopic:
     def lost_to(
         self, delivered: dict[int, int], columns: dict[ProcessId, int], *, fully: bool = False
     ) -> dict[int, int]:
-        """Return, by publisher, up to where a subscriber must skip that has `delivered` so much and gets `retained`.
+        """Return, by publisher, the counter up to which a subscriber must skip, given its `delivered` counters.
+
+        The subscriber is assumed to get all retained publications.
 
         The result is empty if nothing that the subscriber lacks is forgotten. Otherwise it is closed under causality.
         For example, b:1 answers a:1 but came first, and only b:1 is forgotten. The barrier of b:2 names b:1 alone. A
@@ -372,20 +384,20 @@ class PubSubTopic:
         }
 
     def skip(self, lost: dict[int, int], columns: dict[ProcessId, int]) -> Iterator[Publication]:
-        """Wait no longer for the publications up to `lost`, by publisher. Yields what can be delivered now."""
+        """Skip the publications up to the counters `lost`, and yield the publications that can now be delivered."""
         self._pass_over(lost.items())
         missing = [each for each in (*self.waiting, *self.aside) if each[1] <= lost.get(each[0], 0)]
         return self._deliverable([freed for key in missing for freed in self._freed(key)], columns)
 
     def _pass_over(self, cut: Iterable[tuple[int, int]]) -> None:
-        """Count all up to `cut`, which is closed under causality, as delivered."""
+        """Count all publications up to the counters `cut`, which are closed under causality, as delivered."""
         for column, counter in cut:
             self.unsendable[column] = max(counter, self.unsendable.get(column, 0))
             if counter > self.last[column]:
                 self.reach(column, counter)
 
     def set_aside(self, column: int, counter: int, columns: dict[ProcessId, int]) -> list[tuple[int, int]]:
-        """Expect no longer that what waits for this publication can be delivered; returns its columns and counters."""
+        """Set aside the publications that wait for a cause that seems lost, and return their columns and counters."""
         waiting = self.waiting.pop((column, counter))
         moved = {(columns[each.origin], each.counter): each for each in waiting}
         self.aside.setdefault((column, counter), {}).update(moved)
@@ -395,8 +407,9 @@ class PubSubTopic:
     def _deliverable(
         self, ready: list[tuple[Publication, int]], columns: dict[ProcessId, int]
     ) -> Iterator[Publication]:
-        """Of these, all of which wait, what can be delivered, and what that sets free. Beside each is the column of the
-        one that it waited for.
+        """Yield the waiting publications in `ready` that can be delivered, and the ones that they unblock.
+
+        Each is paired with the publisher column of the cause that it waited for.
         """
         for each, came in ready:
             missing = self._missing(each, each.positions[came] + 1)
@@ -429,7 +442,7 @@ class PubSubTopic:
         return [(each, dot[0]) for each in freed]
 
     def _missing(self, publication: Publication, start: int = 0) -> tuple[int, int] | None:
-        """CHECKCB: a publication in the barrier that is not delivered yet. Entries before `start` are known to be."""
+        """Return an undelivered direct dependency of `publication`, checking from entry `start` on (CHECKCB)."""
         past = publication.past
         last = self.last
         if len(past) <= 2 * _SHORT_BARRIER:
@@ -452,14 +465,14 @@ class PubSubTopic:
         return None
 
     def started(self, before: Iterable[tuple[int, int]]) -> list[Publication]:
-        """The subscription is complete: `before` is what was published until then. What came since, to be looked at."""
+        """Complete the subscription at the counters `before`, and return the later publications that arrived early."""
         self._pass_over(before)
         early = self.early
         self.early = {}
         return [publication for (column, counter), publication in early.items() if counter > self.last[column]]
 
     def stopped(self) -> None:
-        """Drop all that waits, because the application unsubscribes."""
+        """Drop all undelivered publications, because the application unsubscribes."""
         self.waiting.clear()
         self.waits.clear()
         self.early.clear()
@@ -467,7 +480,7 @@ class PubSubTopic:
         self.repair = Repair()
 
     def held_back(self) -> tuple[tuple[int, int, int], ...]:
-        """Return what waits or is set aside, as ranges: column, first counter, last counter."""
+        """Return the publications that wait for a cause or are set aside, as ranges: column, first and last counter."""
         ranges: list[tuple[int, int, int]] = []
         for column, counter in sorted(self.waits.union(*self.aside.values())):
             goes_on = ranges and ranges[-1][0] == column and ranges[-1][2] == counter - 1
@@ -476,14 +489,14 @@ class PubSubTopic:
         return tuple(ranges)
 
     def undelivered(self) -> tuple[Publication, ...]:
-        """All that has come and is not delivered."""
+        """Return the received publications that wait for a cause or for the subscription to complete."""
         waiting = (publication for filed in self.waiting.values() for publication in filed)
         return (*waiting, *self.early.values())
 
     # ------------------------------------------------------------------ what is published
 
     def taken(self, tag: Tag) -> None:
-        """The application has taken the publication of this tag: its own will depend on it (line 94)."""
+        """Record that the application has consumed `tag`, so that its next publications depend on it (line 94)."""
         taken = self._taken
         taken.append(tag)
         if len(taken) > len(self.last) + _SHORT_BARRIER:
@@ -491,7 +504,7 @@ class PubSubTopic:
 
     @property
     def barrier(self) -> dict[ProcessId, int]:
-        """What the next publication directly depends on. It outlives a subscription: the application remembers."""
+        """The next publication's direct dependencies. They outlive a subscription, as the application's state does."""
         if self._taken:
             self._settle()
         return self._barrier
@@ -507,7 +520,7 @@ class PubSubTopic:
         self._taken.clear()
 
     def tables(self) -> dict[str, int]:
-        """The sizes of what must be empty at rest."""
+        """Return the size of each table that must be empty when the protocol is idle."""
         return {
             "waiting": len(self.waiting),
             "waits": len(self.waits),

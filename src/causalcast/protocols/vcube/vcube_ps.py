@@ -20,10 +20,10 @@ process and topic: two words per member, the barrier, what waits, what is on its
 | UPDATE | `PubSubTopic.changed` |
 | CHECKDELIVERY; CHECKCB | `_arrived`, `PubSubTopic.arrived`; `PubSubTopic._missing` |
 
-**When a subscription is complete.** When all have acknowledged the SUB, everybody who builds a tree counts the new
-subscriber in. What was published before may or may not reach it. So it asks everybody (ASK), whose answers say how far
-each publisher was, and what was delivered since the SUB came past: together they are closed under causality. What is at
-or below is from before the subscription, and is dropped; what is above surely comes, and is waited for.
+**When a subscription is complete.** When all members have acknowledged the SUB, every tree includes the new subscriber.
+Earlier publications may or may not reach it. So it asks all members (ASK), whose answers give each publisher's counter,
+and the publications delivered since the SUB passed: together these are closed under causality. A publication at or
+below these counters predates the subscription, and is dropped. A later one is certain to arrive, and is waited for.
 
 **Departures from the print**, each with the schedule in the errata. CHECKCB's rule of the first message from a
 publisher loses causal order or waits for ever, see above. A process that counts as a subscriber before its own view is
@@ -100,9 +100,9 @@ if TYPE_CHECKING:
 
 
 WAVE_PUBLICATIONS: Final = 256
-"""The most publications in one wave, unless `wave_length` is given."""
+"""The most publications in one batch, unless `wave_length` is given."""
 _PUBLICATION_BYTES: Final = 32
-"""The most that a message adds to a publication's names, barrier and payload."""
+"""The most bytes that the encoding adds to a publication's names, barrier and payload."""
 _NUMBER_BYTES: Final = 9
 
 _ASKING_ALL: Final = Stage.ASKING_ALL
@@ -112,7 +112,7 @@ _RECEIVING: Final = (Stage.IN, Stage.ASKING_ALL, Stage.COUNTING)
 
 
 class VCubePS(Dissemination):
-    """The topics of one process.
+    """One process of VCube-PS, which handles its subscriptions and publications for all topics.
 
     Invariant: of each topic, at most one own wave is on its way. So when a publisher begins a wave, all its
     earlier waves have reached every subscriber that was waited for.
@@ -155,26 +155,26 @@ class VCubePS(Dissemination):
 
     def __init__(self, port: Port, membership: VCube, *, wave_bytes: int = 0, wave_length: int = 0) -> None:
         self.wave_bytes = wave_bytes
-        """How large a wave of several publications may be. With 0, each publication is a wave."""
+        """The most bytes in a batch of publications. With 0, each publication is broadcast alone."""
         self.wave_length = wave_length or WAVE_PUBLICATIONS
         self._holding: set[PubSubTopic] | None = None
         """A cache for `pending`: all topics in which a publication is held back, and perhaps others."""
         self.is_joining = False
-        """Whether this process is a successor whose first subscription to the group's own topic is not complete."""
+        """Whether this process replaces an earlier incarnation, and has yet to subscribe to the group's own topic."""
         self.has_ended = False
         """Whether this incarnation has left, or was evicted. The host sets it."""
         self.founders = b""
-        """Which incarnations the columns of the founders stand for. The host sets and reads it."""
+        """The encoded table of the group's initial members, by incarnation. The host sets and reads it."""
         self._port = port
         self._membership = membership
         self.assume(0)
         self.waves = Waves(port, membership, self)
         self.queued_bytes = 0
-        """The memory of own publications that wait for their turn."""
+        """The memory, in bytes, of this process's publications that are queued and not yet sent."""
         self.tally = PubSubTally(self.waves.sent)
         self._notices = 0
         self._asked: dict[int, int] = {}
-        """By slot: the number of the last ASK answered. A SUB before it that comes again is over."""
+        """By slot, the number of the last ASK that was answered. A repeated SUB with a lower number is obsolete."""
         self._running = False
         self.table = TopicTable(self, membership)
         self.retention = Retention(self, membership)
@@ -185,10 +185,10 @@ class VCubePS(Dissemination):
         self.spares = SpareNames(self, membership)
         self.reuse = ReuseWatch(self)
 
-    # ------------------------------------------------------------------ what a host asks
+    # ------------------------------------------------------------------ calls from the host
 
     def taken(self, event: Event) -> None:
-        """The application receives `event`."""
+        """Record that the application consumes `event`, so that its later publications depend on it."""
         if isinstance(event, Delivered):
             message = event.message
             topic = self.table.topics.get(message.topic) or self.table.get(message.topic)
@@ -202,7 +202,8 @@ class VCubePS(Dissemination):
         if not topics:
             return 0
         holding = {topic for topic in topics if topic.waits or topic.early or topic.aside}
-        if self.repairer.is_on:  # The explorer would take states with different caches for different states.
+        # Cache only on sockets, since the model checker would treat states with different caches as distinct.
+        if self.repairer.is_on:
             self._holding = holding
         dots = (dot for topic in holding for dot in (*topic.waits, *topic.early))
         return sum(column & SLOT_MASK == slot for column, _ in dots)
@@ -212,14 +213,14 @@ class VCubePS(Dissemination):
             self._holding.add(topic)
 
     def preset(self, name: str, subscribers: Sequence[ProcessId]) -> None:
-        """Begin with `subscribers`, of which everybody knows. Raises `TopicError`."""
+        """Create the topic with initial `subscribers`, which all know without any message. Raises `TopicError`."""
         view = set_of(tuple(subscribers), self._membership.roster)
         if view >> self._membership.slot & 1:
             self.table.new(name, view)
             self._port.announce(Subscribed(name))
 
     def tables(self) -> dict[str, int]:
-        """The sizes of what must be empty at rest and, under a budget, of what is retained."""
+        """Return the sizes of the tables that must be empty when idle and, under a budget, of the retained data."""
         sizes = {"waves": len(self.waves.active)}
         if self.retention.budget:
             topics = self.table.topics.values()
@@ -233,7 +234,7 @@ class VCubePS(Dissemination):
         return sizes
 
     def awaited(self) -> dict[str, tuple[ProcessId, ...]]:
-        """By topic, the members that owe an acknowledgement for an own wave."""
+        """Return, by topic, the members that have yet to acknowledge a broadcast of this process."""
         membership = self._membership
         found: dict[str, tuple[ProcessId, ...]] = {}
         for (kind, column, _, name), wave in self.waves.active.items():
@@ -243,7 +244,7 @@ class VCubePS(Dissemination):
         return found
 
     def in_flight(self) -> dict[str, range]:
-        """By topic, the counters of the own publications in the wave that is on its way."""
+        """Return, by topic, the counters of the own publications that are sent and not yet acknowledged."""
         return {
             name: range(counter - len(wave.message.earlier), counter + 1)
             for (_, column, counter, name), wave in self.waves.active.items()
@@ -252,7 +253,7 @@ class VCubePS(Dissemination):
 
     @property
     def inventory(self) -> Inventory:
-        """What this process has, for its host's reports."""
+        """A read-only view of this process's topics, for the host's status reports."""
         return Inventory(self.table.topics, self.table.left, self._membership)
 
     def has_subscription(self, name: str) -> bool:
@@ -270,12 +271,12 @@ class VCubePS(Dissemination):
         return topic is not None and topic.intended and (topic.stage is not _IN or SUB in topic.queue)
 
     def subscribing(self) -> dict[str, tuple[ProcessId, ...]]:
-        """The topics of such subscriptions, each with the members whose answer it awaits."""
+        """Return each topic whose subscription is requested and incomplete, with the members whose answer it awaits."""
         awaited = self.awaited()
         return {name: awaited.get(name, ()) for name in self.table.topics if self.is_subscribing(name)}
 
     def words(self) -> int:
-        """A word per publisher and entry of a barrier, and of each publication that waits its barrier."""
+        """Count the words of metadata: one per publisher and barrier entry, plus each waiting publication's barrier."""
         return sum(
             len(self._membership.roster) + len(topic.barrier) + sum(2 + len(each.past) for each in topic.undelivered())
             for topic in self.table.topics.values()
@@ -283,13 +284,13 @@ class VCubePS(Dissemination):
 
     @property
     def operations(self) -> int:
-        """Entries of barriers looked at so far."""
+        """The number of causal barrier entries that delivery checks have compared so far."""
         return self.tally.operations
 
     # ------------------------------------------------------------------ the application (algorithm 3)
 
     def subscribe(self, name: str) -> None:
-        """SUBSCRIBE; nothing happens if it is asked for already. Raises `TopicError`."""
+        """Subscribe to the topic `name`, unless that is already requested (SUBSCRIBE). Raises `TopicError`."""
         topic = self.table.get(name) or self.table.new(name)
         if name in self.borrowing.topics:
             self.borrowing.claim(topic)
@@ -302,7 +303,7 @@ class VCubePS(Dissemination):
             self._next(topic)
 
     def unsubscribe(self, name: str) -> None:
-        """UNSUBSCRIBE; nothing happens if it does not subscribe."""
+        """Unsubscribe from the topic `name`, if this process subscribes to it (UNSUBSCRIBE)."""
         if name in self.borrowing.topics:
             self.borrowing.borrow(name)
         elif (topic := self.table.get(name)) is not None:
@@ -319,7 +320,7 @@ class VCubePS(Dissemination):
         self._next(topic)
 
     def publish(self, name: str, payload: bytes) -> Tag:
-        """PUBLISH. Raises `TopicError`, and as printed `NotAMemberError` at a process that does not subscribe."""
+        """Publish `payload` (PUBLISH). Raises `TopicError`, or as printed `NotAMemberError` if not subscribed."""
         topic = self.table.get(name)
         if topic is None or not topic.intended or self.borrowing.topics.get(name, CLAIMED) != CLAIMED:
             topic = self.borrowing.borrow(name)
@@ -346,16 +347,17 @@ class VCubePS(Dissemination):
         return tag
 
     def next_tags(self, name: str, most: int) -> list[Tag]:
-        """Return the tags of the next `most` publications to `name`, or nothing if these would not wait for a wave.
+        """Return the tags of the next `most` publications to `name`, or an empty list if none is queued there.
 
-        Call this right after `publish` to that topic. The tags hold until the next take or publication.
+        Call this right after `publish` to that topic. The tags are valid until the application next consumes or
+        publishes.
         """
         topic = self.table.topics[name]
         first = topic.last[self.column] + 1
         return [*chain_of_tags(self.origin, first, most, self._membership.roster)] if topic.queue else []
 
     def publish_run(self, name: str, payloads: list[bytes]) -> None:
-        """Do what `publish` does for each of `payloads`. Nothing may be taken or published since `next_tags`."""
+        """Publish all `payloads` to `name` in order. Nothing may have been consumed or published since `next_tags`."""
         topic = self.table.topics[name]
         self.table.agenda.touch(topic)
         before = topic.last[self.column]
@@ -368,10 +370,10 @@ class VCubePS(Dissemination):
         self.queued_bytes += BYTES_PER_PUBLICATION * len(payloads) + sum(map(len, payloads))
         self._next(topic)
 
-    # ------------------------------------------------------------------ its own waves (START_MSG_PROPAGATION)
+    # ------------------------------------------------------------------ own waves (START_MSG_PROPAGATION)
 
     def _next(self, topic: PubSubTopic) -> None:
-        """Start what is queued, one after the other."""
+        """Broadcast the topic's queued operations in order, each after the previous one is acknowledged."""
         if self._running:
             return
         self._running = True
@@ -400,7 +402,7 @@ class VCubePS(Dissemination):
         self._running = False
 
     def _wave_from(self, first: Publication, topic: PubSubTopic) -> Publication:
-        """Take the publications that follow `first` off the queue, as far as they fit, and return all as one wave."""
+        """Dequeue the publications that follow `first`, up to the size limits, and return them with it as one batch."""
         wave = [first]
         header = _PUBLICATION_BYTES + len(first.origin.encode()) + len(first.topic.encode(errors="surrogatepass"))
         size = header + _NUMBER_BYTES * len(first.past) + len(first.payload)
@@ -425,7 +427,7 @@ class VCubePS(Dissemination):
         self.waves.spread((kind, membership.slot, number, topic.name), notice, None, membership.dimension, found, {})
 
     def ask(self, topic: PubSubTopic) -> None:
-        """Ask everybody how far publishers are, and say who may not know of this process."""
+        """Ask all members for the publishers' counters, and list the members that may not know of this subscriber."""
         self._notices += 1
         topic.asking = self._notices
         topic.untold = 0
@@ -433,7 +435,7 @@ class VCubePS(Dissemination):
         self._notify(ASK, topic, self._notices, tuple(members_of(missing)) if missing else ())
 
     def _own_ended(self, wave: Wave, topic: PubSubTopic) -> None:
-        """Go on after an own wave is acknowledged by all: from SUB to ASK, from ASK to `Subscribed`, or to the next."""
+        """Continue after an own broadcast is acknowledged: send ASK after SUB, complete after ASK, or dequeue."""
         kind, _, number, _ = wave.key
         own = self._membership.slot
         missing = wave.missing & ~(1 << own)
@@ -469,12 +471,13 @@ class VCubePS(Dissemination):
         self._next(topic)
 
     def _complete(self, topic: PubSubTopic, wave: Wave) -> None:
-        """The subscription is complete: what is not from before it can be delivered."""
+        """Complete the subscription, and deliver the publications that arrived early and do not predate it."""
         roster = self._membership.roster
         for publication in (wave.waiting or {}).values():
             topic.early.setdefault(check_publication(publication, roster).dot, publication)
         arrived = topic.started((wave.found or {}).items())
-        self.reuse.makes_known(topic, topic.last[self.column])  # from now on, a gap may name them
+        # From now on, a reported gap may reveal the numbers of the own publications to other members.
+        self.reuse.makes_known(topic, topic.last[self.column])
         if topic.name in self.borrowing.topics:
             self.borrowing.subscribed(topic)
         if topic.name not in self.borrowing.topics:
@@ -488,10 +491,10 @@ class VCubePS(Dissemination):
             self._arrived(topic, publication, check_publication(publication, roster).dot)
         self.catch_up.tell(topic, ~self.spares.members)
 
-    # ------------------------------------------------------------------ waves of all (HANDLE_RECEIVED_MSG)
+    # ------------------------------------------------------------------ received waves (HANDLE_RECEIVED_MSG)
 
     def receive(self, sender: ProcessId, message: WireMessage) -> None:
-        """Raises `ProtocolViolationError`."""
+        """Dispatch a wire message from `sender` by its type. Raises `ProtocolViolationError` if it is invalid."""
         membership = self._membership
         own = membership.slot
         peer = membership.slots.get(sender, own)
@@ -519,7 +522,7 @@ class VCubePS(Dissemination):
                 raise ProtocolViolationError(f"{sender!r} sent {type(message).__name__}")
 
     def _arrived(self, topic: PubSubTopic, publication: Publication, dot: tuple[int, int]) -> None:
-        """CHECKDELIVERY, for one that was not known."""
+        """Deliver a new publication and the ones that it unblocks, or buffer it for its causes (CHECKDELIVERY)."""
         roster = self._membership.roster
         columns = self._membership.columns
         self.tally.operations += 1 + len(publication.past) // 2
@@ -565,10 +568,11 @@ class VCubePS(Dissemination):
         self.waves.spread(key, notice, peer, height, found, waiting, missing)
 
     def _word(self, topic: PubSubTopic, slot: int, number: int, found: dict[int, int]) -> None:
-        """`slot` subscribes: record that, and say whether this process does."""
+        """Record that the member `slot` subscribes, and add this process's own subscription state to `found`."""
         if topic.viewing:
             topic.changed(slot, number, True)
-        # Nobody answers for an earlier incarnation, so with `repairs` everybody answers with all that was delivered.
+        # Nobody answers for an earlier incarnation, so with `repairs` each member answers with all its delivery
+        # counters, and needs no record of the deliveries since the SUB.
         if not self.repairer.is_on and number > self._asked.get(slot, 0) and self._membership.correct >> slot & 1:
             topic.joining[slot] = {}
         found[self._membership.slot] = topic.change << 1 | topic.member
@@ -581,7 +585,7 @@ class VCubePS(Dissemination):
         found: dict[int, int],
         waiting: dict[tuple[int, int], Publication],
     ) -> None:
-        """How far publishers are, as far as `slot` does not learn it from themselves."""
+        """Answer the ASK of `slot`: add publishers' counters to `found`, and undelivered publications to `waiting`."""
         own = self._membership.slot
         since = topic.joining.pop(slot, None)
         if topic.viewing and ask.number > max(topic.asked.get(slot, 0), topic.changes.get(slot, 0)):
@@ -598,7 +602,7 @@ class VCubePS(Dissemination):
         waiting.update(((columns[each.origin], each.counter), each) for each in topic.undelivered())
 
     def _decline(self, key: Key, topic: PubSubTopic | None, parent: int) -> None:
-        """Say that this process is no subscriber."""
+        """Tell `parent` that this process does not subscribe, and so will not forward the broadcast `key`."""
         kind, column, number, name = key
         roster = self._membership.roster
         change = topic.change if topic is not None else first_notice(self.epoch)
@@ -620,9 +624,9 @@ class VCubePS(Dissemination):
     # ------------------------------------------------------------------ acknowledgements
 
     def _acknowledged(self, peer: int, ack: Ack) -> None:
-        """Add what `ack` has gathered to its wave, and stop waiting for `peer`."""
+        """Add the answers in `ack` to its broadcast, and stop waiting for `peer`."""
         if not (ack.found or ack.missing or ack.waiting):
-            # What names a wave on its way here needs no further look.
+            # A plain acknowledgement that matches a broadcast in progress needs no further validation.
             key = (ack.kind, self._membership.columns.get(ack.origin, -1), ack.number, ack.topic)
             if self.waves.settled(key, peer):
                 return
@@ -700,7 +704,7 @@ class VCubePS(Dissemination):
         waiting = tuple(wave.waiting.values()) if wave.waiting else ()
         return Ack(kind, origin_of(column, self._membership.roster), wave.key[3], number, found, missing, waiting)
 
-    # ------------------------------------------------------------------ publications that come
+    # ------------------------------------------------------------------ received publications
 
     def spread_publication(
         self, publication: Publication, keys: PublicationKeys, parent: int | None, height: int
@@ -718,7 +722,7 @@ class VCubePS(Dissemination):
         if height or objection or parent is None or topic.stage is not _IN or keys.key in self.waves.active:
             self.waves.spread(keys.key, publication, parent, height, None, objection)
         else:
-            # As `spread` would: nobody is below.
+            # This process is a leaf of the tree, so it acknowledges directly, as `spread` would.
             self.tally.acks += 1
             self._port.send((self._membership.roster.names[parent],), publication.acknowledged)
         if fresh and (topic.unaware or self._membership.suspects):
@@ -727,7 +731,7 @@ class VCubePS(Dissemination):
                 self.heirs.hand(topic, publication, column)
 
     def record_publication(self, topic: PubSubTopic, publication: Publication, keys: PublicationKeys) -> bool:
-        """Keep `publication`, and deliver it if its time has come. Return whether it is new, as far as is known."""
+        """Keep `publication`, and deliver it once its causes are delivered. Return whether it appears to be new."""
         column = keys.column
         counter = publication.counter
         if counter > topic.last[column] and column == self.column:
@@ -764,7 +768,7 @@ class VCubePS(Dissemination):
         return fresh
 
     def _deliver_chain(self, topic: PubSubTopic, chain: Sequence[Publication], column: int) -> None:
-        """Do what `_arrived` does for the publisher's next publications, each of which follows just the last."""
+        """Deliver a publisher's next publications without barrier checks, as each depends only on its predecessor."""
         self.tally.operations += 2 * len(chain)
         topic.reach(column, chain[-1].counter)
         deliver = self._port.deliver
@@ -795,7 +799,7 @@ class VCubePS(Dissemination):
         self.origin = origin_of(self.column, self._membership.roster)
 
     def begin_epoch(self, epoch: int) -> None:
-        """Take the place of an earlier process of this member. Even the group's own topic needs a subscription then."""
+        """Start as the replacement of this member's earlier process, which must subscribe even to the group's topic."""
         self.assume(epoch)
         self.table.clear()
         self.borrowing.clear()

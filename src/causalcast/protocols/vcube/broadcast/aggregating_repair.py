@@ -1,4 +1,4 @@
-"""Causal aggregation that goes on when members crash.
+"""Causal aggregation that keeps working when members crash.
 
 Source: de Araujo 2019, section 6.2.2.1, leaves it open; this is ours. Algorithm 2 has no acknowledgements, and this
 adds none: while no member is suspected, no further byte is sent. Trees skip a suspected member, and the next member of
@@ -39,34 +39,34 @@ if TYPE_CHECKING:
     from causalcast.protocols.vcube.topology.membership import VCube
 
 RECENT: Final = 1_024
-"""How many messages of each member are kept at least, to be sent again."""
+"""The minimum number of each member's latest messages that are kept for retransmission."""
 
 
 class Again(WireMessage, frozen=True, array_like=True, gc=False, tag=58):
-    """Messages that may have come before, causes first."""
+    """A packet of messages that may be duplicates, with causes before their effects."""
 
     messages: tuple[CausalMessage, ...]
     span: int
-    """Into how many clusters of the receiver they are to go from there."""
+    """The number of the receiver's clusters into which it must forward the messages."""
 
 
 class Had(WireMessage, frozen=True, array_like=True, gc=False, tag=59):
-    """The sender has begun to suspect a member, and says which messages it has."""
+    """Tells the other members which messages the sender has, after it has begun to suspect a member."""
 
     counts: tuple[int, ...]
-    """For each member, how many of its messages, without gaps."""
+    """For each member, how many of its messages the sender has received without gaps."""
     beyond: tuple[int, ...]
-    """Slot, counter, slot, counter, ...: and these after a gap."""
+    """The messages that the sender has received after a gap, as slot, counter, slot, counter, ..."""
 
 
 class Lacking(WireMessage, frozen=True, array_like=True, gc=False, tag=60):
-    """The sender lacks some of the receiver's messages, and has these `counts` without gaps."""
+    """A request for retransmission. `counts` says how many messages of each member the sender has without gaps."""
 
     counts: tuple[int, ...]
 
 
 class RepairedAggregatingTree(AggregatingTree):
-    """Causal aggregation over the trees of those who are trusted."""
+    """Causal aggregation over spanning trees that skip suspected members."""
 
     wire_types = (Packet, Again, Had, Lacking)
 
@@ -77,14 +77,14 @@ class RepairedAggregatingTree(AggregatingTree):
         self._disturbed = False
         """Whether this process was ever told of a suspicion, by its host or by another member."""
         self._recent: list[list[CausalMessage] | None] = [None] * len(membership.roster)
-        """By slot, the last messages of that member, which can be sent again. This process's own are included."""
+        """By slot, each member's latest messages, which are kept for retransmission. Own messages are included."""
         self._spans: dict[tuple[int, int], int] = {}
-        """By message that is not sent on yet and came for other clusters than usual, into how many it is to go."""
+        """For each message still to be forwarded after a suspicion, the number of clusters that it must reach."""
 
-    # ------------------------------------------------------------------ what comes
+    # ------------------------------------------------------------------ receiving
 
     def receive(self, sender: ProcessId, message: WireMessage) -> None:
-        """Raises `ProtocolViolationError`."""
+        """Handle a packet or a repair message from `sender`. Raises `ProtocolViolationError` if it is invalid."""
         peer = self._membership.slot_of(sender)
         if isinstance(message, Packet) and not self._disturbed:
             super().receive(sender, message)
@@ -106,7 +106,7 @@ class RepairedAggregatingTree(AggregatingTree):
                 raise ProtocolViolationError(f"{sender!r} sent {type(message).__name__} outside of a packet")
 
     def _come(self, sender: ProcessId, peer: int, messages: tuple[CausalMessage, ...], span: int) -> None:
-        """Handle `messages` that may be known already, and that are to be sent on into `span` clusters."""
+        """Handle received `messages`, which may be duplicates, and forward them into `span` clusters."""
         membership = self._membership
         slots = membership.roster.slots
         for each in messages:
@@ -134,12 +134,12 @@ class RepairedAggregatingTree(AggregatingTree):
         return counter > self._received[slot] and counter not in self._beyond.get(slot, ())
 
     def _pass_on(self, messages: list[CausalMessage], span: int) -> None:
-        """Send on what was sent on before, perhaps into fewer clusters."""
+        """Forward duplicate messages into `span` clusters, since their first forwarding may have covered fewer."""
         if messages:
             for s in range(1, span + 1):
                 self._send(s, messages)
 
-    # ------------------------------------------------------------------ what goes on
+    # ------------------------------------------------------------------ forwarding
 
     def _reach(self, message: CausalMessage, slot: int) -> int:
         return self._spans.get((slot, message.counter), self._height(slot)) if self._spans else self._height(slot)
@@ -165,13 +165,13 @@ class RepairedAggregatingTree(AggregatingTree):
             self._spans.pop((slot, message.counter), None)
             for s in range(1, self._membership.dimension + 1):
                 if s > reach:
-                    # What waits for it here waits for what goes to the child another way.
+                    # The child gets this message by another route, so release the messages that are delayed for it.
                     self._let_go([(s, slot, message.counter)])
                 elif children[s - 1] < 0:
                     self._send(s, [message])
 
     def _let_go(self, keys: Iterable[tuple[int, int, int]]) -> None:
-        """Send what is delayed under `keys`, and what is delayed for the sake of those messages."""
+        """Send the messages that are delayed under `keys`, and the messages that in turn wait for them."""
         slots = self._membership.roster.slots
         for key in keys:
             out: list[CausalMessage] = []
@@ -201,7 +201,7 @@ class RepairedAggregatingTree(AggregatingTree):
     # ------------------------------------------------------------------ suspicions
 
     def neighbour_down(self, peer: ProcessId) -> None:
-        """`peer` is suspected: go round it, and tell the others how far this process has come."""
+        """Route around the suspected `peer`, and tell the other members which messages this process has."""
         self._views_change()
         beyond = tuple(number for slot in self._beyond for counter in self._beyond[slot] for number in (slot, counter))
         membership = self._membership
@@ -219,7 +219,7 @@ class RepairedAggregatingTree(AggregatingTree):
         self._let_go(list(self._delayed))
 
     def _compare(self, sender: ProcessId, had: Had) -> None:
-        """Ask for what the sender has and this process lacks."""
+        """Request the messages that the sender reports in `had` and that this process lacks."""
         self._check_counts(sender, had.counts)
         beyond = had.beyond
         members = len(self._membership.roster)
@@ -241,12 +241,12 @@ class RepairedAggregatingTree(AggregatingTree):
             )
 
     def _answer(self, sender: ProcessId, peer: int, counts: Sequence[int]) -> None:
-        """Send what goes beyond `counts`."""
+        """Retransmit to `sender` the kept messages whose counters exceed its `counts`."""
         for slot, recent in enumerate(self._recent):
             if slot != peer:
                 kept = [*(recent or ()), *self._beyond.get(slot, {}).values()]
                 self._offer(sender, [each for each in kept if each.counter > counts[slot]])
 
     def tables(self) -> dict[str, int]:
-        """The sizes of what must be empty at rest."""
+        """Return the size of each table that must be empty when the protocol is idle."""
         return {**super().tables(), "spans": len(self._spans)}

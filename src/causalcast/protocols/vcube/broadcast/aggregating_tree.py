@@ -1,4 +1,4 @@
-"""Causal aggregation: trees that delay what a child cannot deliver yet, and send it with what it waits for.
+"""Causal aggregation: a tree node delays a message that a child cannot deliver yet, and sends it with its causes.
 
 Source: de Araujo 2019, algorithm 2 (sections 4.3 and 4.4). A process delays a message for one child while it is itself
 still to receive, and to send to that child, a message that the delayed one names. When that comes, all that it frees
@@ -45,7 +45,7 @@ PACKET_BYTES: Final = 1_500
 HEADER_BYTES: Final = 20
 ID_BYTES: Final = 2
 ENTRY_BYTES: Final = 4
-"""Sizes as section 4.5 counts them: of a packet at most, of its header, of a source's identity, of a vector entry."""
+"""Sizes in bytes from section 4.5 of the thesis: the largest packet, its header, a source id and a vector entry."""
 
 
 class Packet(WireMessage, frozen=True, array_like=True, gc=False, tag=42):
@@ -60,15 +60,15 @@ def message_bytes(message: CausalMessage) -> int:
 
 
 class PacketTally:
-    """What a process sent (tables 4.1 to 4.3, figure 4.7). No part of the protocol's state: pickles as empty."""
+    """Statistics of sent packets (tables 4.1 to 4.3, figure 4.7). They are not protocol state, and pickle as empty."""
 
     __slots__ = ("by_bytes", "by_messages", "full")
 
     def __init__(self) -> None:
         self.by_messages: dict[int, int] = {}
-        """Packets by how many messages are in them."""
+        """A histogram of sent packets by their number of messages."""
         self.by_bytes: dict[int, int] = {}
-        """Packets by their bytes, header included."""
+        """A histogram of sent packets by their size in bytes, header included."""
         self.full = 0
         """Packets sent because the next message did not fit."""
 
@@ -76,7 +76,7 @@ class PacketTally:
         return PacketTally, ()
 
     def count(self, messages: int, size: int) -> None:
-        """A packet is sent."""
+        """Count one sent packet that has `messages` messages and `size` bytes."""
         self.by_messages[messages] = self.by_messages.get(messages, 0) + 1
         self.by_bytes[size] = self.by_bytes.get(size, 0) + 1
 
@@ -84,8 +84,8 @@ class PacketTally:
 class AggregatingTree(Dissemination):
     """Causal aggregation over the tree of each source.
 
-    Invariants: a source's messages are sent on in their order. A message is delayed for a child only under a message
-    that is to go to the same child from here, so the child could not have delivered it yet.
+    Invariants: a source's messages are forwarded in order. A message is delayed for a child only while this process has
+    yet to send one of its causes to that child, so the child could not have delivered it yet.
     """
 
     wire_types: ClassVar[tuple[type[WireMessage], ...]] = (Packet,)
@@ -97,13 +97,13 @@ class AggregatingTree(Dissemination):
         self._membership = membership
         members = len(membership.roster)
         self._received = [0] * members
-        """`vector_max`: how many messages of each member have come, without gaps."""
+        """The thesis's `vector_max`: how many messages of each member have arrived without gaps."""
         self._beyond: dict[int, dict[int, CausalMessage]] = {}
-        """By slot and counter: messages that came before one of the same source that is missing."""
+        """By slot and counter, the messages that arrived while an earlier message of their source is missing."""
         self._heights = bytearray(members)
-        """How many clusters this process serves in the tree of each member, plus one; 0 before it is asked for."""
+        """By source, one more than the number of clusters that this process serves in its tree; 0 until computed."""
         self._delayed: dict[tuple[int, int, int], list[CausalMessage]] = {}
-        """By cluster and missing message: what is delayed for the cluster's child until that has gone there."""
+        """By cluster and missing cause, the messages that are delayed until the cluster's child is sent that cause."""
         self._delayed_dots: set[tuple[int, int, int]] = set()
         """Cluster, slot and counter of each message delayed."""
         self.tally = PacketTally()
@@ -121,7 +121,7 @@ class AggregatingTree(Dissemination):
         self._accept(self._membership.slot, (message,))
 
     def receive(self, sender: ProcessId, message: WireMessage) -> None:
-        """Pass a packet's messages up, and send on what can go; raises `ProtocolViolationError`."""
+        """Pass a packet's messages up, and forward each that need not wait. Raises `ProtocolViolationError`."""
         membership = self._membership
         membership.slot_of(sender)
         if not isinstance(message, Packet) or not message.messages:
@@ -149,7 +149,7 @@ class AggregatingTree(Dissemination):
             raise ProtocolViolationError(f"{sender!r} sent a message back to its source: {message}")
 
     def _advance(self, slot: int, ready: list[CausalMessage]) -> None:
-        """Raise `vector_max` as far as it goes (lines 17 and 18)."""
+        """Move the messages of `slot` that no longer follow a gap to `ready`, and count them (lines 17 and 18)."""
         beyond = self._beyond.get(slot)
         if beyond is None:
             return
@@ -162,13 +162,13 @@ class AggregatingTree(Dissemination):
             del self._beyond[slot]
 
     def _accept(self, slot: int, messages: Iterable[CausalMessage]) -> None:
-        """Send on `messages` of the source `slot`, which are the next ones in its order."""
+        """Forward `messages`, which are the next consecutive messages of the source `slot`."""
         ready = list(messages)
         self._received[slot] = ready[-1].counter
         self._forward(ready)
 
     def _forward(self, ready: list[CausalMessage]) -> None:
-        """For each child, send or delay (CHECKAGG, lines 24 to 29)."""
+        """Send each ready message to each child, or delay it until its causes are sent (CHECKAGG, lines 24 to 29)."""
         slots = self._membership.roster.slots
         children = self._membership.children()
         going: dict[int, list[CausalMessage]] = {}
@@ -179,7 +179,7 @@ class AggregatingTree(Dissemination):
             if children[s - 1] >= 0
         ]
         if len(ready) > 1:
-            # None has gone yet, whichever of them comes first.
+            # Mark all ready messages as unsent first, so that none overtakes a cause that comes later in the list.
             self._delayed_dots.update((s, slot, message.counter) for message, slot, s in steps)
         for message, slot, s in steps:
             blocking = self._blocking(message, slot, s)
@@ -192,11 +192,11 @@ class AggregatingTree(Dissemination):
             self._send(s, messages)
 
     def _reach(self, message: CausalMessage, slot: int) -> int:
-        """Into how many clusters this message of `slot` is to go from here."""
+        """Return the number of clusters into which this process must forward `message`, whose source is `slot`."""
         return self._height(slot)
 
     def _release(self, message: CausalMessage, slot: int, s: int, out: list[CausalMessage]) -> None:
-        """Add to `out` a `message` that can go to the child of cluster `s`, and all that was delayed for it."""
+        """Add to `out` a `message` that can go to the child of cluster `s`, and the messages that it unblocks."""
         slots = self._membership.roster.slots
         freed = [message]
         for each in freed:
@@ -213,7 +213,7 @@ class AggregatingTree(Dissemination):
                 freed.extend(self._delayed.pop((s, slot, each.counter), ()))
 
     def _blocking(self, message: CausalMessage, slot: int, s: int) -> tuple[int, int] | None:
-        """A message named by `message` that is to go to the child of cluster `s` from here and has not."""
+        """Return a cause of `message` that this process has yet to send to the child of cluster `s`, or `None`."""
         received = self._received
         delayed = self._delayed_dots
         if delayed and (s, slot, message.counter - 1) in delayed:
@@ -226,7 +226,7 @@ class AggregatingTree(Dissemination):
         return None
 
     def _serves(self, slot: int, s: int) -> bool:
-        """Whether the child of cluster `s` receives the messages of `slot` from here."""
+        """Whether the child of cluster `s` receives the messages of the source `slot` from this process."""
         return s <= self._height(slot)
 
     def _send(self, s: int, messages: list[CausalMessage]) -> None:
@@ -253,12 +253,12 @@ class AggregatingTree(Dissemination):
         yield Packet(tuple(messages[start:]))
 
     def tables(self) -> dict[str, int]:
-        """The sizes of what must be empty at rest."""
+        """Return the size of each table that must be empty when the protocol is idle."""
         return {"held": len(self._delayed), "held_dots": len(self._delayed_dots), "beyond": len(self._beyond)}
 
 
 class AggregatingSingleTree(AggregatingTree):
-    """Causal aggregation over the tree of the first member; a source hands its messages to it."""
+    """Causal aggregation over one tree, rooted at the first member, to which every source sends its messages."""
 
     __slots__ = ()
 
@@ -282,5 +282,5 @@ class AggregatingSingleTree(AggregatingTree):
             raise ProtocolViolationError(f"{sender!r} sent a message of {message.origin!r} to the root")
 
     def _serves(self, slot: int, s: int) -> bool:
-        # A child has its own messages before they come back to it.
+        # A child already has its own messages, so nothing is delayed until they return down the tree.
         return slot != self._membership.children()[s - 1] and super()._serves(slot, s)

@@ -1,10 +1,10 @@
-"""Causal delivery by what changed: the ordering under causal aggregation.
+"""The ordering layer above causal aggregation, in which each message lists the causes that it must wait for.
 
 Source: de Araujo 2019, algorithm 2 (CO_BROADCAST, CHECKDELIVERY) with Birman's compression (section 3.3.3), and causal
-barriers in place of vectors (sections 2.2.3 and 6.2.1). A message names some of the messages before it: with
-`ChangedVector` the last of each member whose entry changed since its source's last broadcast, with `DirectBarrier`
-those that no other one of them follows. In both, the source's own previous message goes without saying: its counter
-names it. A message is delivered after all that it names; what those name was before them.
+barriers in place of vectors (sections 2.2.3 and 6.2.1). A message names some of its causes. With `ChangedVector` it
+names the last message of each member whose entry has changed since its source's last broadcast, and with
+`DirectBarrier` only its direct dependencies. In both, the counter implies the source's own previous message. A message
+is delivered after all messages that it names, which in turn were delivered after their causes.
 
 Keeps P1, P2 and P3. Tags have what the message names and no vector, so P4 is not promised. Per message on the wire:
 its counter and 2 numbers per message named. Per process: a count per member, the entries changed since its last
@@ -16,9 +16,9 @@ broadcast (at most one per member), and the messages that wait.
 | CHECKDELIVERY | `Listed.receive`; its condition is `Listed._missing` |
 | vector_clock; pending | `_delivered`; `_waiting` |
 
-Departures from the print: what counts as before a message is what its application had taken (Younes 2023, section
-3.7.1); line 31 means k != m'.s; a waiting message is filed under one that it misses, instead of scanning all that wait
-at every delivery.
+Departures from the print: a message depends only on the messages that its sender's application has consumed (Younes
+2023, section 3.7.1); line 31 means k != m'.s; a waiting message is indexed by one missing cause, so a delivery does not
+scan all waiting messages.
 """
 
 from __future__ import annotations
@@ -36,15 +36,15 @@ if TYPE_CHECKING:
     from causalcast.protocols.vcube.topology.membership import VCube
 
 COUNTER_LIMIT: Final = 1 << 53
-"""No counter reaches it."""
+"""The exclusive upper bound of message counters."""
 
 
 class CausalMessage(BroadcastMessage, frozen=True, array_like=True, gc=False, tag=41):
-    """A message with its number at its source, and those before it that it names."""
+    """A message with its sequence number at its source, and a list of earlier messages that it depends on."""
 
     counter: int
     past: tuple[int, ...]
-    """Slot, counter, slot, counter, ...: at most one for each slot, the source's own left out."""
+    """The causes, as slot, counter, slot, counter, ... Each member appears at most once, and the source never."""
     payload: bytes
 
     def carries(self, roster: Roster) -> list[CarriedMessage]:
@@ -52,7 +52,7 @@ class CausalMessage(BroadcastMessage, frozen=True, array_like=True, gc=False, ta
 
 
 def check_message(message: BroadcastMessage, roster: Roster) -> int:
-    """The slot of the source; raises `ProtocolViolationError` if no member of the group makes such a message."""
+    """Validate `message` and return its source's slot. Raises `ProtocolViolationError` if it is malformed."""
     slot = roster.slots.get(message.origin)
     if slot is None or not isinstance(message, CausalMessage):
         raise ProtocolViolationError(f"{message.origin!r} cannot have broadcast {message}")
@@ -67,15 +67,15 @@ def check_message(message: BroadcastMessage, roster: Roster) -> int:
 
 
 class WaitTally:
-    """What waiting cost a process so far. No part of the protocol's state: pickles as empty."""
+    """Statistics of the cost of causal waiting. They are not protocol state, and pickle as empty."""
 
     __slots__ = ("operations", "waited")
 
     def __init__(self) -> None:
         self.waited = 0
-        """Messages that had to wait at all (de Araujo 2019, figure 4.9)."""
+        """The number of messages that could not be delivered on arrival (de Araujo 2019, figure 4.9)."""
         self.operations = 0
-        """Entries that decisions about delivery have looked at."""
+        """The number of dependency entries that delivery checks have compared."""
 
     def __reduce__(self) -> tuple[type[WaitTally], tuple[()]]:
         return WaitTally, ()
@@ -108,9 +108,9 @@ class Listed(ABC):
         self._broadcasts = 0
         self._delivered = [0] * len(membership.roster)
         self._here: dict[int, set[int]] = {}
-        """By slot: the counters of messages that wait."""
+        """By source slot, the counters of the messages that are received and wait for a cause."""
         self._waiting: dict[tuple[int, int], list[CausalMessage]] = {}
-        """By a message that is missing: those filed under it."""
+        """By the slot and counter of a missing cause, the messages that wait for it."""
         self._waits = 0
         """How many messages wait. It is a field of the stored `vcube.state.VectorState`."""
         self.tally = WaitTally()
@@ -119,23 +119,23 @@ class Listed(ABC):
         """Nothing to do: a static group is complete from the start."""
 
     def timer(self, timer: Timer) -> None:  # noqa: B027
-        """No timers here."""
+        """Do nothing, since this layer sets no timers."""
 
     def take(self, event: Event) -> None:
-        """The application receives `event`: it is before whatever it broadcasts from now on."""
+        """Record that the application consumes `event`, so that its later broadcasts depend on that delivery."""
         if isinstance(event, Delivered):
             self._taken(event.message.tag)
 
     @abstractmethod
     def _taken(self, tag: Tag) -> None:
-        """Record that the application has taken the message of `tag`."""
+        """Record that the application has consumed the message with `tag`."""
 
     @abstractmethod
     def _past(self) -> tuple[int, ...]:
-        """Return what the next message names, and begin to gather for the one after it."""
+        """Return the causes that the next broadcast lists, and start an empty list for the broadcast after it."""
 
     def broadcast(self, payload: bytes) -> Tag:
-        """Send `payload` with what is before it."""
+        """Broadcast `payload` with the list of its causes, and return its tag."""
         self._broadcasts += 1
         membership = self._membership
         self._delivered[membership.slot] = self._broadcasts
@@ -145,7 +145,7 @@ class Listed(ABC):
         return tag
 
     def receive(self, message: BroadcastMessage) -> None:
-        """Deliver the message and what waited for it, or file it under one that it misses."""
+        """Deliver `message` and the messages that waited for it, or buffer it until a missing cause is delivered."""
         slot = self._check(message)
         assert isinstance(message, CausalMessage)
         counter = message.counter
@@ -218,30 +218,30 @@ class Listed(ABC):
 
     @property
     def unstable(self) -> int:
-        """No stability here."""
+        """Always 0, since this ordering does not track causal stability."""
         return 0
 
     def words(self) -> int:
-        """A word per member, and of each message that waits its source, counter and entries."""
+        """Count the words of metadata: one per member, plus each waiting message's source, counter and causes."""
         waiting = (message for messages in self._waiting.values() for message in messages)
         return len(self._delivered) + sum(2 + len(message.past) for message in waiting)
 
     def entries(self, message: BroadcastMessage) -> int:
-        """The entries that a message carries, its own included (figures 3.1 and 4.3)."""
+        """Return the number of vector entries that `message` carries, its source's included (figures 3.1 and 4.3)."""
         return 1 + len(message.past) // 2 if isinstance(message, CausalMessage) else 0
 
     @property
     def operations(self) -> int:
-        """An entry each, for each time that a message is compared with what is delivered."""
+        """The number of dependency entries that delivery checks have compared so far."""
         return self.tally.operations
 
     def tables(self) -> dict[str, int]:
-        """The sizes of what must be empty at rest."""
+        """Return the size of each table that must be empty when the protocol is idle."""
         return {"waiting": len(self._waiting), "here": len(self._here)}
 
 
 class ChangedVector(Listed):
-    """Vectors, of which a message carries what changed since its source's last broadcast (Birman's compression)."""
+    """Vector clocks with Birman's compression: a message carries the entries changed since its source's last one."""
 
     __slots__ = ("_changed",)
 
@@ -258,7 +258,7 @@ class ChangedVector(Listed):
         return past
 
     def words(self) -> int:
-        """With the entries that the next broadcast will carry."""
+        """Count the words of metadata, including the vector entries that the next broadcast will carry."""
         return super().words() + 2 * len(self._changed)
 
 
@@ -285,5 +285,5 @@ class DirectBarrier(Listed):
         return past
 
     def words(self) -> int:
-        """With the barrier that the next broadcast will carry."""
+        """Count the words of metadata, including the causal barrier that the next broadcast will carry."""
         return super().words() + 2 * len(self._barrier)

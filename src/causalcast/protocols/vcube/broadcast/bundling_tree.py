@@ -1,4 +1,4 @@
-"""Causal aggregation that lets what could go at once wait for what is delayed for the same child.
+"""Causal aggregation that also holds back a ready message, to bundle it with messages delayed for the same child.
 
 Source: de Araujo 2019, section 6.2.2.2. That section has no listing; its rule is in `_send`. Unlike there, a timer ends
 the wait, because two processes may each delay what the other waits for.
@@ -16,11 +16,11 @@ if TYPE_CHECKING:
     from causalcast.protocols.vcube.topology.membership import VCube
 
 BUNDLING_NS: Final = 200_000_000
-"""How long at most what could go at once is kept back for company."""
+"""The longest time for which a ready message is held back so that it can share a packet with others."""
 
 
 class BundlingTree(RepairedAggregatingTree):
-    """Causal aggregation that lets what could go at once wait for what is delayed for the same child."""
+    """Causal aggregation that holds back a ready message while other messages are delayed for the same child."""
 
     timers = ("bundle",)
 
@@ -29,7 +29,7 @@ class BundlingTree(RepairedAggregatingTree):
     def __init__(self, port: Port, membership: VCube) -> None:
         super().__init__(port, membership)
         self._kept: dict[int, list[CausalMessage]] = {}
-        """By cluster: what could go to its child."""
+        """By cluster, the ready messages that are held back for bundling before they go to the cluster's child."""
 
     def _send(self, s: int, messages: list[CausalMessage]) -> None:
         kept = self._kept.get(s)
@@ -46,12 +46,12 @@ class BundlingTree(RepairedAggregatingTree):
             kept.extend(messages)
 
     def timer(self, timer: Timer) -> None:
-        """Enough waited: what is kept for a child goes."""
+        """Send the messages that are held back for one child, because their bundling time has expired."""
         s = timer[1] if isinstance(timer, tuple) else timer
         messages = self._kept.pop(int(str(s)), None)
         if messages:
             super()._send(int(str(s)), messages)
 
     def tables(self) -> dict[str, int]:
-        """The sizes of what must be empty at rest."""
+        """Return the size of each table that must be empty when the protocol is idle."""
         return {**super().tables(), "kept": len(self._kept)}

@@ -1,9 +1,9 @@
-"""Dissemination over VCube trees that are repaired when members crash, or are taken for crashed.
+"""Dissemination over VCube trees that are repaired when members crash or are suspected.
 
-Source: de Araujo 2019, section 6.2.2.1, leaves it open; the acknowledged waves are those of its section 5.5.3 (see
-`waves`). The source numbers its messages, and knows one to be everywhere when its wave is acknowledged. It tells all
-members up to which number that is so, with its next message or when the next round of the diagnosis begins. Until then
-each keeps the message.
+Source: de Araujo 2019, section 6.2.2.1, leaves crashes open; the acknowledged waves follow its section 5.5.3 (see
+`waves`). The source numbers its messages, and knows that all members have one when its wave is acknowledged. It tells
+all members up to which number its messages are acknowledged, with its next message or when the next round of the
+diagnosis begins. Until then each member keeps the message.
 If its source is suspected meanwhile, every member that keeps the message hands it to one *heir*, which sends it to
 everyone. The heir is the first trusted member in the order of the source's clusters. If the heir is suspected too, the
 next one takes over.
@@ -42,43 +42,43 @@ class TreeCopy(WireMessage, frozen=True, array_like=True, gc=False):
     """A message on its way down a tree. For each ordering a subclass adds the `message`, with its type."""
 
     number: int
-    """The message's position among what its source broadcast, from 1."""
+    """The message's sequence number among its source's broadcasts, from 1."""
     complete: int
-    """The number up to which the source's messages are everywhere."""
+    """The sequence number up to which the source's messages have reached all members."""
     handed: bool
-    """Whether the receiver is to bring it to everyone instead of its source."""
+    """Whether the receiver must send the message to all members on behalf of its source."""
 
 
 class TreeAck(WireMessage, frozen=True, array_like=True, gc=False, tag=48):
-    """Everybody whom the sender served has the message."""
+    """Acknowledges that every member of the sender's subtree has received a message."""
 
     origin: str
     number: int
     handed: bool
-    """Whether that is everybody."""
+    """Whether the sender broadcast the message on behalf of its source, so that the whole group has it."""
 
 
 class Complete(WireMessage, frozen=True, array_like=True, gc=False, tag=49):
-    """The sender's messages up to this number are everywhere."""
+    """Announces that the sender's messages up to a sequence number have reached all members."""
 
     number: int
 
 
 class Known(WireMessage, frozen=True, array_like=True, gc=False, tag=61):
-    """`Complete` on its way down a tree, of any members: their slots and numbers."""
+    """Pairs of a source's slot and the number up to which all members have its messages, forwarded down a tree."""
 
     numbers: tuple[tuple[int, int], ...]
 
 
 class RepairedTree(Dissemination):
-    """Acknowledged waves over the tree of each source.
+    """Reliable broadcast over one spanning tree for each source, with acknowledgements that travel back up.
 
-    Invariant: a process keeps each copy until the copy is known to be everywhere, so a crashed source leaves it with
-    someone who can hand it to the heir.
+    Invariant: a process keeps each copy until all members are known to have it. So if a source crashes, a surviving
+    receiver can hand the copy to the member that completes the broadcast (the heir).
     """
 
     copy: ClassVar[Any]
-    """The class of its copies; it is one of `wire_types` too."""
+    """The wire class in which this tree sends a message. It is also listed in `wire_types`."""
 
     __slots__ = (
         "_beyond",
@@ -108,25 +108,25 @@ class RepairedTree(Dissemination):
         self.waves = Waves(port, membership, self)
         self._number = 0
         self._complete = 0
-        """The number up to which this process's own messages are everywhere."""
+        """The sequence number up to which this process's own messages have reached all members."""
         self._told = 0
-        """The value of `_complete` that the others were last told."""
+        """The value of `_complete` that was last announced to the other members."""
         self._done: set[int] = set()
-        """The numbers above `_complete` of own messages that are everywhere."""
+        """The sequence numbers above `_complete` of own messages that have reached all members."""
         self._received = [0] * len(membership.roster)
-        """How many messages of each member have come, without gaps."""
+        """How many messages of each member have arrived without gaps."""
         self._beyond: dict[int, set[int]] = {}
-        """By slot: the numbers that have come after a gap."""
+        """By source slot, the sequence numbers that have arrived after a gap."""
         self._kept: dict[tuple[int, int], Any] = {}
-        """By slot and number: copies not known to be everywhere."""
+        """By source slot and sequence number, the messages that are not known to have reached all members."""
         self._known: dict[int, int] = {}
-        """By slot: up to which number its messages are known to be everywhere."""
+        """By source slot, the sequence number up to which its messages are known to have reached all members."""
         self._handed: dict[tuple[int, int], int] = {}
-        """By slot and number of a copy, the heir to which it was handed."""
+        """By source slot and sequence number, the member that was asked to complete the message's broadcast."""
         self._given: dict[tuple[int, int], list[int]] = {}
-        """By copy that this process brings to everyone as heir, the members that handed it over."""
+        """For each message that this process broadcasts on behalf of its source, the members that handed it over."""
 
-    # ------------------------------------------------------------------ down
+    # ------------------------------------------------------------------ messages down the tree
 
     def broadcast(self, message: BroadcastMessage) -> None:
         self._number += 1
@@ -138,14 +138,14 @@ class RepairedTree(Dissemination):
         self._begin((membership.slot, self._number), copy)
 
     def _begin(self, key: tuple[int, int], copy: TreeCopy) -> None:
-        """Bring its own message to everyone."""
+        """Start sending one of this process's own messages to all members."""
         self._spread(key, copy, None, self._membership.dimension)
 
     def _spread(self, key: tuple[int, int], copy: TreeCopy, parent: int | None, height: int) -> None:
         self.waves.spread((0, *key, ""), copy, parent, height)
 
     def receive(self, sender: ProcessId, message: WireMessage) -> None:
-        """Raises `ProtocolViolationError`."""
+        """Handle a message or an acknowledgement from `sender`. Raises `ProtocolViolationError` if it is invalid."""
         peer = self._membership.slot_of(sender)
         match message:
             case TreeCopy():
@@ -165,7 +165,7 @@ class RepairedTree(Dissemination):
                 raise ProtocolViolationError(f"{sender!r} sent {type(message).__name__} outside of a copy")
 
     def _arrived(self, peer: int, copy: Any) -> None:
-        """Deliver a copy if it is new, and send it on: below this process, or as an heir to everyone."""
+        """Deliver `copy` if it is new, and forward it to this process's subtree, or to all if it was handed over."""
         membership = self._membership
         slot = membership.roster.slots.get(copy.message.origin)
         if slot is None or not 0 < copy.number < NUMBER_LIMIT or not 0 <= copy.complete < copy.number:
@@ -175,7 +175,7 @@ class RepairedTree(Dissemination):
             if copy.number > self._number:
                 raise ProtocolViolationError(f"{copy} was never broadcast: is the name {membership.name!r} used twice?")
         elif self._is_new(slot, copy.number):
-            # Up first: what is no message of this stack is refused there, and goes no further.
+            # Pass the message up first, so that the ordering layer can reject an invalid one before it is forwarded.
             self.upward(copy.message)
             self._record_received(slot, copy.number)
             if copy.number > self._known.get(slot, 0):
@@ -207,7 +207,7 @@ class RepairedTree(Dissemination):
         self._kept[key] = copy
         self._watch()
 
-    # ------------------------------------------------------------------ up
+    # ------------------------------------------------------------------ acknowledgements up the tree
 
     def _acknowledged(self, peer: int, origin: str, number: int, handed: bool) -> None:
         slot = self._membership.roster.slots.get(origin)
@@ -246,7 +246,7 @@ class RepairedTree(Dissemination):
             self._port.send(tuple(names[peer] for peer in peers), TreeAck(names[key[0]], key[1], handed))
 
     def _everywhere(self, key: tuple[int, int]) -> None:
-        """Drop the copy `key`, which every trusted member has and which is on its way to the suspected ones."""
+        """Drop the message `key`, which every trusted member has and which was sent to the suspected members."""
         self._kept.pop(key, None)
         self._handed.pop(key, None)
         if key[0] == self._membership.slot and key[1] > self._complete:
@@ -256,7 +256,7 @@ class RepairedTree(Dissemination):
                 self._done.remove(self._complete)
 
     def _tell(self) -> None:
-        """Tell the others how far the own messages are everywhere, if no message has said so since the last round."""
+        """Announce up to which number all members have the own messages, unless a broadcast has already said so."""
         if self._complete > self._told:
             self._told = self._complete
             membership = self._membership
@@ -266,7 +266,7 @@ class RepairedTree(Dissemination):
                 self._port.send(others, Complete(self._complete))
 
     def _pass_down(self, known: Known, clusters: Iterable[int]) -> None:
-        """Send to the first member of each cluster, or to all of it if none is trusted."""
+        """Send `known` to the first trusted member of each cluster, or to the whole cluster if none is trusted."""
         membership = self._membership
         children = membership.children()
         names = membership.roster.names
@@ -291,7 +291,7 @@ class RepairedTree(Dissemination):
     # ------------------------------------------------------------------ crashes
 
     def _watch(self) -> None:
-        """Keep the diagnosis running while a copy is kept or a wave is on its way."""
+        """Keep the failure detector running while a message is kept or is not yet acknowledged."""
         self._membership.watch(bool(self._kept or self.waves.active))
 
     def neighbour_down(self, peer: ProcessId) -> None:
@@ -307,7 +307,7 @@ class RepairedTree(Dissemination):
         self._watch()
 
     def _hand(self, key: tuple[int, int]) -> None:
-        """Give a kept copy to the heir of its source, or be the heir."""
+        """Have the heir of a kept message's source broadcast it to all members. The heir may be this process."""
         heir = self._heir(key[0])
         membership = self._membership
         copy = self._kept[key]
@@ -320,7 +320,7 @@ class RepairedTree(Dissemination):
             self._port.send((membership.roster.names[heir],), handed)
 
     def _heir(self, slot: int) -> int:
-        """The first trusted member in the order of the clusters of `slot`."""
+        """Return the member that stands in for the source `slot`: the first trusted one in its cluster order."""
         membership = self._membership
         present = membership.correct & ~(1 << slot)
         for s in range(1, membership.dimension + 1):
@@ -330,7 +330,7 @@ class RepairedTree(Dissemination):
         return membership.slot
 
     def tables(self) -> dict[str, int]:
-        """The sizes of what must be empty at rest."""
+        """Return the size of each table that must be empty when the protocol is idle."""
         return {
             "waves": len(self.waves.active),
             "kept": len(self._kept),
@@ -342,7 +342,7 @@ class RepairedTree(Dissemination):
 
 
 class RepairedSingleTree(RepairedTree):
-    """Acknowledged waves over the tree of the first trusted member, for all sources."""
+    """Acknowledged broadcast over one tree for all sources, rooted at the first trusted member."""
 
     __slots__ = ()
 

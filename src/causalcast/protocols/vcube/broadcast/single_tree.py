@@ -22,7 +22,7 @@ ROOT: Final = 0
 
 
 class SingleTree(VCubeTree):
-    """Hands own messages to the root, and sends on what comes down the root's tree."""
+    """Sends own messages to the root, and forwards the messages that come down the root's tree."""
 
     __slots__ = ()
 
@@ -34,7 +34,7 @@ class SingleTree(VCubeTree):
             self._port.send((membership.roster.names[ROOT],), message)
 
     def receive(self, sender: ProcessId, message: WireMessage) -> None:
-        """Send on and pass up what is not its own; raises `ProtocolViolationError`."""
+        """Forward `message`, and pass it up unless it is this process's own. Raises `ProtocolViolationError`."""
         membership = self._membership
         below = membership.cluster(membership.slot_of(sender)) - 1
         if not isinstance(message, BroadcastMessage):

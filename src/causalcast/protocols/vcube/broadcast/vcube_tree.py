@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 
 
 class VCubeTree(Dissemination):
-    """Sends own messages to all clusters, and those of others on to the clusters below the sender's."""
+    """Sends own messages to all clusters, and forwards received ones to the clusters smaller than the sender's."""
 
     __slots__ = ("_membership", "_port")
 
@@ -40,12 +40,12 @@ class VCubeTree(Dissemination):
         self._send(self._membership.dimension, message)
 
     def receive(self, sender: ProcessId, message: WireMessage) -> None:
-        """Send on and pass up; raises `ProtocolViolationError` for what came back to its source."""
+        """Pass `message` up and forward it. Raises `ProtocolViolationError` if it has returned to its source."""
         membership = self._membership
         below = membership.cluster(membership.slot_of(sender)) - 1
         if not isinstance(message, BroadcastMessage) or message.origin == membership.name:
             raise ProtocolViolationError(f"{sender!r} sent a message back to its source: {message}")
-        # Up first: what is no message of this stack is refused there, and goes no further.
+        # Pass the message up first, so that the ordering layer can reject an invalid one before it is forwarded.
         self.upward(message)
         self._send(below, message)
 

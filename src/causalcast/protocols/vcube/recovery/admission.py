@@ -1,8 +1,9 @@
 """The rule by which two processes of VCube-PS get a link, or resolve a split brain. The thesis has none.
 
-A process that starts without a state and reaches nobody who knows its name is a *founder*. It publishes under its bare
-name, from number 1. So after a deploy that has missed one machine, there are two publications called a:1, and two
-groups that must not exchange any. A *partition* is a set of running processes that have links among themselves.
+A process that starts without a state and reaches nobody who knows its name is an *initial member* (a founder in the
+code). It publishes under its bare name, from number 1. So after a deploy that has missed one machine, there are two
+publications called a:1, and two groups that must not exchange any. A *partition* is a set of running processes that
+have links among themselves.
 
 **The rule.**
 
@@ -57,32 +58,35 @@ if TYPE_CHECKING:
     from causalcast.protocols.vcube.recovery.founders import Founders
 
 CENSUS_ROUNDS: Final = 8
-"""The length of a census. Its result holds for as many rounds again, in case the other group answers late."""
+"""The rounds of a census, in which a member counts its partition before it concedes a split brain.
+
+The result stays valid for an equal number of further rounds, in case the other group answers late.
+"""
 
 
 class Ruling(Enum):
-    """What follows from a greeting, for the process that has got it."""
+    """The decision that a process makes about a peer's handshake."""
 
     LINK = auto()
     WAIT = auto()
-    """One is new and the other takes a census, so they try again later."""
+    """One process is new and the other is counting its partition in a split brain, so they retry later."""
     ENDED = auto()
-    """This process has a successor."""
+    """A newer incarnation has replaced this process."""
     PEER_ENDED = auto()
     BEHIND = auto()
-    """This process takes a census."""
+    """This process seems to lose a split brain, and must first count the members that it can reach."""
     AHEAD = auto()
-    """The peer must take a census."""
+    """The peer seems to lose a split brain, and must first count the members that it can reach."""
     LOST = auto()
-    """This process yields."""
+    """This process has lost the split brain, and is evicted in favour of the other group."""
     WON = auto()
     FOREIGN = auto()
-    """The two belong to different deployments, and both go on."""
+    """The two processes belong to different deployments, and both keep running."""
 
 
 @dataclass(frozen=True, slots=True)
 class Greeting:
-    """What one process says to another before they get a link."""
+    """The handshake that one process sends to another before they open a link."""
 
     sender: ProcessId
     epoch: int
@@ -94,12 +98,12 @@ class Greeting:
     hears: int
     """How many members the sender reaches, itself included."""
     census_round: int
-    """See `Admission.census_round`."""
+    """The round, from 1, of the sender's count of its partition in a split brain, or 0 if it is not counting."""
     has_journal: bool = False
     """Whether the sender, or a member that it reaches, has a journal.
 
-    The journal of a founder that has never met a member does not count. That is mostly a new disk behind a partition,
-    and the running group must not end for it.
+    The journal of an initial member that has never met another member does not count. Such a journal is mostly a new
+    disk behind a partition, and must not cause the eviction of the running group.
     """
 
     def knows_twin_of(self, other: Greeting) -> bool:
@@ -108,25 +112,28 @@ class Greeting:
 
 
 def journals_decide(own: Greeting, theirs: Greeting) -> bool:
-    """Return whether exactly one of two sides has a journal."""
+    """Return whether exactly one of the two partitions in a split brain has a journal."""
     return own.has_journal != theirs.has_journal
 
 
 @dataclass(slots=True)
 class Admission:
-    """The rule's state at one process. Only `founders` must survive a restart. Each call costs O(names) at most."""
+    """One process's state for admitting peers and resolving split brains.
+
+    Only `founders` must survive a restart. Each call costs O(names) at most.
+    """
 
     names: int
     founders: Founders
     rival: ProcessId | None = None
-    """During a census, the peer that was last found to be ahead."""
+    """While this process counts its partition, the peer that last seemed to win the split brain."""
     census_round: int = 0
-    """The round of the census, from 1, or 0 if there is none."""
+    """The round, from 1, of this process's count of its partition in a split brain, or 0 if it is not counting."""
     unexplained: frozenset[int] | None = None
-    """The slots that were used and had no entry when the last period ended, or `None` before the first."""
+    """The used slots without a known initial member at the end of the last period; `None` before the first period."""
 
     def adopt(self, founders: Founders) -> bool:
-        """Add a peer's `founders` to the table. Returns false, and adds nothing, if they contradict it."""
+        """Merge a peer's table of initial members into the own table. On a conflict, add nothing and return false."""
         if self.founders.disputed_slot(founders) is not None:
             return False
         if (completed := self.founders.completed_by(founders)) != self.founders:
@@ -134,7 +141,7 @@ class Admission:
         return True
 
     def close_names(self, used: Iterable[int]) -> None:
-        """Close the names whose founders stay unknown. `used` are the slots that have a successor, or have ended.
+        """Mark used names whose initial members stay unknown as closed. `used` are the replaced or ended slots.
 
         The host calls this before its first greeting, and at the end of each period. The first call closes at once,
         because a journal may be of any age. A process with an empty table has met no group yet, and closes nothing.
@@ -146,7 +153,7 @@ class Admission:
             self.adopt(self.founders.with_closed(due))
 
     def judge(self, own: Greeting, theirs: Greeting, *, has_ended: bool, has_other_list: bool = False) -> Ruling:
-        """Rule on `theirs`, given the greeting that this process would send to that peer now.
+        """Decide on the peer's handshake `theirs`, given the handshake `own` that this process would send it now.
 
         `has_ended` says whether the incarnation in `own.knows` has left or was evicted. `has_other_list` says
         whether the two lists of peers have no address in common.
@@ -174,7 +181,7 @@ class Admission:
         return Ruling.WON if theirs.census_round > CENSUS_ROUNDS else Ruling.AHEAD
 
     def judge_refusal(self, stranger: ProcessId, hears: int) -> Ruling:
-        """Rule on a `stranger`'s claim that this process is evicted, which says nothing of its partition."""
+        """Decide on another group's claim that this process is evicted, without knowing that group's size."""
         if 2 * hears <= self.names:
             return self._fall_behind(stranger)
         self.note_lead(stranger)
@@ -185,17 +192,17 @@ class Admission:
         return Ruling.LOST if self.census_round > CENSUS_ROUNDS else Ruling.BEHIND
 
     def note_rival(self, peer: ProcessId) -> None:
-        """Begin a census, unless one is under way, because `peer` is ahead."""
+        """Start counting the reachable members, unless already doing so, because `peer` seems to win a split brain."""
         self.rival = peer
         self.census_round = self.census_round or 1
 
     def note_lead(self, peer: ProcessId) -> None:
-        """End the census if it was taken because of `peer`, which is not ahead any more."""
+        """Stop counting the reachable members if `peer` caused the count, since it no longer wins the split brain."""
         if peer == self.rival:
             self._end_census()
 
     def end_round(self) -> None:
-        """Count a round in which the host has called all members, and has greeted the other group."""
+        """Count a census round, in which the host has dialled all members and has sent the other group a handshake."""
         if self.census_round >= 2 * CENSUS_ROUNDS:
             self._end_census()
         elif self.census_round:

@@ -1,7 +1,7 @@
-"""An `Agenda` names the topics that the end of a period may change, so that a process need not look at the others.
+"""An `Agenda` lists the topics that the end of a period may change, so that a process need not scan all topics.
 
-For example, a topic gets a publication in period 7. The end of that period notes its age, and finds that nothing is to
-be done until it expires. So the topic is next looked at in period 67, unless another input concerns it before.
+For example, a topic gets a publication in period 7. The end of that period records its age, and finds that nothing is
+to be done until it expires. So the topic is next checked in period 67, unless another input concerns it before.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 
 class _Entry:
-    """What was noted of a topic at the last look."""
+    """A topic's position, next due period and retained bytes, as recorded at its last periodic check."""
 
     __slots__ = ("due", "rank", "retained_bytes")
 
@@ -27,7 +27,7 @@ class _Entry:
 
 
 class Agenda:
-    """When each topic of one process must next be looked at. Each operation costs O(1) for each topic that it names.
+    """The schedule of each topic's next periodic check. Each operation costs O(1) for each topic that it names.
 
     Invariant: a topic that is not among the `changed` is as it was at its last `plan`. The agenda follows from the rest
     of the state, so it is not stored, and pickles as empty. An empty one notes nothing until `begin`.
@@ -38,7 +38,7 @@ class Agenda:
     def __init__(self) -> None:
         self.has_begun = False
         self.retained_bytes = 0
-        """What all topics together retained, each at its last `plan`."""
+        """The total bytes that all topics retained, each measured at its last `plan`."""
         self._entries: dict[PubSubTopic, _Entry] = {}
         self._changed: set[PubSubTopic] = set()
         self._by_period: dict[int, set[PubSubTopic]] = {}
@@ -48,13 +48,13 @@ class Agenda:
         return Agenda, ()
 
     def begin(self, topics: Iterable[PubSubTopic]) -> None:
-        """Begin with the process's table of `topics`, all of which count as changed."""
+        """Start tracking changes, and mark all of the process's `topics` as changed."""
         self.has_begun = True
         for topic in topics:
             self.touch(topic)
 
     def touch(self, topic: PubSubTopic) -> None:
-        """Note that `topic` may change now. A new topic must be touched as it enters the table."""
+        """Mark `topic` as possibly changed and due for a check. A new topic must be marked as it enters the table."""
         if self.has_begun and topic not in self._changed:
             self._changed.add(topic)
             if topic not in self._entries:
@@ -62,14 +62,14 @@ class Agenda:
                 self._entries[topic] = _Entry(self._ranks)
 
     def touch_shrunk(self) -> None:
-        """Touch the topics that have lost retained publications to the budget. That costs O(topics)."""
+        """Mark the topics that have dropped retained publications to fit the memory budget. This costs O(topics)."""
         self._changed.update(
             [topic for topic, entry in self._entries.items() if entry.retained_bytes != topic.retained_bytes]
         )
 
     @property
     def changed(self) -> Collection[PubSubTopic]:
-        """The topics that were touched since their last `plan`."""
+        """The topics that may have changed since their next check was last scheduled."""
         return self._changed
 
     @property
@@ -83,7 +83,7 @@ class Agenda:
         return sorted(topics, key=lambda topic: self._entries[topic].rank)
 
     def plan(self, topic: PubSubTopic, period: int | None) -> None:
-        """Note that `topic` needs no look before `period`, or with `None` no look at all, unless it changes."""
+        """Schedule the next check of `topic` for `period`, or for never with `None`, unless the topic changes first."""
         entry = self._entries[topic]
         self._changed.discard(topic)
         self.retained_bytes += topic.retained_bytes - entry.retained_bytes

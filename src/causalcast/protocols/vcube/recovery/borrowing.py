@@ -22,9 +22,9 @@ if TYPE_CHECKING:
     from causalcast.protocols.vcube.vcube_ps import VCubePS
 
 BORROWED_PERIODS: Final = 12
-"""A borrowed topic is left after so many periods without an own publication. On sockets that is a minute."""
+"""The idle periods after which a subscription that only serves to publish ends. On sockets they make a minute."""
 CLAIMED: Final = -1
-"""In `Borrowing.topics`: the application has subscribed, and the topic is its own once that is complete."""
+"""Marks a publish-only topic to which the application has subscribed, until that subscription is complete."""
 
 
 class Borrowing:
@@ -37,10 +37,10 @@ class Borrowing:
         self._port = port
         self._membership = membership
         self.topics: dict[str, int] = {}
-        """For each borrowed topic, the period of the last own publication, or `CLAIMED`."""
+        """For each publish-only topic, the period of the last own publication, or `CLAIMED`."""
 
     def borrow(self, name: str) -> PubSubTopic:
-        """Hide the topic from the application, whose own subscription ends now if it has not yet.
+        """Mark the topic as subscribed only for publishing, and end the application's own subscription if it has one.
 
         Raises `NotAMemberError` as the thesis does, unless the process runs as it does on sockets.
         """
@@ -54,7 +54,7 @@ class Borrowing:
         return topic
 
     def end_of_loan(self, topic: PubSubTopic) -> int | None:
-        """Return the period in which `topic` is left, if it is borrowed and nothing more is published to it."""
+        """Return the period in which the publish-only subscription to `topic` expires if it stays idle, or `None`."""
         last_used = self.topics.get(topic.name, CLAIMED)
         return None if last_used == CLAIMED else last_used + BORROWED_PERIODS + 1
 
@@ -62,22 +62,22 @@ class Borrowing:
         return NotAMemberError(f"{self._membership.name!r} does not subscribe to {name!r}: subscribe to publish to it")
 
     def claim(self, topic: PubSubTopic) -> None:
-        """Give a borrowed topic to the application, which has subscribed to it."""
+        """Turn a publish-only subscription into a normal one, because the application has subscribed to `topic`."""
         self.topics[topic.name] = CLAIMED
         if topic.intended and not self._pubsub.is_subscribing(topic.name):
             del self.topics[topic.name]
             self._port.announce(Subscribed(topic.name))
 
     def subscribed(self, topic: PubSubTopic) -> None:
-        """The subscription to a borrowed topic is complete. If the application has claimed it, the loan ends."""
+        """Handle the completion of a publish-only subscription: make it a normal one if the application has asked."""
         if self.topics[topic.name] == CLAIMED and UNS not in topic.queue:
             del self.topics[topic.name]
 
     def unsubscribed(self, topic: PubSubTopic) -> None:
-        """The subscription to a borrowed topic has ended. So does the loan, unless another subscription is queued."""
+        """Forget a publish-only topic whose subscription has ended, unless another subscription is queued."""
         if not topic.queue:
             del self.topics[topic.name]
 
     def clear(self) -> None:
-        """End all loans, because the table of topics is cleared."""
+        """Forget all publish-only subscriptions, because the table of topics is cleared."""
         self.topics.clear()

@@ -3,18 +3,18 @@
 A subscription is completed without waiting for a suspected member. If that member is alive, it may not know of the
 subscriber, and neither publishes nor forwards to it. So the new subscriber S
 
-* names those who were not waited for when it asks everybody (`Notice.missing`). Everybody then treats them as suspected
-  for this topic: they are sent what is published and not relied on to send it on, and what they publish goes through
-  their heir, who knows S.
-* counts them as subscribers until they decline.
+* lists the members that were not waited for when it queries all members (`Notice.missing`). All members then treat the
+  listed ones as suspected for this topic: they are sent publications but not relied on to forward them, and their own
+  publications go through their heir, who knows S.
+* counts the listed members as subscribers until they decline.
 * tells each of them, once it is complete, since when it subscribes (`Since`). Say that b was unreachable, and has
   published b:1 to b:3 meanwhile. When the `Since` arrives, b sends those that it retains (`Missed`), and then the
   subscribers that it knows (`Aware`). If b:1 is no longer retained, S skips it together with its causes, and names all
   that in a `Gap` before it delivers b:2. Then S asks everybody again, without naming b. On sockets that waits until b
   subscribes.
-* asks everybody again, too, if publications of those of them that it suspects wait for others of theirs. If nobody has
-  these, they are gone with their publishers, or were everywhere before the subscription: what waits for them is set
-  aside, and not delivered unless they come after all.
+* queries all members again, too, if a publication of a listed member that it suspects waits for another such
+  publication. If no member has the missing one, it was lost with its publisher, or had reached everyone before the
+  subscription. The publications that wait for it are set aside, and are not delivered unless it arrives after all.
 
 `VCubePS` hands the three messages to this part, and `repairer` uses the same exchange. The state is in each topic, in
 `PubSubTopic.unaware`. Invariant: a publication that is skipped is named in a `Gap` before any later one is delivered.
@@ -51,11 +51,11 @@ if TYPE_CHECKING:
     from causalcast.protocols.vcube.vcube_ps import VCubePS
 
 _NO_WAVE: Final = 0
-"""Waves are numbered from 1."""
+"""A broadcast number that matches no broadcast, since real ones are numbered from 1."""
 
 
 class CatchUp:
-    """Both sides of the exchange of `Since`, `Missed` and `Aware`."""
+    """Both ends of the exchange (`Since`, `Missed`, `Aware`) by which a subscriber fetches missed publications."""
 
     __slots__ = ("_membership", "_port", "_pubsub")
 
@@ -70,7 +70,7 @@ class CatchUp:
             return
         membership = self._membership
         if slot != membership.slot:
-            # With the number of its wave, the subscriber would take it for this process's own acknowledgement.
+            # Clear the wave number, or the subscriber would mistake the relayed answer for this process's own.
             self._port.send((membership.roster.names[slot],), replace(ack, number=_NO_WAVE))
             return
         topic = self._pubsub.table.get(ack.topic)
@@ -81,14 +81,14 @@ class CatchUp:
                 topic.changed(each, word >> 1, bool(word & 1))
 
     def tell(self, topic: PubSubTopic, members: int) -> None:
-        """The subscription is complete: tell those of the set `members` who may not know of it."""
+        """Announce a completed subscription to each member of the set `members` that may not know of it."""
         can_ask_again = self._pubsub.repairer.is_selective
         for slot in members_of(topic.unaware.get(self._membership.slot, 0) & members):
             since = Since(topic.name, topic.change, topic.delivered(), topic.words(), can_ask_again=can_ask_again)
             self._pubsub.send_to(slot, since)
 
     def receive_since(self, since: Since, peer: int) -> None:
-        """Count in the subscriber `peer`, which did not wait for this process, and send what it cannot have got."""
+        """Record that `peer` subscribes, send it the publications that it has missed, and answer its `Since`."""
         check_topic(since.topic)
         check_number(since.change)
         check_entries(since.last, 2, self._membership.roster)
@@ -102,7 +102,7 @@ class CatchUp:
             topic.bypassed &= ~(1 << peer)
             if topic.viewing:
                 topic.changed(peer, since.change, True)
-            # Otherwise every subscriber would send a whole budget of the same publications.
+            # Defer a long answer, or every subscriber would send a whole memory budget of identical publications.
             is_put_off = since.can_ask_again and self._pubsub.retention.keeps_all(topic) and topic.retains_many
             if not is_put_off:
                 lost, ahead = self._send_missed(topic, since, peer)
@@ -130,11 +130,12 @@ class CatchUp:
         lost = tuple(each for entry in cut.items() for each in entry)
         further = (entry for entry in sorted(topic.last.items()) if entry[1] > after.get(entry[0], 0))
         ahead = tuple(each for entry in further for each in entry) if self._pubsub.repairer.is_on else ()
-        self._pubsub.reuse.makes_known(topic, topic.last[self._pubsub.column])  # `peer` may skip that far
+        # `peer` may skip the own publications up to this counter, so the counter is now known outside this process.
+        self._pubsub.reuse.makes_known(topic, topic.last[self._pubsub.column])
         return lost, ahead
 
     def receive_aware(self, aware: Aware, peer: int) -> None:
-        """Handle the answer of `peer`, which was not waited for and is alive after all."""
+        """Handle the answer of `peer` to a request for missed publications, or its invitation to send one."""
         check_topic(aware.topic)
         check_number(aware.change)
         check_entries(aware.lost, 2, self._membership.roster)
@@ -151,7 +152,8 @@ class CatchUp:
         if peer in topic.repair.asked or peer in topic.repair.due:
             if topic.repair.is_narrow and _may_lack_more(topic, aware):
                 self._pubsub.repairer.doubt(topic)
-                topic.repair.first = peer  # so that all are asked now, before anything is skipped
+                # Treat `peer` as the first to answer, so that all members are asked before anything is skipped.
+                topic.repair.first = peer
             self._pubsub.repairer.ask_for_missed(topic, topic.repair.answered(peer, lost, self._membership.correct))
             lost = {}
         self._skip_reported(topic, lost)
@@ -164,7 +166,7 @@ class CatchUp:
                 self._pubsub.ask(topic)
 
     def skip(self, topic: PubSubTopic, cut: dict[int, int]) -> None:
-        """Name the publications up to `cut` that were not delivered in a gap, and then deliver what waited for them."""
+        """Report the undelivered publications up to the counters `cut` as gaps, and deliver what waited for them."""
         roster = self._membership.roster
         gaps = tuple(
             Gap(origin_of(column, roster), topic.last[column] + 1, counter, topic.name)
@@ -206,13 +208,13 @@ class CatchUp:
         return [missing for missing in topic.waiting if suspected >> missing[0] & 1 and missing not in topic.waits]
 
     def look_for_lost(self, topic: PubSubTopic) -> None:
-        """Ask who has what may be lost."""
+        """Query all members for the missing publications of suspected publishers, unless a query is under way."""
         asking = (ASK, self._membership.slot, topic.asking, topic.name)
         if topic.stage is Stage.IN and asking not in self._pubsub.waves.active and self._lost(topic):
             self._pubsub.ask(topic)
 
     def asked_again(self, topic: PubSubTopic, wave: Wave) -> None:
-        """All have said what they have: set aside what waits for what nobody has."""
+        """After all members have answered a query, set aside the publications that wait for a cause that nobody has."""
         found = wave.found or {}
         waiting = wave.waiting or {}
         columns = self._membership.columns
@@ -235,7 +237,7 @@ class CatchUp:
 
 
 def _may_lack_more(topic: PubSubTopic, answer: Aware) -> bool:
-    """Return whether the sender of `answer` may know of publications that it has not sent, and that `topic` lacks."""
+    """Return whether the sender of `answer` may know of publications that it has not sent and that `topic` lacks."""
     if answer.lost or answer.ahead is None:
         return True
     entries = zip(answer.ahead[::2], answer.ahead[1::2], strict=True)

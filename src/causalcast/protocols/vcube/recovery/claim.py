@@ -1,16 +1,16 @@
 """A process of VCube-PS that has no state claims its name, by asking all members what they know of it.
 
 Only first-hand knowledge decides. One member that is connected to the name's holder makes the process wait. Otherwise
-one member that has found the latest holder silent or ended lets it succeed that holder. A member that has just started,
-or has no connection to the holder, is unsure: it dials the holder, and matters only until somebody knows better. So
-members that enter together do not hold each other up, and a stray process gets no name from members that can reach its
-holder.
+one member that has found the latest holder unreachable or ended lets the process succeed that holder. A member that has
+just started, or has no connection to the holder, is unsure: it dials the holder, and matters only until another member
+knows more. So members that start together do not block each other, and a stray process gets no name from members that
+can reach its holder.
 
 A witness may end before the holder is found silent, as it does when all members restart. The process then goes on as a
 successor, since a needless suffix does no harm: at once if the witness's own successor answers, and otherwise when its
 time is up. It fails only if no member at all answers, because its addresses may be wrong.
 
-If nobody knows the name, the process is a founder. `admission` deals with the case that this was a mistake.
+If nobody knows the name, the process is an initial member. `admission` handles the case that this was a mistake.
 """
 
 from __future__ import annotations
@@ -24,36 +24,39 @@ if TYPE_CHECKING:
     from causalcast.model import ProcessId
 
 _LATEST_SECOND: Final = 2**32 - 2**24
-"""A clock that is far ahead must leave room for later epochs within 64 bits."""
+"""The cap on an epoch's timestamp, so that a clock that is far ahead leaves space for later epochs in 64 bits."""
 
 
 class Testimony(Enum):
-    """What a member says of a name."""
+    """A member's answer when a starting process asks whether its name is in use."""
 
     NOTHING = auto()
-    """It knows of no holder."""
+    """The member knows of no process that has held the name."""
     ABSENT = auto()
-    """It cannot be reached, or refuses the process."""
+    """The member cannot be reached, or refuses the starting process."""
     LATER = auto()
-    """It must be asked again, for example because it has too many callers. That proves nothing about the name."""
+    """The member must be asked again, for example because it is overloaded. This says nothing about the name."""
     HELD = auto()
     UNSURE = auto()
     VACANT = auto()
 
 
 class ClaimAnswer(NamedTuple):
-    """One member's answer to a claim."""
+    """One member's answer to a starting process that asks whether its name is free."""
 
     testimony: Testimony
     reason: str = ""
     second: int = 0
-    """With `UNSURE` and `VACANT`: the second of the holder's epoch."""
+    """With `UNSURE` and `VACANT`, the timestamp in seconds of the epoch of the name's last holder."""
 
 
 def testify(*, is_known: bool, is_heard: bool, is_gone: bool, is_founder: bool, knows_founders: bool) -> Testimony:
-    """Return what a member says of a name. The first three facts are about its holder, the others about the member.
+    """Return a member's answer on whether a name is in use.
 
-    A successor calls no name new, since it may not have heard of all founders, and a needless suffix does no harm.
+    The first three arguments describe the name's holder, and the others the answering member.
+
+    A successor never reports a name as unused, since it may not know all initial members, and a needless suffix does no
+    harm.
     """
     if is_founder and not is_known:
         return Testimony.NOTHING
@@ -63,7 +66,7 @@ def testify(*, is_known: bool, is_heard: bool, is_gone: bool, is_founder: bool, 
 
 
 class Claim:
-    """The answers that a starting process has got."""
+    """The answers that a starting process has received when asking the members whether its name is in use."""
 
     def __init__(self) -> None:
         self._witnesses: set[ProcessId] = set()
@@ -74,7 +77,7 @@ class Claim:
 
     @property
     def is_name_used(self) -> bool:
-        """Whether the process must be a successor."""
+        """Whether an earlier process has used the name, so that this process must start as a new incarnation."""
         return bool(self._witnesses)
 
     @property
@@ -97,7 +100,7 @@ class Claim:
 
     @property
     def awaited(self) -> list[ProcessId]:
-        """The members whose answers hold the claim up, and who are to be asked again."""
+        """The members whose answers keep this process from taking its name, and that must be asked again."""
         unsure = [peer for peer in self._saying(Testimony.UNSURE) if self._answers[peer].second > self._vacant_second]
         return self._saying(Testimony.HELD) + self._saying(Testimony.LATER) or unsure
 

@@ -12,7 +12,7 @@ ends, and so does an experiment with `deployed = true`. Other simulations and th
 * A topic that this process has left shrinks to a `LeftTopic` after `GRACE_PERIODS`. While a member is suspected, that
   waits until its publications have expired: it is a process that was unreachable which is asked for them.
 
-Cost: a period looks only at the topics that its `agenda` names, for O(retained publications) each. Each quarter of the
+Cost: a period checks only the topics that its `agenda` names, for O(retained publications) each. Each quarter of the
 budget costs O(topics log topics).
 """
 
@@ -35,17 +35,17 @@ GRACE_PERIODS: Final = 2
 
 
 class LeftTopic(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """The counters of a topic that was left. Without them a later subscription would number its publications anew."""
+    """The counters of an unsubscribed topic. Without them a later subscription would reuse publication numbers."""
 
     change: int
     last: tuple[tuple[int, int], ...]
-    """By column of a publisher, `PubSubTopic.last`. None of these publications is retained any more."""
+    """Pairs of publisher column and last delivered counter. None of these publications is retained any more."""
     barrier: tuple[tuple[str, int], ...]
     fingerprints: tuple[tuple[int, tuple[int, bytes]], ...] = ()
 
     @classmethod
     def of(cls, topic: PubSubTopic) -> LeftTopic:
-        """What must stay of `topic`."""
+        """Return the counters and fingerprints of `topic` that must outlive its subscription."""
         last = tuple(sorted(topic.last.items()))
         fingerprints = topic.fingerprints | {
             column: wave.fingerprint
@@ -55,7 +55,7 @@ class LeftTopic(msgspec.Struct, frozen=True, array_like=True, gc=False):
         return cls(topic.change, last, tuple(topic.barrier.items()), tuple(sorted(fingerprints.items())))
 
     def revived(self, name: str) -> PubSubTopic:
-        """The topic again, without any publication."""
+        """Rebuild the topic from its saved counters, without any publication."""
         topic = PubSubTopic(name)
         topic.change = self.change
         topic.barrier.update(self.barrier)
@@ -67,7 +67,7 @@ class LeftTopic(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 def shrink(topics: Collection[PubSubTopic], size: int, membership: VCube) -> int:
-    """Drop retained publications until at most `size` bytes are left, and return how many are."""
+    """Drop retained publications until at most `size` bytes are left, and return the bytes that are left."""
     total = sum(topic.retained_bytes for topic in topics)
     while total > size:
         for topic in sorted(topics, key=lambda topic: -topic.retained_bytes):

@@ -1,4 +1,4 @@
-"""A table of founders tells apart two groups that were bootstrapped under the same names.
+"""A table of initial members (founders) tells apart two groups that were bootstrapped under the same names.
 
 A founder's identity is its bare name. If b and c lose their state during a partition from a, they bootstrap a second
 group, and number their publications from 1 again. A later process can reach both groups without meeting b or c, and
@@ -24,10 +24,13 @@ if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Sequence
 
 _TABLE_BYTES: Final = 2048
-"""Half of a hello. Beyond 512 names the fingerprints get shorter, and only the first 2,048 names have one."""
+"""The table's size limit, half of a handshake.
+
+Beyond 512 names the fingerprints get shorter, and only the first 2,048 names have one.
+"""
 _FINGERPRINT_BYTES: Final = 4
 _MARK: Final = 1 << 15
-"""In news, it is added to the slot of a founder that has a suffix."""
+"""In a table update, the flag that is added to the slot of an initial member whose message ids have a suffix."""
 
 
 def _width(names: int) -> int:
@@ -41,11 +44,11 @@ def _largest(names: int) -> int:
 
 @dataclass(frozen=True)
 class Founders:
-    """By slot, a fingerprint of the founder's incarnation, or 0 if none is known. Each operation is linear."""
+    """By slot, a fingerprint of the initial member's incarnation, or 0 if unknown. Each operation is linear."""
 
     fingerprints: tuple[int, ...]
     marks: int = 0
-    """A bit for each slot whose founder has a suffix."""
+    """A bit for each slot whose initial member has a suffix in its message ids."""
 
     @classmethod
     def of(cls, incarnations: Sequence[int]) -> Founders:
@@ -55,14 +58,14 @@ class Founders:
 
     @classmethod
     def decode(cls, data: bytes, names: int) -> Founders:
-        """Undo `encode` for a group of so many `names`. Slots that `data` lacks are unknown."""
+        """Decode a table for a group with `names` member names. Slots that `data` lacks are unknown."""
         width = _width(names)
         starts = range(0, min(names, _TABLE_BYTES) * width, width)
         fingerprints = tuple(int.from_bytes(data[start : start + width]) for start in starts)
         return cls(fingerprints, int.from_bytes(data[starts.stop :]) % (1 << len(fingerprints)))
 
     def encode(self) -> bytes:
-        """Return the table as hellos and journals have it."""
+        """Return the table in the binary form that handshakes and journals contain."""
         return self._encoded
 
     @cached_property
@@ -75,11 +78,11 @@ class Founders:
 
     @property
     def suffixes(self) -> dict[int, int]:
-        """By slot, the suffix of each founder that has one."""
+        """By slot, the message id suffix of each initial member that has one."""
         return {slot: each for slot, each in enumerate(self.fingerprints) if self.marks >> slot & 1}
 
     def with_mark(self, slot: int) -> Founders:
-        """Return this table, with a suffix for the founder at `slot` if that has an entry."""
+        """Return this table with the initial member at `slot` marked as having an id suffix, if it has an entry."""
         return Founders(self.fingerprints, self.marks | bool(self.at(slot)) << slot)
 
     @property
@@ -88,11 +91,11 @@ class Founders:
         return len(self.fingerprints) - self.fingerprints.count(0)
 
     def at(self, slot: int) -> int:
-        """Return the fingerprint of the founder at `slot`, or 0."""
+        """Return the fingerprint of the initial member at `slot`, or 0."""
         return self.fingerprints[slot] if slot < len(self.fingerprints) else 0
 
     def news_since(self, earlier: Founders) -> list[tuple[int, int]]:
-        """Return the slot and the fingerprint of each founder that `earlier` lacks, or lacks the mark of."""
+        """Return the slot and fingerprint of each initial member whose entry or suffix mark `earlier` lacks."""
         marks = self.marks & ~earlier.marks
         pairs = enumerate(zip(self.fingerprints, earlier.fingerprints, strict=True))
         marked = ((slot, own, its, marks >> slot & 1) for slot, (own, its) in pairs)
@@ -100,7 +103,7 @@ class Founders:
 
     @classmethod
     def from_news(cls, news: Iterable[tuple[int, int]], names: int) -> Founders:
-        """Return the table that has only `news`. Raises `ValueError` for an entry that no such table has."""
+        """Return a table with only the entries of the update `news`. Raises `ValueError` for an invalid entry."""
         fingerprints = [0] * min(names, _TABLE_BYTES)
         marks = 0
         for marked_slot, fingerprint in news:
@@ -119,23 +122,23 @@ class Founders:
         return Founders(tuple(own or its for own, its in pairs), self.marks | other.marks)
 
     def with_closed(self, slots: Collection[int]) -> Founders:
-        """Return this table, with those of `slots` closed that have no entry."""
+        """Return this table with each of `slots` that has no entry closed: marked as used without an initial member."""
         closed = _largest(len(self.fingerprints))
         entries = tuple(closed if slot in slots else 0 for slot in range(len(self.fingerprints)))
         return self.completed_by(Founders(entries))
 
     def disputed_slot(self, other: Founders) -> int | None:
-        """Return a slot for which the two tables have different founders, or `None`."""
+        """Return a slot for which the two tables have different initial members, or `None`."""
         pairs = enumerate(zip(self.fingerprints, other.fingerprints, strict=True))
         return next((slot for slot, (own, its) in pairs if own and its and own != its), None)
 
     def is_foreign_to(self, other: Founders) -> bool:
-        """Return whether both tables have founders, but none in common."""
+        """Return whether both tables have initial members, but none in common."""
         pairs = zip(self.fingerprints, other.fingerprints, strict=True)
         closed = _largest(len(self.fingerprints))
         return bool(self.known and other.known) and not any(0 < own == its < closed for own, its in pairs)
 
     @property
     def rank(self) -> tuple[int, tuple[int, ...]]:
-        """What decides between sides of one size. The one with more founders, which is usually the older, stays."""
+        """The tie-breaker between equal partitions. The one with more initial members, usually the older, wins."""
         return self.known, self.fingerprints

@@ -6,8 +6,8 @@ later. The heir sends it to all subscribers. Earlier publications have reached e
 not have published again.
 
 A member that has unsubscribed meanwhile knows no heir, and may still be the only one that has the publication. On
-sockets it invites other members to ask it, which the subscribers among them do in a `repair`. One subscriber is enough,
-since that one hands the publication to the heir.
+sockets it invites other members to request the publication, which subscribers do in a `repair`. One subscriber is
+enough, since it hands the publication to the heir.
 
 `VCubePS` calls this part on a suspicion, and `repairer` for a publication whose publisher is gone. It has no state of
 its own: `PubSubTopic.kept` has each publisher's latest wave.
@@ -28,7 +28,9 @@ if TYPE_CHECKING:
     from causalcast.protocols.vcube.vcube_ps import VCubePS
 
 INVITED_MEMBERS: Final = 16
-"""The most members that a former subscriber invites. If there are more, it invites only its neighbours in the cube.
+"""The most members to which a former subscriber offers a suspected publisher's last publication.
+
+In a larger group it makes the offer only to its hypercube neighbours.
 
 Otherwise a large group would open all its connections whenever the subscribers of a topic and its publisher end
 together, as they do after a job.
@@ -36,7 +38,7 @@ together, as they do after a job.
 
 
 class Heirs:
-    """Hands the publications of suspected publishers to their heirs, and acts as an heir."""
+    """Completes the broadcasts of suspected publishers, through one subscriber (the heir) that stands in for each."""
 
     __slots__ = ("_membership", "_pubsub")
 
@@ -45,7 +47,7 @@ class Heirs:
         self._membership = membership
 
     def hand_over(self, topic: PubSubTopic) -> None:
-        """See that the last publications of those suspected come to everyone."""
+        """Have the last publication of each suspected publisher broadcast to all subscribers."""
         membership = self._membership
         suspected = everyone(len(membership.roster)) & ~membership.correct
         if not suspected or not topic.viewing:
@@ -55,7 +57,10 @@ class Heirs:
                 self.hand(topic, publication, column)
 
     def offer(self, topic: PubSubTopic, suspected: int) -> None:
-        """Invite members to ask, if this process has left `topic` with a publication of the set `suspected`."""
+        """Invite members to request missed publications, if this process has left `topic` with one of `suspected`.
+
+        `suspected` is a bit set of publishers whose last broadcast may be incomplete.
+        """
         pubsub = self._pubsub
         if topic.viewing or not pubsub.repairer.is_on:
             return
@@ -72,7 +77,7 @@ class Heirs:
         return [slot for slot in membership.firsts(others) if slot >= 0]
 
     def hand(self, topic: PubSubTopic, publication: Publication, column: int) -> None:
-        """Give a publication of `column` to its heir, or be the heir."""
+        """Have the heir of the publisher `column` broadcast `publication`. The heir may be this process."""
         heir = self._heir(topic, column & SLOT_MASK)
         if heir == self._membership.slot:
             key = (PUB, column, publication.counter, topic.name)
@@ -81,7 +86,7 @@ class Heirs:
             self._pubsub.send_to(heir, Handover(publication))
 
     def _heir(self, topic: PubSubTopic, slot: int) -> int | None:
-        """The first subscriber that is relied on, in the order of the publisher's clusters."""
+        """Return the stand-in for the publisher `slot`: the first reliable subscriber in its cluster order, if any."""
         membership = self._membership
         present = topic.relied_on(membership) & topic.view & ~(1 << slot)
         for s in range(1, membership.dimension + 1):
@@ -91,7 +96,7 @@ class Heirs:
         return None
 
     def receive(self, handover: Handover) -> None:
-        """Act as the heir of a publication's publisher, unless this process has already sent it to all."""
+        """Broadcast a publication on behalf of its suspected publisher, unless this process has already done so."""
         publication = handover.publication
         keys = check_publication(publication, self._membership.roster)
         topic = self._pubsub.table.get(publication.topic)

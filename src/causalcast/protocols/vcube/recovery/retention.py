@@ -42,7 +42,7 @@ class Retention:
         self.budget = 0
         """The most bytes that all topics together retain. It is 0, for no limit, until the host has called `age`."""
         self._room = 0
-        """At least so many more bytes fit the budget."""
+        """A lower bound on the bytes that can still be retained within the memory budget."""
         self.period = 0
 
     def age(self, budget: int) -> None:
@@ -67,7 +67,7 @@ class Retention:
 
     @property
     def can_expire(self) -> bool:
-        """Whether the end of a period may ever change something, without any other input."""
+        """Whether periodic expiry may still change any topic, even if no other input arrives."""
         agenda = self._pubsub.table.begun_agenda()
         borrowed = self._pubsub.borrowing.topics
         for topic in [topic for topic in agenda.changed if not (_is_aging(topic) or topic.name in borrowed)]:
@@ -84,7 +84,7 @@ class Retention:
         return max(following, min(periods)) if periods else None
 
     def _shrink(self, size: int) -> int:
-        """Drop retained publications until at most `size` bytes are left, and return how many are."""
+        """Drop retained publications until at most `size` bytes are left, and return the bytes that are left."""
         retained = expiry.shrink(self._pubsub.table.topics.values(), size, self._membership)
         self._pubsub.table.agenda.touch_shrunk()
         return retained
@@ -109,5 +109,5 @@ def _is_repairing(topic: PubSubTopic) -> bool:
 
 
 def _is_aging(topic: PubSubTopic) -> bool:
-    """Return whether the end of some period may change `topic`."""
+    """Return whether `topic` has state that periodic expiry or repair may change."""
     return bool(topic.retained or topic.stage is Stage.OUT or topic.left_for or topic.kept or _is_repairing(topic))

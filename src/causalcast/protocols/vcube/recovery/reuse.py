@@ -1,7 +1,8 @@
-"""Noticing that a publisher numbers its publications anew, because it runs on an old copy of its journal.
+"""Detects that a publisher reuses publication numbers, because it runs on an old copy of its journal.
 
-The subscribers would drop these as duplicates. A link shows such a loss of state only to the members that got the
-publications directly, and those may be gone. So a subscriber that is beyond a wave says so in its acknowledgement, as
+The subscribers would drop these publications as duplicates. A link shows such a loss of state only to the members that
+got the publications directly, and they may be gone. So a subscriber that is ahead of a wave says so in its
+acknowledgement, as
 every member does in its answer to an ASK. The publisher compares that with the last number that it has made known.
 
 A wave that is not behind the subscriber may still begin with a used number. So the subscriber compares the last
@@ -21,7 +22,10 @@ if TYPE_CHECKING:
 
 
 class ReuseWatch:
-    """Both sides of the check. It acts only on sockets, and needs no snapshot: without its table it notices less."""
+    """Detects reused publication numbers, both as a subscriber and as the publisher.
+
+    It acts only on sockets. It needs no snapshot, since it merely detects fewer cases without its table.
+    """
 
     __slots__ = ("_made_known", "_pubsub", "reused_topic")
 
@@ -33,7 +37,7 @@ class ReuseWatch:
         """A topic in which another member has more publications of this process than it has made. The host reads it."""
 
     def queues(self, topic: PubSubTopic, counter: int) -> None:
-        """Note that the own publication `counter` has to wait for its wave."""
+        """Record that the own publication `counter` is queued, so that no other member can know its number yet."""
         if self._pubsub.repairer.is_on and not any(isinstance(each, Publication) for each in reversed(topic.queue)):
             self._made_known[topic.name] = counter - 1
 
@@ -45,8 +49,9 @@ class ReuseWatch:
     def objection(
         self, topic: PubSubTopic, wave: Publication, column: int
     ) -> dict[tuple[int, int], Publication] | None:
-        """Return the `Wave.waiting` of a subscriber that has the first number of `wave`; `None` for a duplicate."""
-        if column == self._pubsub.column:  # an own wave can come back, and the own count includes what is queued
+        """Return evidence for the publisher that the batch `wave` reuses numbers; `None` for a plain duplicate."""
+        # An own batch can come back to its publisher, whose counter also includes the queued publications.
+        if column == self._pubsub.column:
             return None
         last = max(topic.last[column], wave.counter)
         if self._pubsub.repairer.is_on and (last > wave.counter or self._differs(topic, wave, column)):
@@ -54,7 +59,7 @@ class ReuseWatch:
         return None
 
     def _differs(self, topic: PubSubTopic, wave: Publication, column: int) -> bool:
-        """Return whether `wave` has another publication under the number of the last one that came here."""
+        """Return whether the batch `wave` has different content under the number of the last publication received."""
         kept = topic.kept.get(column)
         fingerprint = topic.fingerprints.get(column)
         return any(
@@ -64,7 +69,7 @@ class ReuseWatch:
         )
 
     def check(self, topic: PubSubTopic, ack: Ack) -> None:
-        """Look for evidence in the acknowledgement of an own wave."""
+        """Check whether the acknowledgement of an own broadcast shows that this process has reused a number."""
         column = self._pubsub.column
         known = self._made_known.get(topic.name, topic.last[column])
         if ack.kind == PUB:

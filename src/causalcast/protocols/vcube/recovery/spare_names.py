@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
 
 class SpareNames:
-    """The set of spare names."""
+    """The listed member names that are suspected and not known to have ever run."""
 
     __slots__ = ("_membership", "_pubsub", "keeps_all_until", "members")
 
@@ -31,12 +31,12 @@ class SpareNames:
         self._pubsub = pubsub
         self._membership = membership
         self.members = 0
-        """The set of their slots."""
+        """The bit set of the slots of listed members that are not known to have ever run."""
         self.keeps_all_until = 0
-        """The period by which the spare name that turned up last has had time to ask for what it has missed."""
+        """The period until which all publications are retained, so that the last spare to start can request them."""
 
     def set(self, spares: int) -> None:
-        """Take the set `spares` for the spare names, and tell those that have turned up of all subscriptions.
+        """Set the listed members that have never run, and announce all subscriptions to members that have now started.
 
         The host sends no notice to a spare name, and drops all that waits for it except for the group's own topic.
         """

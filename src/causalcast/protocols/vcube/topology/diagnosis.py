@@ -37,7 +37,7 @@ if TYPE_CHECKING:
     from causalcast.protocols.port import Port, Timer
 
 ROUND_NS: Final = 1_000_000_000
-"""The length of a round, and the time that a tested process has to answer."""
+"""The length of a failure detection round, which is also the time that a tested process has to answer."""
 
 NEWS_LIMIT: Final = 1 << 53
 
@@ -49,14 +49,14 @@ class Test(WireMessage, frozen=True, array_like=True, gc=False, tag=50):
 
 
 class Alive(WireMessage, frozen=True, array_like=True, gc=False, tag=51):
-    """The answer to a test."""
+    """The answer to a failure detector's test, which shows that the sender is alive."""
 
     news: tuple[int, ...]
-    """Slot, number, slot, number, ...: all members that were ever suspected."""
+    """Slot, number, slot, number, ... of each member that was ever suspected. An odd number means suspected now."""
 
 
 class DiagnosedVCube(VCube):
-    """VCube with its diagnosis. Invariant: another member is suspected exactly while its number in `_news` is odd."""
+    """VCube with its failure detector. Invariant: a peer is suspected exactly while its number in `_news` is odd."""
 
     wire_types = (Test, Alive)
     timers = ("vcube-round",)
@@ -71,15 +71,15 @@ class DiagnosedVCube(VCube):
         self._round = 0
         self._watching = False
         self.on_round: Callable[[], None] | None = None
-        """Called when a round begins."""
+        """The callback to run when a failure detection round begins."""
 
     def start(self) -> None:
-        """Go on with the rounds that a snapshot has interrupted."""
+        """Resume the failure detection rounds that were running when the snapshot was taken."""
         if self._watching:
             self._port.set_timer(ROUND_NS, "vcube-round")
 
     def watch(self, wanted: bool) -> None:
-        """Whether this process needs to know who crashes."""
+        """Start or stop the failure detection rounds, as this process needs to learn of crashes or not."""
         if wanted != self._watching and self.dimension:
             self._watching = wanted
             if wanted:
@@ -88,11 +88,11 @@ class DiagnosedVCube(VCube):
                 self._port.cancel_timer("vcube-round")
 
     def timer(self, timer: Timer) -> None:
-        """Begin the next round."""
+        """Begin the next failure detection round."""
         self._begin(self._round + 1)
 
     def _begin(self, number: int) -> None:
-        """Begin round `number`: suspect those that have not answered, and test the first member of each cluster."""
+        """Begin round `number`: suspect the members that have not answered, and test each cluster's first member."""
         self._round = number
         late = list(self._tested)
         self._tested = {}
@@ -108,7 +108,7 @@ class DiagnosedVCube(VCube):
             self.on_round()
 
     def receive(self, sender: ProcessId, message: WireMessage) -> None:
-        """Raises `ProtocolViolationError`."""
+        """Answer a liveness test, or learn from an answer. Raises `ProtocolViolationError` for an invalid message."""
         slot = self.slot_of(sender)
         match message:
             case Test(number):
@@ -141,7 +141,7 @@ class DiagnosedVCube(VCube):
             self._learn(slot, number + 1)
 
     def _learn(self, slot: int, number: int) -> None:
-        """Take over newer news of the member `slot`. A suspicion of this process itself is refuted."""
+        """Adopt a newer suspicion state of the member `slot`. A suspicion of this process itself is refuted."""
         if number <= self._news.get(slot, 0):
             return
         if slot == self.slot:

@@ -1,6 +1,6 @@
 """The arithmetic of the virtual hypercube: clusters, first members, trees (de Araujo 2019, section 2.4).
 
-Members are numbers from 0, those of a set the bits of an integer. The members of cluster `s` of `i` are, in order,
+Members are numbers from 0, and a set of members is an integer's bits. The members of cluster `s` of `i` are, in order,
 `i ^ (2 ** (s - 1) + t)` for t = 0, 1, ..., which is what the recursive definition of section 2.4 unrolls to. Numbers
 that are no members, because there are not 2 ** d of them, are skipped like faulty ones; nothing else changes.
 
@@ -17,13 +17,13 @@ from functools import lru_cache
 
 
 def dimension(members: int) -> int:
-    """How many clusters a member has: log2 of `members`, rounded up."""
+    """Return the number of hypercube clusters that each member has: log2 of `members`, rounded up."""
     return (members - 1).bit_length()
 
 
 @lru_cache(maxsize=8)
 def everyone(members: int) -> int:
-    """The set of all members; one object for all processes of a group."""
+    """Return the bit set of all members, cached so that all processes of a group share one object."""
     return (1 << members) - 1
 
 
@@ -58,7 +58,7 @@ def first_child(i: int, s: int, present: int) -> int | None:
 
 
 def height(i: int, root: int, d: int, present: int) -> int:
-    """How many clusters of `i` its sub-tree spans in the tree of `root`; `d` for the root itself.
+    """Return how many clusters the subtree of `i` spans in the tree of `root`, which is `d` for the root itself.
 
     `i` has to be in `present`. Its children there are the first members of that many of its clusters: CHILDREN, which
     finds the height by recursion and whose line 3 means 1 <= s (algorithm 1).

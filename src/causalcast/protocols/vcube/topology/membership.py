@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 
 
 class VCube(Membership):
-    """Clusters, first members and trees as one process sees them."""
+    """One process's view of the virtual hypercube: its clusters, the first trusted member of each, and the trees."""
 
     __slots__ = (
         "_children",
@@ -51,7 +51,7 @@ class VCube(Membership):
         self.slot = roster.slot(port.name)
         self.dimension = dimension(len(roster))
         self.correct = everyone(len(roster))
-        """The set of those not suspected."""
+        """The bit set of the members that are not suspected."""
         self.suspects = 0
         """How many members are suspected."""
         self._children: tuple[int, ...] | None = None
@@ -62,7 +62,7 @@ class VCube(Membership):
         return self.destinations(self.dimension)
 
     def slot_of(self, peer: ProcessId) -> int:
-        """The slot of a sender; raises `ProtocolViolationError` for a non-member and for itself."""
+        """Return the slot of a sender. Raises `ProtocolViolationError` for a non-member, or for this process itself."""
         slot = self.slots.get(peer, self.slot)
         if slot == self.slot:
             raise ProtocolViolationError(f"{peer!r} is no other member of this group")
@@ -99,14 +99,14 @@ class VCube(Membership):
         return found
 
     def height(self, root: int) -> int:
-        """How many clusters its sub-tree spans in the tree of `root`, if both are correct."""
+        """Return how many clusters this process's subtree spans in the tree of `root`, if neither is suspected."""
         if self.correct & self.correct + 1 == 0 and self.correct.bit_length() == 1 << self.dimension:
             away = self.slot ^ root
             return (away & -away).bit_length() - 1 if away else self.dimension
         return height(self.slot, root, self.dimension, self.correct | 1 << self.slot)
 
     def suspect(self, peer: ProcessId) -> None:
-        """Skip `peer` in trees from now on; what that costs where it is wrong, the dissemination says."""
+        """Skip `peer` in all trees from now on. Each dissemination layer documents the cost of a wrong suspicion."""
         self._mark(self._other(peer), correct=False)
 
     def trust(self, peer: ProcessId) -> None:

@@ -1,4 +1,4 @@
-"""Waves: a message down a VCube tree, acknowledgements up again, and repair where a process on the way is suspected.
+"""Waves: a message travels down a VCube tree and acknowledgements travel back up, bypassing suspected members.
 
 Source: de Araujo 2019, section 5.5.3 (acks, algorithm 4); the repair, which section 6.2.2.1 leaves open, is ours.
 `VCubePS` and `RepairedTree` each own one `Waves`.
@@ -34,11 +34,11 @@ if TYPE_CHECKING:
     from causalcast.protocols.vcube.topology.membership import VCube
 
 Key: TypeAlias = tuple[int, int, int, str]
-"""What tells waves apart: a kind, the slot of the source, a number there, the topic that it belongs to."""
+"""The identity of a tree broadcast: its kind, its source's slot or column, its number at the source, and its topic."""
 
 
 class Wave:
-    """A message on its way through this process."""
+    """The state of one tree broadcast at this process, from the message's arrival until the subtree acknowledges."""
 
     __slots__ = (
         "apart",
@@ -60,29 +60,29 @@ class Wave:
         self.parents: tuple[int, ...] = ()
         """The members that sent the message and are not acknowledged yet."""
         self.apart = False
-        """Whether a parent counts on less than all its clusters, as after a repair: it may be acknowledged before."""
+        """Whether a parent relies on only some of the clusters, as after a repair, and may be acknowledged early."""
         self.height = 0
-        """How many clusters of this process it is to reach."""
+        """The number of this process's clusters that the message must reach."""
         self.awaited = 0
         """The set of clusters, counted from 1, whose acknowledgement is missing."""
         self.children: tuple[int, ...] = ()
         """At index `s - 1`, the child that serves the awaited cluster `s`. Waves that were sent alike share the tuple.
         """
         self.unsent: tuple[int, ...] = ()
-        """Clusters for which this process does not know yet whom to send to."""
+        """The clusters to which the message is not yet sent, because their recipients are not known yet."""
         self.missing = 0
-        """The set of those who were sent it and are not waited for, here and below."""
+        """The bit set of the members of this subtree that were sent the message and are not waited for."""
         self.found: dict[int, int] | None = None
-        """What acknowledgements have gathered, by slot."""
+        """By slot, the answers that the subtree's acknowledgements have carried."""
         self.waiting: dict[tuple[int, int], Any] | None = None
-        """Messages that acknowledgements have gathered."""
+        """The publications that the subtree's acknowledgements have carried."""
 
     def waits_for(self, cluster: int, child: int) -> bool:
         """Whether the acknowledgement of this child for this cluster is missing."""
         return bool(self.awaited >> cluster & 1) and self.children[cluster - 1] == child
 
     def __getstate__(self) -> tuple[None, dict[str, Any]]:
-        """Without the children that nothing is expected of any more: they are no part of its state."""
+        """Return the state to pickle, without the children whose acknowledgement is no longer awaited."""
         state: dict[str, Any] = {name: getattr(self, name) for name in self.__slots__}
         clusters = range(1, self.awaited.bit_length())
         state["children"] = tuple([self.children[s - 1] if self.awaited >> s & 1 else -1 for s in clusters])
@@ -90,20 +90,20 @@ class Wave:
 
 
 class Fans:
-    """Whom waves go to, by height, as last worked out. Follows from the rest of the state: pickles as empty."""
+    """A cache of the last recipients of a broadcast, by subtree height. It is derived state, and pickles as empty."""
 
     __slots__ = ("by_height",)
 
     def __init__(self) -> None:
         self.by_height: dict[int, tuple[tuple[int, ...], int, tuple[ProcessId, ...]]] = {}
-        """The first members of clusters, the set of clusters sent to, and the names of who is sent to there."""
+        """By height: each cluster's first member, the bit set of the clusters sent to, and the recipients' names."""
 
     def __reduce__(self) -> tuple[type[Fans], tuple[()]]:
         return Fans, ()
 
 
 class WavesByTopic:
-    """The active waves of each topic, in the order of `Waves.active`. It follows from those, so it pickles as empty.
+    """An index of the unacknowledged broadcasts by topic, in the order of `Waves.active`. It pickles as empty.
 
     It is built when it is first asked for, and dropped when no wave is active. So a stream of publications without
     changes of subscriptions does not pay for it.
@@ -128,12 +128,12 @@ class WavesByTopic:
         return self.waves.get(topic, {}).values()
 
     def add(self, wave: Wave) -> None:
-        """Enter `wave` in an index that is built."""
+        """Add `wave` to the index by topic, which must already be built."""
         assert self.waves is not None
         self.waves.setdefault(wave.key[3], {})[wave.key] = wave
 
     def remove(self, key: Key) -> None:
-        """Undo `add`."""
+        """Remove the broadcast `key` from the index by topic, and drop the index when it is empty."""
         assert self.waves is not None
         del self.waves[key[3]][key]
         if not self.waves[key[3]]:
@@ -143,7 +143,7 @@ class WavesByTopic:
 
 
 class SentTally:
-    """Copies sent, by kind of wave. No part of the protocol's state: pickles as empty."""
+    """Counts of sent messages, by kind of broadcast. They are not protocol state, and pickle as empty."""
 
     __slots__ = ("by_kind",)
 
@@ -155,28 +155,30 @@ class SentTally:
 
 
 class Crew(Protocol):
-    """What `Waves` needs of its user: the members that a wave is for, and what to do at its end."""
+    """The callbacks that `Waves` needs from its owner: the recipients of a broadcast, and what to do at its end."""
 
     def audience(self, wave: Wave) -> int:
-        """The set of those it must reach, once `firsts` says so."""
+        """Return the bit set of the members that `wave` must reach. It is valid once `firsts` returns a result."""
 
     def firsts(self, wave: Wave) -> tuple[int, ...] | None:
-        """For each cluster the first trusted member of the audience, or -1: the same object for as long as neither
-        changes. `None`: the audience is not known yet, `Waves.resume` will say.
+        """Return, for each cluster, the first trusted recipient of `wave`, or -1.
+
+        The result is the identical object until the recipients or the suspicions change. It is `None` while the
+        recipients are unknown, and the owner calls `Waves.resume` once they are known.
         """
 
     def trusted(self, wave: Wave) -> int:
-        """The set of those who are waited for, in which `firsts` has looked."""
+        """Return the bit set of the members whose acknowledgements are waited for, among which `firsts` chooses."""
 
     def served(self, wave: Wave, parents: tuple[int, ...]) -> None:
-        """Everybody whom these parents count on this process for has it: acknowledge."""
+        """Acknowledge `wave` to `parents`, because all members that they rely on this process to reach have it."""
 
     def ended(self, wave: Wave) -> None:
-        """React to the end of `wave`: everybody below has its message, and `Waves` has dropped it."""
+        """React to the end of `wave`: this process's subtree has the message, and `Waves` has dropped it."""
 
 
 class Waves:
-    """All waves on their way through one process. A wave is `active` only while a cluster is awaited or unsent."""
+    """The tree broadcasts in progress at one process. Each is `active` only while a cluster is awaited or unsent."""
 
     __slots__ = ("_by_topic", "_crew", "_fans", "_membership", "_port", "_slot", "active", "sent")
 
@@ -200,7 +202,10 @@ class Waves:
         waiting: dict[tuple[int, int], Any] | None = None,
         missing: int = 0,
     ) -> None:
-        """Bring a message to the first `height` clusters; `parent` sent it. The rest goes up with acks."""
+        """Send `message`, which came from `parent`, to the first `height` clusters.
+
+        `found`, `waiting` and `missing` are this process's answers, which travel up with the acknowledgement.
+        """
         wave = self.active.get(key)
         if wave is None:
             wave = Wave(key, message)
@@ -228,8 +233,9 @@ class Waves:
             self._check(wave)
 
     def acknowledged(self, key: Key, child: int) -> Wave | None:
-        """`child` says that its clusters have it. The wave that waited for it, to be told what else the child said
-        before `settle` ends it; `None` if none did.
+        """Return the broadcast `key` if it awaits the acknowledgement of `child`, and otherwise `None`.
+
+        The caller adds the child's answers to the result, and then calls `settle`.
         """
         wave = self.active.get(key)
         if wave is None or not wave.waits_for((self._slot ^ child).bit_length(), child):
@@ -237,7 +243,7 @@ class Waves:
         return wave
 
     def settled(self, key: Key, child: int) -> bool:
-        """`child` says that its clusters have it, and nothing else; whether a wave waited for that."""
+        """Record an acknowledgement of `child` that carries no answers, and return whether a broadcast awaited it."""
         wave = self.active.get(key)
         if wave is None:
             return False
@@ -251,20 +257,20 @@ class Waves:
         return True
 
     def settle(self, wave: Wave, child: int) -> None:
-        """No longer wait for `child`."""
+        """Stop waiting for the acknowledgement of `child`, and end `wave` if it was the last."""
         wave.awaited ^= 1 << (self._slot ^ child).bit_length()
         if wave.apart or not wave.awaited:
             self._check(wave)
 
     def again(self, wave: Wave, child: int) -> None:
-        """`child` will not serve its cluster: send to the next."""
+        """Resend `wave` to the next member of the cluster of `child`, which will not forward it."""
         cluster = self._membership.cluster(child)
         wave.awaited ^= 1 << cluster
         self._send(wave, (cluster,))
         self._check(wave)
 
     def resume(self, topic: str) -> None:
-        """The audience of the topic's waves is known now."""
+        """Send the topic's broadcasts that were deferred until its subscribers were known."""
         for wave in [wave for wave in self._by_topic.of(topic, self.active) if wave.unsent]:
             clusters = wave.unsent
             wave.unsent = ()
@@ -272,19 +278,17 @@ class Waves:
             self._check(wave)
 
     def suspected(self, peer: int) -> None:
-        """Wait for `peer` no longer, anywhere."""
+        """Resend each broadcast that awaits the acknowledgement of `peer` to the first usable member of its cluster."""
         cluster = self._membership.cluster(peer)
         for wave in [wave for wave in self.active.values() if wave.waits_for(cluster, peer)]:
             self.again(wave, peer)
 
     def of_topic(self, topic: str) -> bool:
-        """Whether a wave of the topic is on its way here."""
+        """Whether any broadcast of `topic` is still in progress at this process."""
         return bool(self._by_topic.of(topic, self.active))
 
     def _fan_out(self, wave: Wave, height: int) -> bool:
-        """Send to the first `height` clusters what was sent to none yet, as the last one of this height; `False` if
-        that was not for the same members.
-        """
+        """Send a new `wave` to the cached recipients for `height`. Return `False` if none are cached or valid."""
         fan = self._fans.by_height.get(height)
         if fan is None:
             return False
@@ -349,7 +353,8 @@ class Waves:
                 self._crew.served(wave, parents)
             self._crew.ended(wave)
         elif wave.apart and wave.parents:
-            # A parent waits for the clusters below its own and no others: two who serve each other may both wait.
+            # Acknowledge a parent once the clusters below its own are done. Waiting for more could deadlock two members
+            # that forward to each other.
             lowest = min((*members_of(wave.awaited), *wave.unsent))
             parents = tuple([parent for parent in wave.parents if self._membership.cluster(parent) <= lowest])
             if parents:
@@ -358,7 +363,7 @@ class Waves:
 
 
 def members_of(members: int) -> list[int]:
-    """The numbers in a set, in order."""
+    """Return the positions of the bits in the bit set `members`, in ascending order."""
     found = []
     while members:
         low = members & -members
