@@ -36,14 +36,14 @@ def origin_and_topic(copy: Copy) -> tuple[str, str]:
 
 
 def carries_label(interest: str, label: str) -> bool:
-    """Return whether a node with this interest, which may be empty, carries `label`."""
+    """Return whether a node with the prefix `interest`, which may be empty, receives the broadcasts with `label`."""
     return label.startswith(interest) or interest.startswith(label)
 
 
 def interest_to_tell(own: str, view: TreeView, interests: Mapping[str, str]) -> str:
-    """Return a node's `own` interest, or none if it must relay other labels to nodes below it. O(near nodes).
+    """Return the label prefix to announce: the node's `own`, or none if nodes below it need other labels. O(near).
 
-    `interests` are those that the near nodes have told. A node speaks for all below it.
+    `interests` are the prefixes that the near nodes have announced. A node announces on behalf of its whole subtree.
     """
     below = {at.path: peer for peer, at in view.near.items() if is_within(at.path, view.path)}
     highest = (peer for path, peer in below.items() if parent(path) not in below)

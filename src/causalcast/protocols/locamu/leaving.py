@@ -1,14 +1,14 @@
-"""The rule by which a node that leaves its tree takes no last copy of a message with it.
+"""The rule that keeps a leaving node from taking the last copy of a message with it.
 
-A leaver sends each near node all that it may lack, and then its `Gone`. A node that gets this `Gone` before it has sent
-its own *stays*, as far as this leave is concerned. It has the leaver's messages from then on, and this rule binds it in
-turn when it leaves. Two nodes whose leaves have crossed do not stay for each other.
+A leaving node sends each near node all messages that it may lack, and then its `Gone`. A node that gets this `Gone`
+before it has sent its own *stays*, as far as this leave is concerned. It has the leaver's messages from then on, and
+this rule binds it in turn when it leaves. Two nodes that leave concurrently do not stay for each other.
 
 A message is *owed* if all ancestors that stay may lack it, whoever has published it. Each owed message needs a node
-that stays, has the message, and has a *way up*: it is such an ancestor, or is near one, or is near a node above it that
-has a way up. Those nodes need not run now, since a node keeps a message for each near node that lacks it. A node
-without such ancestors owes messages only if its leave has crossed another. It then owes those that all the nodes that
-stay may lack, and any of them can take these over.
+that stays, has the message, and has a *route up*: it is such an ancestor, or is near one, or is near a node above it
+that has a route up. These nodes need not be running now, since a node keeps a message for each near node that lacks it.
+A node without such ancestors owes messages only if another node leaves concurrently. It then owes the messages that all
+staying nodes may lack, and any staying node can take them over.
 
 So a leaver relies only on nodes that leave later, and no nodes confirm each other in a circle.
 
@@ -37,17 +37,17 @@ def _staying_ancestors(tree: Neighbourhood) -> list[ProcessId]:
 
 
 def owed_counts(tree: Neighbourhood) -> dict[Row, int]:
-    """Return the rows whose last kept message is owed, each with the number of that message."""
+    """Return the streams whose last message a leaving node must still hand over, each with that message's number."""
     creditors = _staying_ancestors(tree)
     if tree.fellow_leavers and not creditors:
-        # A node that has never reported may seem to lack everything for good, as a sibling behind NAT does.
+        # Leave out nodes that have never reported: like a sibling behind NAT, they may seem to lack everything forever.
         links = tree.above.log.links
         creditors = [peer for peer, link in links.items() if link.told is not None and peer not in tree.fellow_leavers]
     return tree.above.counts_lacked_by(creditors) if creditors else {}
 
 
 def able_to_take_over(tree: Neighbourhood, peers: Iterable[ProcessId]) -> list[ProcessId]:
-    """Return those of the near nodes `peers` that stay, and have a way up if that is needed."""
+    """Return the `peers` that are not leaving and, if an ancestor remains, can pass messages up to it."""
     staying = {peer: at.path for peer, at in tree.view.near.items() if peer not in tree.fellow_leavers}
     ancestors = {staying[peer] for peer in _staying_ancestors(tree)}
     with_way_up = set(ancestors)
@@ -58,7 +58,7 @@ def able_to_take_over(tree: Neighbourhood, peers: Iterable[ProcessId]) -> list[P
 
 
 def is_handed_over(tree: Neighbourhood, confirmers: Collection[ProcessId]) -> bool:
-    """Return whether a node that has left owes nothing any more, now that `confirmers` have got its `Gone`."""
+    """Return whether a leaving node has handed over all its messages, given that `confirmers` have its `Gone`."""
     owed = owed_counts(tree)
     heirs = able_to_take_over(tree, confirmers) if owed else []
     return all(any(tree.above.takes(heir, row) for heir in heirs) for row in owed)

@@ -3,12 +3,12 @@
 Source: Santos 2019, section III, with one departure: a message keeps its identifier, and a node forgets a sender once
 no near node keeps a message of it. Safe paths and the dependency matrix are then not needed; `renaming` has them.
 
-Theory of operation. A node *takes* a message when it first has it, and *keeps* it while a near node may lack it. It
-*serves* a near node by sending it all kept messages that it may lack, in the order taken. So whoever hands over a
-message has handed over its causes before, on the same FIFO link, and order needs no metadata. A node serves the near
-nodes with no live node in between at once, and the others if they still lack a message after two timers. At each
-timer it reports its rows (`Heard`), drops the messages that no near node lacks, and forgets the rows that no near node
-keeps a message of, for then no duplicate can come.
+Theory of operation. A *row* is the stream of one origin's messages in one topic. A node *takes* (accepts) a message
+when it first has it, and *keeps* it while a near node may lack it. It *serves* a near node by sending it all kept
+messages that it may lack, in the order taken. So whoever hands over a message has handed over its causes before, on the
+same FIFO link, and order needs no metadata. A node serves the near nodes with no live node in between at once, and the
+others if they still lack a message after two timers. At each timer it reports its rows (`Heard`), drops the messages
+that no near node lacks, and forgets the rows that no near node keeps a message of, for then no duplicate can come.
 
 Four rules of ours keep a backlog from harming anybody. They apply in a lean tree, see `neighbourhood`.
 
@@ -59,85 +59,93 @@ if TYPE_CHECKING:
 
 REPORT_NS: Final = 1_000_000_000
 KEPT_BYTES: Final = 256 * 2**20
-"""A node that keeps more than this for absent nodes sheds messages, down to three quarters of it."""
+"""The most bytes to keep for unreachable nodes. Beyond it, messages are dropped down to three quarters of it."""
 COLLECT_BYTES: Final = 8 * 2**20
-"""A node that has taken so much since it last reported does not wait for its timer, see `collect_by_volume`."""
+"""The bytes of new messages after which a node reports and collects garbage without waiting for its timer."""
 COLLECT_BYTES_PER_ROW: Final = 2**10
-"""Each row adds this to `COLLECT_BYTES`, because a collection looks at all rows."""
+"""The bytes that each message stream adds to `COLLECT_BYTES`, because a garbage collection scans all streams."""
 SLOW_LINE_BYTES: Final = 32 * 2**10
-"""What a slow line carries between two timers. A smaller backlog may cross it twice."""
+"""The bytes that a slow network link carries in one report interval. A smaller backlog may be sent over it twice."""
 PATIENCE_TIMERS: Final = 8
-"""For so many timers without progress, a node that has returned is left to a nearer node, which may be dialling."""
+"""The report intervals without progress to wait for a nearer node, which may be dialling, to catch a peer up."""
 RELAY_TIMERS: Final = 60
-"""If patience with an ancestor was in vain, this node may be the only way to it, and serves it for so many timers."""
+"""The report intervals for which a node serves a lagging ancestor itself, after no other node has caught it up."""
 BYTES_PER_COPY: Final = 256
-"""The memory of a kept message beside its payload, about."""
+"""The approximate memory that a kept message takes in addition to its payload."""
 CACHED_LABELS: Final = 4096
-"""For so many labels a node remembers which near nodes carry them."""
+"""The most labels for which a node caches the list of near nodes that receive them."""
 UNKNOWN: Final = (0, False)
 EVERYTHING: Final = 2**62
-"""A position beyond every log. As `NearLink.served` it spares each message an update of all links."""
+"""A position beyond the end of every log. As `NearLink.served`, it avoids updating all links for each message."""
 _PAYLOAD: Final = attrgetter("payload")
 
 
 class NearLink(msgspec.Struct, array_like=True):
-    """The exchange with one near node. Rows are given as the highest number taken, and whether any is kept."""
+    """The state of the exchange with one near node.
+
+    Each message stream (row) is given as its highest accepted number, and whether any of its messages is kept.
+    """
 
     told: dict[Row, tuple[int, bool]] | None = None
-    """The near node's rows; `None` before its first report, when it may keep and lack anything."""
+    """The near node's state of each stream; `None` before its first report, when it may keep and lack anything."""
     shown: dict[Row, tuple[int, bool]] | None = None
-    """This node's rows as it knows them; `None` before it was sent the first report."""
+    """This node's state of each stream, as the near node knows it; `None` before it was sent the first report."""
     served: int = 0
-    """The near node has, or was sent, every message at a position before this one.
+    """The near node has, or was sent, every message before this position of the log.
 
-    It may be `EVERYTHING` for as long as the node is served at once.
+    The value may be `EVERYTHING` while each new message is sent to the node immediately.
     """
     patience: int = 0
-    """While the near node catches up after an absence: for how many more timers it is left to a nearer node."""
+    """The report intervals left in which a nearer node, and not this one, is to send the near node its backlog."""
     vouched: dict[Row, int] | None = None
-    """The numbers of its `Vouched`; `None` until it was asked for them."""
+    """By stream, the number that the near node says all its own near nodes have; `None` until it was asked."""
     wants_vouched: bool = False
     is_stale: bool = False
-    """Whether messages were dropped on a voucher's word, which the near node may keep without having reported them."""
+    """Whether the near node may keep unreported messages that this node dropped on an ancestor's confirmation."""
     relaying: int = 0
-    """What is left of `RELAY_TIMERS`."""
+    """The report intervals left in which this node serves a lagging ancestor without deferring to other nodes."""
     has_joined_below: bool = False
     """Whether the near node has joined below this one, and so has known it from its start."""
 
 
 class TreeLog(msgspec.Struct, array_like=True):
-    """The state of this layer, all of which survives a crash."""
+    """The state of LoCaMu's dissemination layer, all of which survives a crash."""
 
     links: dict[str, NearLink] = {}
     seen: dict[Row, int] = {}
     kept: dict[int, Copy | PathCopy | Shed] = {}
-    """By position, which counts the messages taken."""
+    """The messages that a near node may still lack, by their position in this node's order of acceptance."""
     positions: dict[Row, list[int]] = {}
     end: int = 0
     ages: tuple[int, int] = (0, 0)
-    """`end` at the last timer and at the one before."""
+    """The length of the log (`end`) at the last report timer and at the timer before it."""
     own_bytes: int = 0
     foreign_bytes: int = 0
     timing: bool = False
     spares: bool = False
-    """Whether the rule *relay* applies. A journal of release 0.5.0 replays without it, to give the same frames."""
+    """Whether only one node sends a lagging ancestor its backlog (the rule *relay*).
+
+    A journal of release 0.5.0 replays without this rule, so that it gives the same frames.
+    """
     old_peers: list[str] = []
-    """The nodes that may run a release up to 0.5.0. They would not deliver `UP`, so it is kept until their upgrade."""
+    """The nodes that may run release 0.5.0 or earlier. Messages of the topic `UP` are kept until they upgrade."""
     interests: dict[str, str] = {}
-    """The interest of each near node or joiner that has told one, see `labels`."""
+    """The label prefix that each near or joining node has announced as its interest. See `labels`."""
 
 
 class Recipients(dict[Row, list[tuple[str, NearLink, bool]]]):
-    """By row, the nodes that are served at once and carry it: each with its link, and whether that is unsure.
+    """A cache of the nodes to which each stream's messages are sent immediately.
 
-    It spares each message of a burst the same decisions. Whatever changes the near nodes or a route must clear it, and
-    so does each timer, which bounds its size. It follows from the rest of the state, so it pickles as empty.
+    Each node comes with its link, and with whether its reports are unreliable for the topic.
+
+    The cache saves repeating the decisions for each message of a burst. Any change of the near nodes or of a route must
+    clear it, and so does each timer, which bounds its size. It is derived state, so it pickles as empty.
     """
 
     holders: dict[str, list[str]] | None = None
-    """By path, the near nodes there. A path has two if a successor is named before its predecessor is gone."""
+    """The near nodes by tree path. A path has two if a replacement is announced before its predecessor is gone."""
     unannounced: list[str] | None = None
-    """In a routed tree, the near nodes that may carry any topic."""
+    """In a routed tree, the near nodes that have not yet announced their topics, and so may carry any."""
 
     def clear(self) -> None:
         super().clear()
@@ -149,14 +157,14 @@ class Recipients(dict[Row, list[tuple[str, NearLink, bool]]]):
 
 
 class Survey(NamedTuple):
-    """What a timer collects in one pass over the near nodes, so that no row needs a pass of its own."""
+    """The facts that garbage collection gathers in one pass over the near nodes, instead of one pass per stream."""
 
     vouchers: dict[str, str]
-    """For each near node that is vouched for, its voucher."""
+    """For each near node that was never reached, the common ancestor whose confirmations stand in for its reports."""
     carriers: dict[Row, Collection[str]]
-    """For each row of this node, the near nodes that carry it."""
+    """For each message stream that this node knows, the near nodes that must receive it."""
     kept_rows: set[Row]
-    """The rows of which a near node may keep a message."""
+    """The message streams of which a near node may still keep a message."""
 
 
 class LoCaMu(Dissemination):
@@ -170,26 +178,26 @@ class LoCaMu(Dissemination):
     timers: ClassVar[tuple[str, ...]] = ("report", "collect")
 
     _collect_at = math.inf
-    """The kept bytes beyond which the timer "collect" is set."""
+    """The number of kept bytes above which an immediate garbage collection is scheduled."""
     _collects_by_volume = False
     sheds_own = False
-    """Whether own messages that no other node has are shed too. A bus sets it, which has no journal to replay."""
+    """Whether even own messages that no other node has may be dropped at the limit. A bus, with no journal, sets it."""
 
     def __init__(self, port: Port, neighbourhood: Neighbourhood) -> None:
         self._port = port
         self._around = neighbourhood
         self.log = TreeLog({peer: NearLink({}, {}) for peer in neighbourhood.view.near}, spares=True)
         self._direct: dict[ProcessId, int] = {}
-        """The near nodes that are served at once, each with its rank in the order of sending."""
+        """The near nodes that are sent each new message immediately, each with its rank in the order of sending."""
         self._recipients = Recipients()
         self._label_carriers: dict[str, list[ProcessId]] = {}
-        """By label, the near nodes that carry it. It spares a hub's timer a look at each of them for each row."""
+        """A cache of the near nodes that receive each label, so that a hub need not check all for each stream."""
 
     def start(self) -> None:
         self.reroute()
 
     def restore(self, log: TreeLog) -> None:
-        """Go on from a snapshot, instead of `start`."""
+        """Resume from a snapshot. The host calls this instead of `start`."""
         self.log = log
         self._choose_direct()
         if log.timing:
@@ -222,16 +230,16 @@ class LoCaMu(Dissemination):
         link.told[copy.row] = (copy.counter, True)
         if self._is_new(copy):
             if self.log.foreign_bytes > SLOW_LINE_BYTES and sender not in self._direct:
-                # The copy has taken a detour, perhaps around a slow parent.
+                # The message has bypassed a nearer node, perhaps a slow parent.
                 for peer in self._direct_among(self._at_and_above(self._around.view.path)):
                     self._spare(peer)
             self.upward(self._take(copy))
 
     def continue_run(self, sender: ProcessId, copies: Sequence[Copy], port: RunPort) -> bool:
-        """Do what `receive` does for each of `copies`, except to hand them upward, and return true; or change nothing.
+        """Accept the consecutive messages `copies` without delivering them, and return true; or change nothing.
 
-        The copies are the rest of a run whose first message has just come from `sender`. They are declined on a detour,
-        where each may begin the rule *relay*.
+        The copies are the rest of a batch whose first message has just come from `sender`. They are declined if they
+        have bypassed a nearer node, since each may then trigger the rule *relay*.
         """
         is_taken = sender in self._direct and self._around.hears(sender) and self._take_run(copies, port, sender)
         if is_taken:
@@ -241,16 +249,16 @@ class LoCaMu(Dissemination):
         return is_taken
 
     def broadcast_run(self, copies: Sequence[Copy], port: RunPort) -> None:
-        """Do what `broadcast` does for each message of a run."""
+        """Keep and send a batch of this node's consecutive messages, in one step if possible."""
         if not self._take_run(copies, port, self._port.name):
             for copy in copies:
                 self._take(copy)
 
     def _take_run(self, copies: Sequence[Copy], port: RunPort, sender: ProcessId) -> bool:
-        """Do what `_take` does for each of `copies`, which `sender` has, and return true; or change nothing.
+        """Keep and forward the consecutive messages `copies` from `sender`, and return true; or change nothing.
 
-        They must follow the message that was taken last in their row, whose `_recipients` are still known. Each of
-        those must lack all of them or none.
+        The copies must follow the last accepted message of their stream, whose `_recipients` must still be cached. Each
+        recipient must lack either all of the copies or none.
         """
         log = self.log
         row = copies[0].row
@@ -304,12 +312,12 @@ class LoCaMu(Dissemination):
         return copy.counter > self.log.seen.get(copy.row, 0)
 
     def _note(self, row: Row) -> None:
-        """Called when `row` may have entered a table."""
+        """A hook for subclasses, called when the stream `row` may have been added to one of this node's tables."""
 
     def _take(self, copy: Copy) -> Copy:
-        """Keep a new message, send it to the near nodes that are served at once, and return it.
+        """Keep a new message, send it to the near nodes that get new messages immediately, and return it.
 
-        A `Shed` is first cut down to the messages that this node lacks.
+        A `Shed` is first narrowed to the messages that this node lacks.
         """
         log = self.log
         row = copy.row
@@ -369,7 +377,7 @@ class LoCaMu(Dissemination):
         return sum(BYTES_PER_COPY + len(kept[position].payload) for position in positions)
 
     def _count_up_to(self, row: Row, counter: int) -> int:
-        """How many of the kept messages of `row` have a number up to `counter`."""
+        """Return how many kept messages of the stream `row` have a number up to `counter`."""
         kept = self.log.kept
         return bisect_right(self.log.positions.get(row, ()), counter, key=lambda position: kept[position].counter)
 
@@ -379,26 +387,26 @@ class LoCaMu(Dissemination):
         return [peer for peer in self.log.links if any(self._lacks(peer, copy) for copy in latest)]
 
     def latest(self) -> list[Copy]:
-        """The last kept message of each row."""
+        """Return the last kept message of each stream."""
         return [self.log.kept[positions[-1]] for positions in self.log.positions.values()]
 
     def _latest_own(self) -> list[Copy]:
-        """The last kept message of each of this node's own rows."""
+        """Return the last kept message of each stream that this node publishes."""
         return [copy for copy in self.latest() if self._is_own(copy.origin)]
 
     def lacked_own_counts(self) -> dict[Row, int]:
-        """Those of `own_counts` whose last message a near node may lack. O(rows x near nodes)."""
+        """Return the last number of each own stream whose last message a near node may lack. O(rows x near nodes)."""
         lacked = (copy for copy in self._latest_own() if any(self._lacks(peer, copy) for peer in self.log.links))
         return {copy.row: copy.counter for copy in lacked}
 
     def own_counts(self) -> dict[Row, int]:
-        """For each of this node's own rows that has a kept message, the last number."""
+        """Return the last sequence number of each of this node's own streams that still has a kept message."""
         return {copy.row: copy.counter for copy in self._latest_own()}
 
     def is_in_past(self, copy: Copy) -> bool:
-        """Whether every later message of this node reaches the others behind `copy`.
+        """Whether every later message of this node will reach the other nodes after `copy`.
 
-        That is so if this node has taken it, or if its origin has reported and keeps nothing of its row.
+        That holds if this node has accepted `copy`, or if its origin has reported that it keeps nothing of its stream.
         """
         link = self.log.links.get(copy.origin)
         is_dropped = link is not None and link.told is not None and not link.told.get(copy.row, UNKNOWN)[1]
@@ -409,12 +417,12 @@ class LoCaMu(Dissemination):
         return [copy for copy in self.log.kept.values() if type(copy) is not Shed and self._is_own(copy.origin)]
 
     def counts_lacked_by(self, peers: Collection[ProcessId]) -> dict[Row, int]:
-        """For each row whose last kept message all of the near nodes `peers` may lack, the last number."""
+        """Return the last number of each stream whose last kept message all of the near nodes `peers` may lack."""
         latest = (self.log.kept[positions[-1]] for positions in self.log.positions.values())
         return {copy.row: copy.counter for copy in latest if all(self._lacks(peer, copy) for peer in peers)}
 
     def note_undelivered(self, ancestor: ProcessId, rows: Iterable[tuple[str, str, int]]) -> None:
-        """Enter in the view's `isolation` the kept messages that the last `ancestor` lacks, which also has `rows`."""
+        """Record in `isolation` the kept messages that the departing last `ancestor` lacks, given its final `rows`."""
         view = self._around.view
         assert view.isolation is not None
         unreported = {(origin, topic): counter for origin, topic, counter in rows}
@@ -424,11 +432,11 @@ class LoCaMu(Dissemination):
                 view.isolation.note(copy.row, is_own=self._is_own(copy.origin))
 
     def watch_all_rows(self) -> None:
-        """Let the next message of each row pass the checks that the rest of a burst skips."""
+        """Clear the cached recipients, so that each stream's next message passes the checks that a burst skips."""
         self._recipients.clear()
 
     def unreported_rows(self, peer: ProcessId) -> tuple[tuple[str, str, int], ...]:
-        """Those of `rows_for` of which `peer` may not know the number. If it leaves too, it ignores the last report."""
+        """Return the streams whose last number `peer` may not know. If it leaves too, it ignores the last report."""
         link = self.log.links[peer]
         shown = link.shown or {}
         kept_there = {row for row, (_, keeps) in (link.told or {}).items() if keeps}
@@ -436,12 +444,12 @@ class LoCaMu(Dissemination):
         return tuple(each for each in rows if each[:2] in kept_there or shown.get(each[:2], UNKNOWN)[0] < each[2])
 
     def own_rows_sent_to(self, peer: ProcessId) -> list[Row]:
-        """The own rows that `peer` carries, if it has or was sent all kept messages. Otherwise none."""
+        """Return the own streams that `peer` receives if it has or was sent all kept messages, and otherwise none."""
         is_served = self.log.links[peer].shown is not None and not self._due(peer)
         return [row for row in self.own_counts() if is_served and self.takes(peer, row)]
 
     def have_reported(self, peers: Collection[ProcessId], counts: Mapping[Row, int]) -> bool:
-        """Whether for each row, one of the near nodes `peers` has reported its count, unless nobody lacks that."""
+        """Whether one of `peers` has reported each stream up to its number in `counts`, unless no node lacks that."""
         kept = (row for row in counts if self._count_up_to(row, counts[row]))
         return all(any(LoCaMu._has(self, peer, row) >= counts[row] for peer in peers) for row in kept)
 
@@ -451,7 +459,7 @@ class LoCaMu(Dissemination):
         return [*self._direct]
 
     def may_leave(self) -> bool:
-        """Whether near nodes will have this node's messages once it has served them."""
+        """Whether this node can leave without losing its messages, once it has sent them to its near nodes."""
         return True
 
     # serving
@@ -462,11 +470,11 @@ class LoCaMu(Dissemination):
             return is_within(self._around.name_of(origin), self._around.view.near[peer].path)
         if LABELLED in origin:
             return carries_label(self.log.interests.get(peer, ""), origin.partition(LABELLED)[2])
-        # The margin around a scope keeps the order between topics where a detour leaves the scope.
+        # Nodes just outside a scope carry it too, which keeps the order between topics on a detour outside the scope.
         return not topic or hops_to_scope(self._around.view.near[peer].path, topic) <= self._around.reach
 
     def _carriers(self, row: Row) -> Collection[ProcessId]:
-        """Return the near nodes for which `_carries` holds. Only a topic with a scope needs a look at each."""
+        """Return the near nodes that must receive the stream `row`. Only a scoped topic needs a check of each node."""
         origin, topic = row
         if topic == UP:
             return self._at_and_above(self._around.name_of(origin))
@@ -491,18 +499,18 @@ class LoCaMu(Dissemination):
         return [peer for each in lineage(path) for peer in holders.get(each, ())]
 
     def takes(self, peer: ProcessId, row: Row) -> bool:
-        """Whether `peer` carries `row`, and can be sent it now."""
+        """Whether `peer` must receive the stream `row`, and runs a release that can accept it."""
         return self._carries(peer, row) and not (row[1] == UP and peer in self.log.old_peers)
 
     def set_release(self, peer: ProcessId, *, is_old: bool) -> None:
-        """Enter `peer` in `old_peers`, or take it out. The next `reroute` sends it what was kept back."""
+        """Record whether `peer` runs release 0.5.0 or earlier. After an upgrade, `reroute` sends what was withheld."""
         log = self.log
         if peer in self.awaited_upgrades():
             log.links[peer].served = 0
         log.old_peers = [*log.old_peers, peer] if is_old else [each for each in log.old_peers if each != peer]
 
     def set_interest(self, peer: ProcessId, interest: str) -> None:
-        """Note the interest that `peer` has told. The next `reroute` sends it the kept messages that it now carries."""
+        """Record the label prefix that `peer` wants. The next `reroute` sends it the kept messages that now match."""
         log = self.log
         former = log.interests.pop(peer, "")
         if interest:
@@ -513,13 +521,13 @@ class LoCaMu(Dissemination):
         self._recipients.clear()
 
     def awaited_upgrades(self) -> list[ProcessId]:
-        """The near nodes of old releases for which messages of `UP` are kept."""
+        """Return the near nodes of old releases for which messages of the ancestors-only topic `UP` are withheld."""
         log = self.log
         old = [peer for peer in log.old_peers if peer in log.links]
         return [peer for peer in old if any(row[1] == UP and self._carries(peer, row) for row in log.positions)]
 
     def _is_unsure(self, peer: ProcessId, topic: str) -> bool:
-        """Whether the reports of `peer` say nothing about `topic`."""
+        """Whether the reports of `peer` cannot be relied on for `topic`, so that it may keep or lack any message."""
         return False
 
     def _has(self, peer: ProcessId, row: Row) -> int:
@@ -535,21 +543,24 @@ class LoCaMu(Dissemination):
         self._show(peers, copy.row, copy.counter)
 
     def _show(self, peers: list[ProcessId], row: Row, counter: int) -> None:
-        """Record what `peers` conclude from the copy with `counter`, so that no report repeats it."""
+        """Record that `peers` were sent the stream `row` up to `counter`, so that no report repeats that number."""
         for peer in peers:
             shown = self.log.links[peer].shown
             assert shown is not None
             shown[row] = (counter, True)
 
     def _due(self, peer: ProcessId) -> list[int]:
-        """The positions of the messages that `peer` may lack and was not sent."""
+        """Return the log positions of the messages that `peer` may lack and was not sent."""
         kept = self.log.kept
         span = range(self.log.links[peer].served, self.log.end)
         positions = min(kept, span, key=len)
         return [each for each in positions if each in span and each in kept and self._lacks(peer, kept[each])]
 
     def _first_due(self, peer: ProcessId, rows: Iterable[Row]) -> int:
-        """The first position of `_due`, or the end of the log. `peer` carries `rows`. O(rows), whatever the backlog."""
+        """Return the first log position that `peer` may lack and was not sent, or the end of the log.
+
+        `rows` are the streams that `peer` receives. The cost is O(rows), whatever the backlog.
+        """
         log = self.log
         served = log.links[peer].served
         first = log.end
@@ -563,7 +574,7 @@ class LoCaMu(Dissemination):
         return first
 
     def serve(self, peer: ProcessId) -> None:
-        """Send a near node that has reported all that it may lack."""
+        """Send `peer`, a near node whose first report has arrived, all kept messages that it may lack."""
         for position in self._due(peer):
             self._send([peer], self.log.kept[position])
         link = self.log.links[peer]
@@ -574,14 +585,14 @@ class LoCaMu(Dissemination):
         return [peer for peer, link in self.log.links.items() if link.told is not None and peer not in suspects]
 
     def _first_live(self) -> list[ProcessId]:
-        """The live near nodes with no other live node on the way to them, and no suspect while there is patience."""
+        """Return the live near nodes with no live node in between, except ones that a nearer node is to catch up."""
         view = self._around.view
         first = []
         live = {view.near[peer].path: peer for peer in self._live()}
         known = {position.path for position in view.near.values()}
         for path, peer in live.items():
             if self.log.links[peer].patience and self._is_spared_parent(peer):
-                # Its own parent serves it. The root has none, and is served by the first of its children.
+                # A lagging parent is left to the grandparent. The root has no parent, and is left to its first child.
                 has_sibling_ahead = any(parent(each) == path and each < view.path for each in live)
                 if parent(path) in live or has_sibling_ahead:
                     continue
@@ -598,14 +609,14 @@ class LoCaMu(Dissemination):
         self._recipients.clear()
 
     def reroute(self) -> None:
-        """The near nodes or the suspects have changed: serve the nodes that have become this one's task."""
+        """Choose the immediate recipients again after a change of nodes or suspicions, and send them what they lack."""
         self._choose_direct()
         for peer in self._direct:
             self.serve(peer)
         self._wake()
 
     def returned(self, peer: ProcessId) -> None:
-        """Called when `peer` is trusted again. If it has a backlog, that is to cross its line only once."""
+        """Handle that `peer` is trusted again, so that a large backlog crosses its network link only once."""
         due = self._due(peer) if self._around.view.is_lean else []
         self.log.links[peer].relaying = 0
         if self._is_spared_parent(peer):
@@ -618,7 +629,7 @@ class LoCaMu(Dissemination):
         return self.log.spares and view.near[peer].path == parent(view.path)
 
     def _spare(self, peer: ProcessId) -> None:
-        """Begin to have patience with `peer`, if it is an ancestor that lags.
+        """Leave the backlog of `peer` to another node for a while, if `peer` is an ancestor that lags.
 
         Say a hub was down while the root sent 2 MB to its twenty sites. Each site is nearest to the hub, and has all
         that it lacks. Without this rule they would upload 40 MB, although the root sends the same.
@@ -631,7 +642,7 @@ class LoCaMu(Dissemination):
             self._choose_direct()
 
     def _lag(self, peer: ProcessId) -> int | None:
-        """A position that `peer` lacks, if it lacks over `SLOW_LINE_BYTES` from outside this subtree. O(rows)."""
+        """Return a log position that `peer` lacks, if it lacks over `SLOW_LINE_BYTES` from other subtrees. O(rows)."""
         log = self.log
         size = 0
         for row, positions in log.positions.items():
@@ -656,11 +667,11 @@ class LoCaMu(Dissemination):
             self._port.set_timer(REPORT_NS, "report")
 
     def collect_by_volume(self) -> None:
-        """From now on, also report and drop after each `COLLECT_BYTES` taken. The host on sockets calls this.
+        """From now on, also report and collect garbage after each `COLLECT_BYTES` of messages. A socket host calls it.
 
-        With the timer alone, a node keeps two seconds of traffic, whatever the rate. Now it keeps what is on its way,
-        and about `COLLECT_BYTES` each for its own collection and for a near node's report. Such a collection counts
-        as no timer: it makes no node late, and uses up no patience.
+        With the timer alone, a node keeps two seconds of traffic, whatever the rate. Now it keeps the messages in
+        flight, and about `COLLECT_BYTES` each for its own collection and for a near node's report. Such a collection
+        does not count as a timer: it makes no node late, and shortens no timeout.
         """
         self._collects_by_volume = True
         self._plan_collection()
@@ -676,7 +687,7 @@ class LoCaMu(Dissemination):
         if is_periodic:
             log.timing = False
         self._recipients.clear()
-        # A joiner learns only behind its parent's messages for whom it keeps them.
+        # A joining node drops nothing yet, since it learns its near nodes only after its parent's kept messages.
         if not self._around.view.contact:
             self._collect_and_report(serves_late=is_periodic)
             if is_periodic:
@@ -724,7 +735,7 @@ class LoCaMu(Dissemination):
         link.relaying = max(link.relaying - 1, 0)
         if link.patience:
             lags = (first < log.end and self._lag(peer) is not None) if self._is_spared_parent(peer) else is_late
-            # What a live node lacks is not shed, so patience must end at the limit.
+            # Messages that a live node lacks are never dropped, so stop deferring to others at the memory limit.
             if not lags or self._is_over_limit:
                 link.patience = 0
             else:
@@ -740,7 +751,7 @@ class LoCaMu(Dissemination):
             self._wake()
 
     def _survey(self) -> Survey:
-        """Return who carries and keeps what, and ask the vouchers for their word where that is needed."""
+        """Return which near nodes receive and keep each stream, and ask ancestors to confirm for unreachable nodes."""
         log = self.log
         unshown = [peer for peer, link in log.links.items() if link.shown is None]
         vouchers = {peer: voucher for peer in unshown if (voucher := self._voucher(peer))}
@@ -765,7 +776,7 @@ class LoCaMu(Dissemination):
         return rows
 
     def _collect_garbage(self, survey: Survey) -> dict[Row, int]:
-        """Drop messages and forget rows. Return the rows that were dropped in part, each with its last number gone."""
+        """Drop confirmed messages and forget idle streams. Return each partly dropped stream's last dropped number."""
         log = self.log
         dropped = {}
         for row in [*log.seen]:
@@ -777,15 +788,15 @@ class LoCaMu(Dissemination):
         return dropped
 
     def _forget(self, row: Row) -> None:
-        """Forget a row of which no duplicate can come."""
+        """Forget the counter of a stream of which no duplicate can arrive any more."""
         del self.log.seen[row]
 
     def _voucher(self, peer: ProcessId) -> ProcessId:
-        """The fork between this node and `peer`, if the two lie on different branches and have never spoken.
+        """Return the common ancestor that confirms messages for `peer`, if `peer` is on another branch and never met.
 
-        The fork is near both. What it has dropped, `peer` has, and what it has forgotten, `peer` does not keep. No copy
-        can be on its way from `peer`, which sends none before this node's first report. Without this rule, two of the
-        root's children behind NAT would keep all messages for each other.
+        That ancestor is near both nodes. `peer` has every message that the ancestor has dropped, and keeps nothing of a
+        stream that it has forgotten. No copy can be in flight from `peer`, which sends none before this node's first
+        report. Without this rule, two of the root's children behind NAT would keep all messages for each other.
         """
         view = self._around.view
         links = self.log.links
@@ -795,7 +806,7 @@ class LoCaMu(Dissemination):
         return next((each for each, at in view.near.items() if at.path == top and links[each].told is not None), "")
 
     def _confirmed(self, row: Row, survey: Survey) -> int:
-        """The number up to which all near nodes that carry `row` have it."""
+        """Return the sequence number up to which all near nodes that receive the stream `row` have it."""
         vouchers = survey.vouchers
         counts = (
             self._vouched(vouchers[peer], row) if peer in vouchers else LoCaMu._has(self, peer, row)
@@ -810,7 +821,7 @@ class LoCaMu(Dissemination):
         return min(count, (link.vouched or {}).get(row, 0)) if keeps else count
 
     def _drop_up_to(self, row: Row, counter: int) -> int:
-        """Drop the kept messages of `row` up to `counter`, and return how many they were."""
+        """Drop the kept messages of the stream `row` up to `counter`, and return how many were dropped."""
         log = self.log
         positions = log.positions.get(row, [])
         count = self._count_up_to(row, counter)
@@ -826,11 +837,11 @@ class LoCaMu(Dissemination):
         return row not in survey.kept_rows
 
     def report(self, peer: ProcessId) -> None:
-        """Tell a near node the rows that changed since it was last told."""
+        """Report to a near node the state of each stream that has changed since the last report to it."""
         self._report_rows(peer, [*self.log.seen | (self.log.links[peer].shown or {})])
 
     def _report_rows(self, peer: ProcessId, rows: Iterable[Row], *, carries_all: bool = False) -> None:
-        """Report those of `rows` that have changed. `carries_all` says that `peer` is known to carry each of them."""
+        """Report to `peer` each stream in `rows` that has changed. With `carries_all`, it is known to receive all."""
         log = self.log
         link = log.links[peer]
         is_first = link.shown is None
@@ -853,7 +864,7 @@ class LoCaMu(Dissemination):
     # the bound on a backlog
 
     def _shed(self) -> None:
-        """Halve the largest backlog of a row, again and again. So a flood does not displace a quiet topic."""
+        """Drop the older half of the largest stream's backlog until the rest fits, so a flood spares quiet topics."""
         live = self._live()
         backlogs = {row: backlog for row in self.log.positions if (backlog := self._backlog(row, live))}
         heap = [(-self._bytes_at(backlog), row) for row, backlog in backlogs.items()]
@@ -873,11 +884,11 @@ class LoCaMu(Dissemination):
                 heappush(heap, (size + freed, row))
 
     def _backlog(self, row: Row, live: list[ProcessId]) -> list[int]:
-        """The positions of the messages of `row` that only absent nodes lack, without a `Shed` at the head.
+        """Return the log positions of the messages of `row` that only unreachable nodes lack, except a leading `Shed`.
 
-        An own message that no other node has is shed only with `sheds_own`. Otherwise its publisher waits. But a
-        label may select one of the branches below this node, whose absence must not stop the messages for all live
-        nodes. A site's own label selects none of them, so its readings still wait for their way up.
+        An own message that no other node has is shed only with `sheds_own`. Otherwise its publisher waits. But a label
+        may select one of the branches below this node, whose absence must not stop the messages for all live nodes. A
+        site's own label selects no such branch, so its readings still wait until they can be sent up.
         """
         log = self.log
         positions = log.positions[row]
@@ -893,7 +904,8 @@ class LoCaMu(Dissemination):
     def _replace_by_marker(self, row: Row, last: int) -> None:
         """Replace the messages of `row` up to the position `last` by one `Shed`.
 
-        It takes the position of the first of them, so it reaches every node ahead of all their effects.
+        The marker takes the position of the first replaced message, so it reaches every node ahead of all their
+        effects.
         """
         log = self.log
         positions = log.positions[row]
@@ -912,7 +924,7 @@ class LoCaMu(Dissemination):
                 link.served = head
 
     def _evict_for_backlog(self) -> None:
-        """Bound the backlog as release 0.4.0 does, while the tree may have a node that cannot read a `Shed`."""
+        """Bound the backlog by evicting suspects, as release 0.4.0 does, while some node may not understand `Shed`."""
         log = self.log
         if log.foreign_bytes > KEPT_BYTES:
             oldest = next(iter(log.kept.values()))
@@ -934,10 +946,10 @@ class LoCaMu(Dissemination):
         self._recipients.clear()
 
     def position_emptied(self, peer: ProcessId, path: str) -> None:
-        """Called after `neighbour_down`, with the path that `peer` had."""
+        """A hook that is called after the near node `peer` is removed, with the tree path that it had."""
 
     def awaited_for(self, path: str) -> list[ProcessId]:
-        """Prepare to admit a node at `path`, and return whom that waits for."""
+        """Prepare to admit a node at `path`, and return the near nodes that the admission must wait for."""
         return []
 
     def needed_for(self, path: str) -> list[ProcessId]:
@@ -945,12 +957,12 @@ class LoCaMu(Dissemination):
         return []
 
     def release(self, peer: ProcessId) -> tuple[tuple[str, str, int], ...]:
-        """Send `peer` all that it may lack before it meets a far node, and return the rows that it is to inherit."""
+        """Send `peer` all messages that it may lack before it meets a far node, and return the counters to inherit."""
         self.serve(peer)
         return self.rows_for(peer)
 
     def hand_down(self, child: ProcessId) -> tuple[tuple[str, str, int], ...]:
-        """Send a new child the kept messages, and return the rows with which it is this node's twin."""
+        """Send a new child the kept messages, and return the stream counters with which it copies this node's state."""
         is_needed = self._need_of(child)
         for position in self._due(child):
             if is_needed(copy := self.log.kept[position]):
@@ -958,17 +970,17 @@ class LoCaMu(Dissemination):
         return self.rows_for(child)
 
     def _need_of(self, twin: ProcessId) -> Callable[[Copy], bool]:
-        """Return a test of whether a near node of `twin` may lack a message. For all others the rows are enough."""
+        """Return a test of whether a near node of the new node `twin` may lack a message. Only these must be copied."""
         view = self._around.view
         peers = [peer for peer, at in view.near.items() if self._around.is_near(view.near[twin].path, at.path)]
         return lambda copy: not view.is_lean or any(self._lacks(peer, copy) for peer in peers)
 
     def rows_for(self, peer: ProcessId) -> tuple[tuple[str, str, int], ...]:
-        """The highest number taken in each row that `peer` carries."""
+        """Return the highest accepted number of each stream that `peer` receives."""
         return tuple((*row, counter) for row, counter in self.log.seen.items() if self._carries(peer, row))
 
     def inherit(self, rows: Iterable[tuple[str, str, int]]) -> None:
-        """Take over the rows of a node that has sent all that it keeps of them."""
+        """Adopt the stream counters `rows` of a node that has already sent all messages that it keeps of them."""
         seen = self.log.seen
         for origin, topic, counter in rows:
             seen[origin, topic] = max(counter, seen.get((origin, topic), 0))

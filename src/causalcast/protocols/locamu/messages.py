@@ -15,10 +15,10 @@ if TYPE_CHECKING:
     from causalcast.model import Roster
 
 Row: TypeAlias = tuple[str, str]
-"""An origin and a topic. The messages of a row are numbered from 1."""
+"""A *row*: the stream of one origin's messages in one topic, which are numbered from 1."""
 
 Stage: TypeAlias = Literal["", "waiting", "ready", "lean"]
-"""How far a node is in the upgrade from release 0.4.0, whose nodes have the empty stage. See `neighbourhood`."""
+"""A node's stage in the rolling upgrade from release 0.4.0, whose nodes have the empty stage. See `neighbourhood`."""
 
 PATH_END: Final = "\0"
 
@@ -31,14 +31,14 @@ class TreePosition(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class _Suffixed(BroadcastMessage, frozen=True, array_like=True, gc=False, kw_only=True):
-    """Its field is keyword-only, and so travels behind those of every subclass."""
+    """A base class that adds an id suffix to a message. The field is keyword-only, so it is encoded last."""
 
     suffix: Annotated[int, msgspec.Meta(ge=0)] | None = None
-    """The suffix of a plain origin in the message's id. A node knows nothing of far origins, so each message has it."""
+    """The suffix of the origin's name in the message id. Each message has it, since far origins are unknown."""
 
 
 class Copy(_Suffixed, frozen=True, array_like=True, gc=False, tag=90):
-    """A message of the application. It carries nothing about other messages."""
+    """An application message on the wire. It carries no metadata about other messages."""
 
     topic: str
     counter: Annotated[int, msgspec.Meta(ge=1)]
@@ -46,7 +46,7 @@ class Copy(_Suffixed, frozen=True, array_like=True, gc=False, tag=90):
 
     @property
     def row(self) -> Row:
-        """The row of this message."""
+        """The stream to which this message belongs: its origin and its topic."""
         return (self.origin, self.topic)
 
     def carries(self, roster: Roster) -> list[CarriedMessage]:
@@ -54,25 +54,25 @@ class Copy(_Suffixed, frozen=True, array_like=True, gc=False, tag=90):
 
 
 class PathCopy(Copy, frozen=True, array_like=True, gc=False, tag=159):
-    """A routed message of an origin whose name does not tell its path, as the simulator's names do not."""
+    """A routed message that also carries its origin's tree path, for names that are not paths, as in the simulator."""
 
     path: str
 
     @property
     def row(self) -> Row:
-        """The row of this message. The path precedes the origin, so that reports tell it too."""
+        """The stream of this message. The tree path is prefixed to the origin, so that reports carry it too."""
         return (f"{self.path}{PATH_END}{self.origin}", self.topic)
 
 
 class Shed(Copy, frozen=True, array_like=True, gc=False, tag=190):
-    """Stands for the messages `first` to `counter` of a row, which were not kept. It travels as they do."""
+    """A marker for the dropped messages `first` to `counter` of one stream. It is forwarded in their place."""
 
     first: Annotated[int, msgspec.Meta(ge=1)]
     row_origin: str
 
     @property
     def row(self) -> Row:
-        """The row of these messages."""
+        """The stream (origin and topic) of the dropped messages."""
         return (self.row_origin, self.topic)
 
     def carries(self, roster: Roster) -> list[CarriedMessage]:
@@ -80,26 +80,26 @@ class Shed(Copy, frozen=True, array_like=True, gc=False, tag=190):
 
 
 class Heard(WireMessage, frozen=True, array_like=True, gc=False, tag=91):
-    """The rows that changed since the last report: origin, topic, highest number taken, and whether any is kept.
+    """A report of the changed streams: origin, topic, highest accepted number, and whether any message is kept.
 
-    The number 0 says that the row is forgotten.
+    The number 0 says that the sender has forgotten the stream.
     """
 
     rows: tuple[tuple[str, str, int, bool], ...]
 
 
 class Vouch(WireMessage, frozen=True, array_like=True, gc=False, tag=191):
-    """Asks an ancestor for `Vouched` from now on: the sender cannot reach a near node on another of its branches."""
+    """Asks an ancestor to confirm messages on behalf of a node on another branch, which the sender cannot reach."""
 
 
 class Vouched(WireMessage, frozen=True, array_like=True, gc=False, tag=192):
-    """For rows of which the sender still keeps messages: origin, topic, and the number that all its near nodes have."""
+    """For each stream that the sender keeps: origin, topic, and the number that all its near nodes have reached."""
 
     rows: tuple[tuple[str, str, int], ...]
 
 
 class Refresh(WireMessage, frozen=True, array_like=True, gc=False, tag=193):
-    """Asks for a report now, because the receiver's first one may be old. The answer follows that report."""
+    """Asks for a fresh progress report, since the receiver's first may be stale. The answer follows the report."""
 
     is_answer: bool = False
 
@@ -111,63 +111,63 @@ class Join(WireMessage, frozen=True, array_like=True, gc=False, tag=92):
 
 
 class Welcome(WireMessage, frozen=True, array_like=True, gc=False, tag=93):
-    """The answer to `Join`, behind the copies that the parent keeps: the child's path, its near nodes, the rows."""
+    """The answer to `Join`: the child's path, near nodes and stream counters. It follows the parent's kept messages."""
 
     path: str
     near: tuple[tuple[str, TreePosition], ...]
     rows: tuple[tuple[str, str, int], ...]
     stage: Stage = ""
     has_suffix: bool = False
-    """Whether the sender has a `TreeView.suffix`."""
+    """Whether the sender has a suffix in its message ids (`TreeView.suffix`)."""
 
 
 class Children(WireMessage, frozen=True, array_like=True, gc=False, tag=94):
-    """Neighbours of the sender that are near the receiver. Without any, it greets a node just learnt of.
+    """Introduces the sender's neighbours that are near the receiver. An empty one is a handshake with a new node.
 
     The later fields serve the replacement of an inner node.
     """
 
     positions: tuple[tuple[str, TreePosition], ...]
     awaited: tuple[tuple[str, TreePosition], ...] = ()
-    """Nodes to keep messages for, and not to speak to yet."""
+    """The nodes for which the receiver must keep messages, but which it must not contact yet."""
     released: str = ""
-    """One of those, which may be spoken to now: the receiver has been sent all that `rows` count."""
+    """An awaited node that the receiver may now contact, having been sent all messages up to the counters `rows`."""
     rows: tuple[tuple[str, str, int], ...] = ()
     stage: Stage = ""
-    """The sender's stage, if this frame tells it."""
+    """The sender's stage in the upgrade from release 0.4.0, or empty if this frame does not report it."""
 
 
 class Gone(WireMessage, frozen=True, array_like=True, gc=False, omit_defaults=True, tag=95):
-    """A node has left, or was evicted. Each node that knew it passes this on once."""
+    """Announces that a node has left or was evicted. Each node that knew it forwards the notice once."""
 
     name: str
     evicted: bool
     beyond: tuple[tuple[str, str], ...] | None = None
-    """From a leaver on sockets to a node below it: names and addresses of nodes that stay, see `orphans`."""
+    """Names and addresses of remaining nodes, sent on sockets by a leaving node to its descendants. See `orphans`."""
     rows: tuple[tuple[str, str, int], ...] = ()
-    """With `beyond`: the highest number taken in each row of which the receiver may lack a report."""
+    """With `beyond`, the sender's highest accepted number in each stream for which the receiver may lack a report."""
     orphan: str = ""
-    """If this only tells the receiver that the leave has made an orphan of a node above it: that node's path."""
+    """If the notice only says that the leave has disconnected an ancestor of the receiver, that ancestor's path."""
 
 
-# The rest is spoken in routed trees only; see `routing`.
+# The remaining messages are used only in routed trees; see `routing`.
 
 
 class Want(WireMessage, frozen=True, array_like=True, gc=False, tag=150):
-    """To the parent: make the sender a carrier of the topic, with a term above this one."""
+    """Asks the parent to route a topic to the sender, and to give that admission a number above `term`."""
 
     topic: str
     term: int
 
 
 class Handed(WireMessage, frozen=True, array_like=True, gc=False, tag=151):
-    """A kept message that belongs to the next `Admit` or `Bridge`. A whole backlog would not fit one frame."""
+    """One kept message, sent ahead of its `Admit` or `Bridge` because a whole backlog would not fit in one frame."""
 
     copy: Copy | PathCopy | Shed
 
 
 class Admit(WireMessage, frozen=True, array_like=True, gc=False, tag=152):
-    """The answer to `Want`, behind what the sender keeps of the topic: the admission's term, and the sender's rows."""
+    """Grants a `Want`, with the admission's number and the stream counters. It follows the topic's kept messages."""
 
     topic: str
     term: int
@@ -175,7 +175,7 @@ class Admit(WireMessage, frozen=True, array_like=True, gc=False, tag=152):
 
 
 class Named(WireMessage, frozen=True, array_like=True, gc=False, tag=153):
-    """From the parent of a new carrier to the nodes near that child, ahead of any later report."""
+    """A parent's notice to the nodes near its child that the child now receives a topic. It precedes later reports."""
 
     topic: str
     term: int
@@ -183,32 +183,32 @@ class Named(WireMessage, frozen=True, array_like=True, gc=False, tag=153):
 
 
 class Carry(WireMessage, frozen=True, array_like=True, gc=False, tag=154):
-    """A carrier's greeting to a near node, behind its rows."""
+    """Tells a near node that the sender now receives a topic. It follows the sender's report on that topic."""
 
     topic: str
     term: int
 
 
 class Open(WireMessage, frozen=True, array_like=True, gc=False, tag=155):
-    """The answer to `Carry`, behind the sender's rows. Its copies of the topic count from here on."""
+    """The answer to `Carry`, after the sender's report. Its messages of the topic are accepted from here on."""
 
     topic: str
 
 
 class Quit(WireMessage, frozen=True, array_like=True, gc=False, tag=156):
-    """The sender carries the topic no longer."""
+    """Tells the near nodes that the sender no longer receives a topic."""
 
     topic: str
 
 
 class Announced(WireMessage, frozen=True, array_like=True, gc=False, tag=157):
-    """The sender has named all that it carries, up to its admission `term`. Sent on a new link, and at a new parent."""
+    """Says that the sender has listed all its topics up to admission `term`. Sent on a new link or a new parent."""
 
     term: int
     parent: str
 
 
 class Bridge(WireMessage, frozen=True, array_like=True, gc=False, tag=158):
-    """Ahead of a release in a replacement, and behind all that the sender keeps: its rows."""
+    """The sender's stream counters, sent after its kept messages when it connects a replacement to a far node."""
 
     rows: tuple[tuple[str, str, int], ...]

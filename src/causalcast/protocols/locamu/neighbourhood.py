@@ -3,8 +3,8 @@
 Source: Santos 2019, sections III.A and III.C; joins and departures are ours.
 
 The paper links all nodes at most f + 1 hops apart. A *lean* tree leaves out the sideways links among them, see
-`is_sideways`: a detour then passes above the fork. So a node has links to its ancestors and descendants within f + 1
-hops, and only the branches of the top f levels have links to each other.
+`is_sideways`: a detour then passes above the common ancestor. So a node has links to its ancestors and descendants
+within f + 1 hops, and only the branches of the top f levels have links to each other.
 
 A leaf joins as its parent's twin: it gets the parent's rows, and the kept messages that its own near nodes may lack. So
 it can serve others in order from the start.
@@ -18,8 +18,8 @@ forgotten what the other lacks or keeps. Their parent, which is near both, bring
 each to the other before it tells them of any later message, so that they keep what comes. Then it serves each, and
 releases it with its own rows. A node speaks to the other only once it is released.
 
-Frames of unknown nodes are ignored, so a node that has gone leaves no record. Two nodes greet each other as they learn
-of each other; the later greeting is heard, and opens their exchange.
+Frames of unknown nodes are ignored, so a node that has gone leaves no record. Two nodes each send a handshake when they
+learn of the other; the later handshake is accepted, and opens their exchange.
 
 Release 0.4.0 has sideways links, evicts nodes for a backlog, and cannot read `Shed`. Its trees change in stages, which
 each node tells its near nodes. A stage never goes back.
@@ -55,38 +55,38 @@ if TYPE_CHECKING:
 
 
 class TreeView(msgspec.Struct, array_like=True):
-    """The state of this layer, all of which survives a crash."""
+    """The state of LoCaMu's membership layer, all of which survives a crash."""
 
     path: str
     near: dict[str, TreePosition]
     suspects: list[str] = []
     phase: Literal["joining", "member", "leaving", "gone"] = "member"
     contact: str = ""
-    """The parent, until its `Welcome` has come."""
+    """The parent through which this node is joining, until its `Welcome` has arrived."""
     applicants: list[str] = []
     """The nodes that have asked to join, and must wait."""
     awaited: list[str] = []
-    """The near nodes for which this one is not released yet."""
+    """The near nodes that this node must not contact yet, during the replacement of an inner node."""
     unreleased: list[tuple[str, str]] = []
-    """The nodes that this one has still to release, each with the node that it awaits."""
+    """During a replacement, pairs of a node and the peer that this node has yet to allow it to contact."""
     new_root: str = ""
-    """The root, if it has joined here."""
+    """The replacement root, if it has joined the tree through this node."""
     stage: Stage = ""
     stages: dict[str, Stage] = {}
-    """The stages that near nodes have told, until this node is lean."""
+    """The upgrade stages that near nodes have reported, kept until this node's own upgrade is complete."""
     suffix: int | None = None
     """The suffix of this node's name in message ids, which its host draws. See `Neighbourhood._keeps_plain_ids`."""
     isolation: Isolation | None = None
-    """Set on sockets while no message can leave this node's part of the tree, see `orphans`."""
+    """Set on sockets while this node's subtree is disconnected from the rest of the tree. See `orphans`."""
 
     @property
     def is_lean(self) -> bool:
-        """Whether the node has no sideways links, and sheds messages instead of evicting nodes."""
+        """Whether the node has no sideways links, and bounds a backlog by dropping messages instead of evicting."""
         return self.stage == "lean"
 
 
 class FixedTree(Membership):
-    """A position in a tree that does not change. `f` nodes in a row may be down; for `children` see `Layout`."""
+    """A node's position in a static tree. `f` consecutive nodes on a path may be down; for `children` see `Layout`."""
 
     least_f: ClassVar[int] = 1
     first_stage: ClassVar[Stage] = ""
@@ -101,11 +101,11 @@ class FixedTree(Membership):
         self.reach = f + 1
         self._port = port
         self.fellow_leavers: set[ProcessId] = set()
-        """The near nodes whose leave has crossed this node's own, or has followed it at once."""
+        """The near nodes that have left concurrently with this node, or immediately after it."""
         tree = layout(roster.names or (port.name,), children)
         near = tree.within(self.name, self.reach)
         self.founding = (roster.names or (port.name,), children)
-        """The arguments of the `layout` with which the tree began, as far as this node was told."""
+        """The initial names and the fan-out from which the tree was laid out, as far as this node was told."""
         self.view = TreeView(tree.paths[self.name], {}, stage=self.first_stage)
         self.view.near = {name: TreePosition(path) for name, path in near.items() if self.is_near(self.view.path, path)}
 
@@ -120,7 +120,7 @@ class FixedTree(Membership):
 
 
 class Neighbourhood(FixedTree):
-    """The membership layer; see the module."""
+    """LoCaMu's membership layer, which tracks the near nodes, suspicions, joins, leaves and replacements."""
 
     wire_types: ClassVar[tuple[type[WireMessage], ...]] = (Join, Welcome, Children, Gone)
     standing: ClassVar[frozenset[str]] = frozenset({"near"})
@@ -129,16 +129,16 @@ class Neighbourhood(FixedTree):
 
     above: LoCaMu
     directory: Directory | None = None
-    """Where nodes are reached; a host with sockets sets it."""
+    """The directory of the nodes' network addresses. A host with sockets sets it."""
     name_of: Callable[[ProcessId], str] = str
-    """The name behind an identity; a host that lets a name return under a new identity sets it."""
+    """Maps a node's identity to its name. A host that lets a name return under a new identity sets it."""
     successor: ProcessId = ""
-    """A joiner that gets the root's position whatever its name. Only a host without a journal may set it."""
+    """A joining node that gets the root's position whatever its name. Only a host without a journal may set it."""
     far_ancestors: tuple[tuple[str, str], ...] = ()
     """The names and addresses of the nodes above the near ones, as far as a host with sockets has learnt them."""
 
     def attach(self, directory: Directory, name_of: Callable[[ProcessId], str]) -> None:
-        """Take from the host the addresses of nodes, and how an identity gives a name."""
+        """Set the host's directory of addresses, and its function from a node's identity to its name."""
         self.directory = directory
         self.name_of = name_of
 
@@ -160,7 +160,7 @@ class Neighbourhood(FixedTree):
             self.changed()
 
     def leave_now(self) -> None:
-        """Hand over what is kept, and go. An inner node's position counts as a crashed node until it is filled."""
+        """Send the kept messages to the near nodes, and leave. An inner position counts as crashed until refilled."""
         for peer in self._reported:
             self.above.serve(peer)
         below = set(self.descendants if self.directory else ())
@@ -171,7 +171,7 @@ class Neighbourhood(FixedTree):
         self._end(MembershipChanged(left=(self.name,)))
 
     def _beyond(self, descendant: ProcessId) -> tuple[tuple[str, str], ...]:
-        """Return the nodes that stay, and that `descendant` reaches only through this node or those above it."""
+        """Return the remaining nodes that `descendant` reaches only through this node or its ancestors."""
         near = self.view.near
         path = near[descendant].path
         others = (peer for peer in near if peer != descendant and not self.is_near(path, near[peer].path))
@@ -186,13 +186,13 @@ class Neighbourhood(FixedTree):
         return tuple(dict([*self.addresses(self.ancestors), *self.far_ancestors]).items())[:NAMED_BEYOND]
 
     def addresses(self, peers: Iterable[ProcessId]) -> list[tuple[str, str]]:
-        """Return those of the near nodes `peers` that stay, each with what the directory knows of it."""
+        """Return the name and address of each of the near nodes `peers` that is not leaving."""
         directory = self.directory
         staying = (peer for peer in peers if peer not in self.fellow_leavers)
         return [(peer, directory.where(peer)) for peer in staying] if directory else []
 
     def _note_isolation(self, gone: Gone) -> None:
-        """Begin or renew the view's `isolation` if `gone` is about the last ancestor, which is still near."""
+        """Record that this subtree is disconnected, if `gone` announces the departure of its last near ancestor."""
         view = self.view
         staying = [peer for peer in self.ancestors if peer not in self.fellow_leavers]
         if self.directory and staying == [gone.name] and view.path.count(".") >= self.reach:
@@ -207,30 +207,32 @@ class Neighbourhood(FixedTree):
         if gone.beyond is None:
             return
         view.isolation.beyond = gone.beyond[:NAMED_BEYOND]
-        # A new root can join below the position of the former one. No other position lets an orphan return.
+        # Only a new root, joining below the old root's position, can reconnect a subtree. Deeper nodes pass the news
+        # on.
         if view.phase != "gone" and view.path.count(".") > self.reach:
             news = Gone(gone.name, evicted=False, beyond=view.isolation.beyond, orphan=top)
             self._port.send([peer for peer in self.children if self.above.log.links[peer].shown is not None], news)
 
     def departed(self, peer: ProcessId) -> None:
-        """The host has learnt that `peer` has closed for good."""
+        """Handle the host's report that `peer` has shut down permanently."""
         if peer in self.view.near and self.view.phase != "gone":
             self._remove(Gone(peer, evicted=False))
         elif peer in self.view.near:
-            self.fellow_leavers.add(peer)  # it has sent no `Gone` to this node, if it got that of this node first
+            # The peer sends this node no `Gone` if it has received this node's `Gone` first.
+            self.fellow_leavers.add(peer)
 
     def expelled(self, by: ProcessId) -> None:
-        """A node says that this one is evicted."""
+        """End this node's membership, because the near node `by` says that it is evicted."""
         if by in self.view.near and self.view.phase != "gone":
             self._end(MembershipChanged(evicted=(self.name,)))
 
     def strand(self) -> None:
-        """Count as evicted, because the host has found that the tree goes on without this node."""
+        """Treat this node as evicted, because the host has found that the tree continues without it."""
         if self.view.phase != "gone":
             self._end(MembershipChanged(evicted=(self.name,)))
 
     def evict(self, peer: ProcessId) -> None:
-        """Declare a near node gone for good. Raises `NotAMemberError` for any other."""
+        """Evict a near node permanently. Raises `NotAMemberError` for a node that is not near."""
         if peer not in self.view.near:
             raise NotAMemberError(f"{peer!r} is no near node of {self.name!r}: evict it at its parent")
         self._remove(Gone(peer, evicted=True))
@@ -247,7 +249,7 @@ class Neighbourhood(FixedTree):
             self.changed()
 
     def hears(self, sender: ProcessId) -> bool:
-        """Whether frames of `sender` count. Its first shows that it knows this node, and opens the exchange."""
+        """Whether frames from `sender` are accepted. Its first frame completes the handshake between the two nodes."""
         view = self.view
         if sender not in view.near or sender in view.awaited or view.phase == "gone":
             return False
@@ -258,7 +260,7 @@ class Neighbourhood(FixedTree):
         return True
 
     def follow(self, heir: ProcessId, address: str, gone: Iterable[ProcessId]) -> None:
-        """Take `heir` for the parent, and evict the former parent and the nodes `gone`.
+        """Adopt `heir` as the new parent, and evict the former parent and the nodes `gone`.
 
         This stands for the frames of the grandparent that admitted `heir`, which may be lost with it. `heir` must know
         this node, and so has kept all that it lacks. The grandparent must still be near, so that this node has neither
@@ -276,7 +278,7 @@ class Neighbourhood(FixedTree):
     # the upgrade from release 0.4.0
 
     def upgrade(self) -> None:
-        """Leave the empty stage. Call `changed` afterwards, unless this node has yet to join or found its tree."""
+        """Begin the upgrade from release 0.4.0. Call `changed` afterwards, unless the node is not yet in a tree."""
         self._enter("waiting")
 
     @property
@@ -285,7 +287,7 @@ class Neighbourhood(FixedTree):
         return self.view.stage in {"", "waiting"}
 
     def _advance(self) -> None:
-        """Readiness climbs to the root, which then makes the tree lean."""
+        """Advance the upgrade stage once all near descendants are ready. At the root, that completes the upgrade."""
         view = self.view
         if view.stage != "waiting" or view.applicants:
             return
@@ -298,7 +300,7 @@ class Neighbourhood(FixedTree):
         self._tell_stage([peer for peer, link in self.above.log.links.items() if link.shown is not None])
         if view.is_lean:
             view.stages = {}
-            # Order holds on any graph of links, so each end may drop a link in its own time.
+            # Causal order holds on any graph of links, so the two ends need not drop a link at the same time.
             parted = sorted(peer for peer, at in view.near.items() if not self.is_near(view.path, at.path))
             for peer in parted:
                 self._forget(peer)
@@ -334,7 +336,7 @@ class Neighbourhood(FixedTree):
                 view.contact = ""
                 if self._keeps_plain_ids(message):
                     view.suffix = None
-                # A new root has more nodes below it than its ready contact has.
+                # A new root does not inherit "ready", since it has more nodes below it than its contact has.
                 if view.stage == "waiting" and (stage == "lean" or (stage == "ready" and parent(path))):
                     view.stage = stage
                 self.above.inherit(rows)
@@ -355,7 +357,7 @@ class Neighbourhood(FixedTree):
                 self._remove(message)
 
     def _keeps_plain_ids(self, welcome: Welcome) -> bool:
-        """Whether this joiner must do without a suffix, because 0.7.0 or earlier has bootstrapped its tree.
+        """Whether this joining node must omit its id suffix, because release 0.7.0 or earlier bootstrapped its tree.
 
         A node of such a release drops the suffix when it forwards, so the nodes on its two sides would disagree on ids.
         No node can tell that the last of them is upgraded. Within one tree, a plain name is used only once, since the
@@ -415,7 +417,7 @@ class Neighbourhood(FixedTree):
         return next((peer for peer, path in roots if self.name_of(peer) != path), "")
 
     def close_to(self, path: str, names: Iterable[ProcessId]) -> tuple[tuple[ProcessId, TreePosition], ...]:
-        """Those of the near nodes `names` that are near `path` too, with their positions."""
+        """Return each of the near nodes `names` that is also near `path`, with its position."""
         near = self.view.near
         return tuple(
             (name, TreePosition(near[name].path, self.directory.where(name) if self.directory else ""))
@@ -424,7 +426,7 @@ class Neighbourhood(FixedTree):
         )
 
     def path_of(self, child: ProcessId) -> str:
-        """The position that `child` gets if it joins here: one below, or that of a root which it replaces."""
+        """Return the path that `child` gets if it joins here: below this node, or the root's if it is the new root."""
         name = self.name_of(child)
         above = parent(self.view.path)
         has_returned = name == above and not self.successor_at_root
@@ -432,12 +434,12 @@ class Neighbourhood(FixedTree):
         return above if is_root else f"{self.view.path}.{name.rpartition('.')[2]}"
 
     def unheard_behind(self, path: str) -> list[ProcessId]:
-        """The nodes behind a position that a twin of this node might not serve in order.
+        """Return the nodes beyond `path` that a new node there, with a copy of this state, might not serve in order.
 
-        These have never reported, and may not know this node. Say that a site sleeps while its grandparent is replaced.
-        The site may have dropped or forgotten messages without regard to the new grandparent, and only their parent
-        could make up for that. A node that has joined below this one is no such case, even if the two have never met:
-        each has kept everything for the other.
+        These nodes have never reported, and may not know this node. Say that a site sleeps while its grandparent is
+        replaced. The site may have dropped or forgotten messages without regard to the new grandparent, and only their
+        parent could make up for that. A node that has joined below this one is no such case, even if the two have never
+        met: each has kept everything for the other.
         """
         view = self.view
         behind = (
@@ -466,7 +468,7 @@ class Neighbourhood(FixedTree):
                 self._introduce(peer, (child,))
 
     def _introduce(self, peer: ProcessId, children: Iterable[ProcessId]) -> None:
-        """Name `children` to `peer`, and all that it is to await."""
+        """Introduce `children` to `peer`, with the nodes that `peer` must keep messages for and not yet contact."""
         path = self.view.near[peer].path
         awaited = [other for each, other in self.view.unreleased if each == peer]
         positions = self.close_to(path, (child for child in children if child not in awaited))
@@ -493,7 +495,7 @@ class Neighbourhood(FixedTree):
             self.changed()
 
     def _bridge(self, ancestor: ProcessId) -> None:
-        """Bring a new ancestor together with the children, of which the node that admitted it knows nothing."""
+        """Connect a new ancestor with this node's children, which the node that admitted it does not know."""
         for child in self.children:
             self.view.unreleased += [(child, ancestor), (ancestor, child)]
             if self.above.log.links[child].shown is not None:
@@ -510,7 +512,7 @@ class Neighbourhood(FixedTree):
     def _greet(self, positions: Iterable[tuple[ProcessId, TreePosition]]) -> None:
         view = self.view
         for name, position in positions:
-            # A node that is not lean yet names sideways nodes too.
+            # A node whose upgrade from 0.4.0 is incomplete also introduces nodes on other branches, which are not near.
             if name != self.name and name not in view.near and self.is_near(view.path, position.path):
                 self._add(name, position)
                 self._port.send((name,), Children(()))

@@ -1,4 +1,4 @@
-"""What a node remembers once it has lost its last ancestor, so that its leave can report the messages that end there.
+"""The record that a node keeps after losing its last ancestor, so that its leave can report stranded messages.
 
 When f + 1 nodes in a row have left, the node below them is an *orphan*: no message passes between its subtree and the
 rest of the tree any more. Whether that loses anything depends on whether the rest still runs. So a leaver's `Gone`
@@ -21,23 +21,23 @@ if TYPE_CHECKING:
     from causalcast.protocols.locamu.messages import Row
 
 NAMED_BEYOND: Final = 16
-"""A leaver names at most so many nodes beyond it, its ancestors first."""
+"""The most remaining nodes that a leaving node lists for its descendants, with its ancestors first."""
 
 
 class Isolation(msgspec.Struct, array_like=True):
-    """The state of an orphan, or of a node below one."""
+    """The state of a node whose subtree is disconnected from the rest of the tree."""
 
     top: str
-    """The path of the orphan."""
+    """The path of the top node of the disconnected subtree."""
     beyond: tuple[tuple[str, str], ...] | None = None
-    """The names and addresses of nodes that stayed in the rest of the tree, or `None` if no leaver has told."""
+    """The names and addresses of nodes that stayed in the rest of the tree, or `None` if no leaving node has said."""
     has_undelivered: bool = False
-    """Whether this node has taken a message that the rest of the tree is owed, and lacks."""
+    """Whether this node has accepted a message that the rest of the tree should receive and lacks."""
     has_own_undelivered: bool = False
-    """Whether it has published such a message itself."""
+    """Whether this node has itself published a message that the rest of the tree should receive and lacks."""
 
     def note(self, row: Row, *, is_own: bool) -> None:
-        """Record a message of `row` that has not left the subtree of the orphan."""
+        """Record that a message of the stream `row` has not left the disconnected subtree."""
         topic = row[1]
         _, at, scope = topic.rpartition("@")
         has_scope = at and topic != UP and not topic.startswith(LABELLED)

@@ -70,58 +70,67 @@ if TYPE_CHECKING:
     from causalcast.protocols.port import Port, Timer, WireMessage
 
 RECALLED_ROWS: Final = 1_024
-"""A node remembers about so many rows of the topics that it has quit, the latest ones."""
+"""The approximate number of stream counters that a node remembers of the topics that it has most recently left."""
 
 
 class Route(msgspec.Struct, array_like=True):
-    """All that a node knows of one topic. It is deleted when it equals a new one."""
+    """A node's routing state for one topic. It is deleted when all its fields have their defaults."""
 
     phase: Literal["", "asked", "carrier"] = ""
-    """The root carries every topic in any phase."""
+    """Whether this node has asked for the topic, or receives it. The root receives every topic in any phase."""
     subscribed: bool = False
     waiting: list[str] = []
-    """The nodes that have asked to be admitted."""
+    """The nodes that have asked this node to route the topic to them, and are not admitted yet."""
     term: int = 0
-    """The term of this node's admission."""
+    """The number that the parent gave to this node's admission to the topic."""
     carriers: dict[str, int] = {}
-    """The near nodes that carry the topic by their own word, each with its term."""
+    """The near nodes that have themselves announced that they receive the topic, each with its admission number."""
     named: dict[str, int] = {}
-    """Those that do so only by their parent's word."""
+    """The near nodes that only their parents have announced as receiving the topic, each with its admission number."""
     unopened: dict[str, int] = {}
-    """By near node, how many greetings it has not answered."""
+    """By near node, how many of this node's `Carry` announcements for the topic it has not answered."""
     lender: str = ""
-    """The sibling that was asked in place of a root."""
+    """The sibling that was asked for the topic, because the root's position is empty."""
     drain: int | None = None
-    """The end of the log when the last interest in the topic ended."""
+    """The log position at which the last interest in the topic ended. Earlier messages must drain before a quit."""
 
 
 class Routes(msgspec.Struct, array_like=True):
-    """What routing adds to the state of a node, all of which survives a crash."""
+    """The state that subscription routing adds to a node, all of which survives a crash."""
 
     topics: dict[str, Route] = {}
     term: int = 0
-    """The term of the last child admitted."""
+    """The number of the last admission to a topic that this node has granted."""
     admitted: int = 0
-    """This node's own last term."""
+    """The highest admission number that this node has been granted for any topic."""
     greeted: dict[str, int] = {}
-    """By near node, its last term. It is absent until its `Announced`."""
+    """By near node, the highest admission number that it has announced. It has no entry until its `Announced`."""
     parents: dict[str, str] = {}
-    """By near node, who may admit it, by its own word."""
+    """By near node, the parent that it has announced, which may admit it to topics."""
     handed: dict[str, list[Copy | PathCopy | Shed]] = {}
-    """By near node, the messages of its next `Admit` or `Bridge`."""
+    """By near node, the messages that it has sent ahead of its next `Admit` or `Bridge`."""
     overdue: dict[str, int] = {}
-    """By near node that was named before its first frame, the last term named. It is unsure until it has told that."""
+    """By near node that its parent announced before its first frame, the last admission number announced.
+
+    The node may carry any topic until it has confirmed that number itself.
+    """
     has_fences: bool = True
-    """Whether the rule *fence* applies. Without detours it does only for greetings that release 0.5.0 has sent."""
+    """Whether a new carrier ignores a peer's messages until the peer has answered its `Carry` (the rule *fence*).
+
+    With f = 0, the rule applies only to announcements that release 0.5.0 has sent.
+    """
     dropped: dict[tuple[str, str], tuple[int | None, int]] = {}
-    """By row, the suffix and number of the last dropped message. An entry ends with its row, except at a quit."""
+    """By stream, the id suffix and number of the last dropped message, to detect repeats after leaving a topic.
+
+    An entry is removed with its stream, except when the node quits the topic.
+    """
 
 
 class RouteReview:
-    """Spares the timers a pass over all routes while none needs them. It pickles as empty, which asks for a pass."""
+    """Lets the timer skip its scan of all routes while none has changed. It pickles as empty, which forces a scan."""
 
     below: set[ProcessId] | None = None
-    """The nodes below at the last pass, if that left nothing to do. Whatever changes a route must reset it."""
+    """The descendants at the last scan of the routes, if it left nothing to do. A change of a route must reset it."""
 
     def __reduce__(self) -> tuple[type[RouteReview], tuple[()]]:
         return RouteReview, ()
@@ -176,7 +185,7 @@ class RoutedLoCaMu(LoCaMu):
         self._wake()
 
     def preset(self, topic: str, subscribers: Sequence[ProcessId]) -> None:
-        """Begin with the routes to `subscribers`, which are among the tree's first nodes."""
+        """Set the initial routes of `topic` to `subscribers`, which are among the tree's initial nodes."""
         view = self._around.view
         carrying = _carrying(tuple(subscribers), *self._around.founding)
         route = self.routes.topics.setdefault(topic, Route())
@@ -191,7 +200,7 @@ class RoutedLoCaMu(LoCaMu):
         return route.subscribed and not self._is_carrier(route)
 
     def subscribing(self) -> dict[str, tuple[ProcessId, ...]]:
-        """The topics of such subscriptions, each with the node that it awaits. An empty position goes by its path."""
+        """Return each incomplete subscription's topic with the node that it awaits, or with a vacant parent's path."""
         above = self._parent or parent(self._path)
         routes = self.routes.topics.items()
         return {topic: (route.lender or above,) for topic, route in routes if self.is_subscribing(topic)}
@@ -207,7 +216,7 @@ class RoutedLoCaMu(LoCaMu):
         return self._parent_of(self._path)
 
     def _parent_of(self, path: str) -> ProcessId:
-        """The node above `path`, or nothing if that position is empty or not near."""
+        """Return the parent of the node at `path`, or an empty name if that position is vacant or not near."""
         above = parent(path)
         if above == self._path:
             return self._port.name
@@ -221,14 +230,14 @@ class RoutedLoCaMu(LoCaMu):
         return route.phase == "carrier" or not parent(self._path)
 
     def _is_on_the_way(self, path: str, row: Row) -> bool:
-        """Whether the node at `path` gets `row` without any route: in a flood, or between its origin and the root."""
+        """Whether the node at `path` gets the stream `row` unsubscribed: by flooding, or on the path to the root."""
         origin, topic = row
         if not is_routed(topic):
             return hops_to_scope(path, topic) <= self._around.reach
         return is_within(self._path_of(origin), path)
 
     def _path_of(self, origin: str) -> str:
-        """The path of a row's origin."""
+        """Return the tree path of a stream's origin."""
         written, has_path, _ = origin.partition(PATH_END)
         return written if has_path else self._around.name_of(origin)
 
@@ -242,7 +251,7 @@ class RoutedLoCaMu(LoCaMu):
         return peer not in self.routes.overdue or self.routes.overdue[peer] <= self.routes.greeted[peer]
 
     def _is_orphan(self, path: str, above: ProcessId) -> bool:
-        """Whether `above`, whom the node at `path` calls its parent, is gone. It may have admitted that one unheard."""
+        """Whether `above`, the announced parent of the node at `path`, is gone, perhaps with unreported admissions."""
         near = self._around.view.near
         if above in near or above in {"", self._port.name}:
             return False
@@ -262,7 +271,7 @@ class RoutedLoCaMu(LoCaMu):
         return peer in route.named or self._is_unanswered(peer, route) or not self._has_announced(peer, path)
 
     def _unsure_of(self, topic: str) -> set[ProcessId]:
-        """Return the near nodes for which `_is_unsure` holds, at the cost of the result."""
+        """Return the near nodes whose reports on `topic` cannot be relied on, in time proportional to their number."""
         if not is_routed(topic):
             return set()
         cache = self._recipients
@@ -291,13 +300,13 @@ class RoutedLoCaMu(LoCaMu):
         return 0 if self._is_unsure(peer, row[1]) else super()._has(peer, row)
 
     def _confirmed(self, row: Row, survey: Survey) -> int:
-        # Any other new node is the twin of a node above this one, which has all that this one drops.
+        # Keep upward messages for a future root. Any other new node copies an ancestor, which has all that is dropped.
         if self._is_root_vacant and is_routed(row[1]) and self._is_on_the_way(self._path, row):
             return 0
         return 0 if self._has_unsure(row[1], survey) else super()._confirmed(row, survey)
 
     def _has_unsure(self, topic: str, survey: Survey) -> bool:
-        """Whether a near node for which nobody vouches may keep and lack anything of `topic`."""
+        """Whether some near node, for which no ancestor confirms, may keep or lack any message of `topic`."""
         return not self._unsure_of(topic) <= survey.vouchers.keys()
 
     @property
@@ -315,11 +324,11 @@ class RoutedLoCaMu(LoCaMu):
         return super()._nobody_keeps(row, survey)
 
     def _needs_tombstone(self, path: str, topic: str) -> bool:
-        """Whether the `_tombstone` of the former carrier at `path` must stay."""
+        """Whether the marker for the unknown messages of a departed node at `path` is still needed for `topic`."""
         return self._lacks_reported(path, topic)
 
     def _in_exchange(self) -> list[ProcessId]:
-        """The near nodes that have had their first report. The others learn of all routes behind that."""
+        """Return the near nodes that were sent a first report. The others learn all routes right after theirs."""
         return [peer for peer, link in self.log.links.items() if link.shown is not None]
 
     # ------------------------------------------------------------------ frames
@@ -336,7 +345,8 @@ class RoutedLoCaMu(LoCaMu):
         elif self._around.hears(sender):
             self._recipients.clear()
             self._control(sender, message)
-            self._recipients.clear()  # it may have taken messages before it changed a route
+            # Clear the cache again, since the handler may have accepted messages before it changed a route.
+            self._recipients.clear()
             self._wake()
         if view.phase == "leaving" or view.applicants:
             self._around.changed()
@@ -360,9 +370,10 @@ class RoutedLoCaMu(LoCaMu):
         return self.unrepeated(copies[0]) is not None and super().continue_run(sender, copies, port)
 
     def unrepeated(self, copy: Copy) -> Copy | None:
-        """Return the part of a new `copy` that this node has not had before it last quit the topic, if there is one."""
+        """Return the part of `copy` that this node had not received before it last left the topic, or `None`."""
         suffix, counter = self.routes.dropped.get(copy.row, (None, 0))
-        if not counter or suffix != copy.suffix:  # a later node of the same name numbers its messages from 1
+        # A later node with this name has another suffix, and numbers its messages from 1.
+        if not counter or suffix != copy.suffix:
             return copy
         if copy.counter <= counter:
             return None
@@ -397,7 +408,8 @@ class RoutedLoCaMu(LoCaMu):
                 self._greet(self._in_exchange(), topic, route)
             case Named(_, term, child) if child in self.log.links and term > routes.greeted.get(child, 0):
                 if self._voucher(child):
-                    # It may never speak, and a route for each topic that it has ever carried would stay.
+                    # The child may never contact this node, and a route would then stay for each topic that it has ever
+                    # carried.
                     routes.overdue[child] = max(term, routes.overdue.get(child, 0))
                 else:
                     route.named[child] = term
@@ -441,9 +453,9 @@ class RoutedLoCaMu(LoCaMu):
             self.serve(peer)
 
     def _serve_topic_anew(self, peer: ProcessId, topic: str) -> None:
-        """Serve `peer` also those messages of `topic` that were passed over, or that its fence has ignored."""
+        """Send `peer` the messages of `topic` that were not sent to it, or that it ignored while joining the topic."""
         if not self._around.view.stage:
-            self._serve_anew(peer)  # a journal of release 0.4.0 must replay to the same frames
+            self._serve_anew(peer)  # A journal of release 0.4.0 must replay to the frames that it first produced.
             return
         log = self.log
         link = log.links[peer]
@@ -461,7 +473,7 @@ class RoutedLoCaMu(LoCaMu):
         if self._around.view.stage:
             self._report_rows(peer, self._index.of(topic), carries_all=self._may_carry(peer, topic))
         else:
-            self.report(peer)  # as in `_serve_topic_anew`
+            self.report(peer)  # A journal of release 0.4.0 must replay to the frames that it first produced.
 
     def report(self, peer: ProcessId) -> None:
         is_first = self.log.links[peer].shown is None
@@ -470,7 +482,7 @@ class RoutedLoCaMu(LoCaMu):
             self._tell_routes(peer)
 
     def _tell_routes(self, peer: ProcessId) -> None:
-        """Tell a new near node what this node and its children carry, and what this node waits for."""
+        """Tell a new near node which topics this node and its children receive, and which this node has requested."""
         around = self._around
         is_parent = peer == self._parent
         children = [child for child, _ in around.close_to(around.view.near[peer].path, around.children)]
@@ -508,7 +520,7 @@ class RoutedLoCaMu(LoCaMu):
         elif route.phase == "carrier" and (route.drain is not None or self._has_all_from_below(topic)):
             if route.drain is None:
                 route.drain = self.log.end
-            # A new root gets the rows from the carriers. Without them it would pass on again what was kept for it.
+            # Stay while the root is vacant: a new root needs the carriers' counters, or it would forward duplicates.
             if self._is_drained(topic, route.drain) and not self._is_root_vacant:
                 self._quit(topic, route)
         if route == _NO_ROUTE:
@@ -550,9 +562,9 @@ class RoutedLoCaMu(LoCaMu):
         self.inherit(rows)
 
     def _end_fences(self) -> None:
-        """Do without fences from now on if none stands, in a tree without detours."""
-        # Each row comes over one link, so a fence would only let other topics overtake this one. But one that has
-        # ignored a copy must stand until that copy has come again.
+        """With f = 0, disable the rule that ignores a peer's messages until it answers, once all have answered."""
+        # Each stream arrives over one link, so ignoring its messages would only let other topics overtake it. But a
+        # fence that has ignored a message must stay until that message has been sent again.
         self.routes.has_fences = any(each.unopened for each in self.routes.topics.values())
 
     def _greet(self, peers: list[ProcessId], topic: str, route: Route) -> None:
@@ -565,11 +577,11 @@ class RoutedLoCaMu(LoCaMu):
         self._port.send(peers, Carry(topic, route.term))
 
     def _has_all_from_below(self, topic: str) -> bool:
-        """Whether no near node keeps a message from below that this node lacks, and might lack the causes of."""
+        """Whether this node has every message of `topic` from its own subtree that a near node still keeps."""
         links = self.log.links
         for peer in links:
-            # A node that is vouched for, and is too far for the children, has such messages only through its voucher,
-            # or from a predecessor of this node.
+            # An unreachable node that is too far for this node's children has messages from this subtree only through
+            # the ancestor that confirms for it, or from a predecessor of this node.
             is_far = distance(self._path, self._around.view.near[peer].path) == self._around.reach
             voucher = self._voucher(peer) if is_far else ""
             if self._is_unsure(peer, topic) and (not voucher or self._reports_predecessor(voucher, topic)):
@@ -577,7 +589,7 @@ class RoutedLoCaMu(LoCaMu):
         return not self._lacks_reported(self._path, topic)
 
     def _reports_predecessor(self, voucher: ProcessId, topic: str) -> bool:
-        """Whether `voucher` has the `_tombstone` of a predecessor of this node."""
+        """Whether the ancestor `voucher` reports the marker for unknown messages of this node's predecessor."""
         return _tombstone(self._path, topic) in (self.log.links[voucher].told or ())
 
     def _lacks_reported(self, path: str, topic: str) -> bool:
@@ -635,7 +647,7 @@ class RoutedLoCaMu(LoCaMu):
             self._review.below = None if is_pending else below
 
     def _unwanted(self, below: set[ProcessId]) -> list[str]:
-        """The topics that this node carries or has asked for, although neither it nor a carrier `below` wants them."""
+        """Return the topics that this node carries or has requested, but that neither it nor a node `below` wants."""
         return [
             topic
             for topic, route in self.routes.topics.items()
@@ -643,7 +655,7 @@ class RoutedLoCaMu(LoCaMu):
         ]
 
     def _unname_the_vouched(self) -> None:
-        """Treat a `Named` that came before its voucher's first report like one that came after it."""
+        """Move never-reached children from each route's `named` to `overdue`, once an ancestor confirms for them."""
         routes = self.routes
         for topic, route in [(topic, route) for topic, route in routes.topics.items() if route.named]:
             vouched = [child for child in route.named if self._voucher(child)]
@@ -662,7 +674,7 @@ class RoutedLoCaMu(LoCaMu):
         return True
 
     def _may_have_carried_all(self, peer: ProcessId, path: str) -> bool:
-        """Whether the former node `peer` at `path` may have carried topics that it never named."""
+        """Whether the former node `peer` at `path` may have received topics that it never announced."""
         return not self._has_announced(peer, path)
 
     def position_emptied(self, peer: ProcessId, path: str) -> None:
@@ -682,7 +694,7 @@ class RoutedLoCaMu(LoCaMu):
             route.carriers.pop(peer, None)
             route.unopened.pop(peer, None)
             route.named.pop(peer, None)
-            # Its children count as orphans until they have spoken for themselves.
+            # The departed node's children may carry any topic until they have announced their topics themselves.
             route.named = {each: term for each, term in route.named.items() if parent(near[each].path) != path}
             route.waiting = [child for child in route.waiting if child != peer]
             if route.lender == peer:
@@ -692,16 +704,19 @@ class RoutedLoCaMu(LoCaMu):
             self._settle(topic)
 
     def _regreet(self, topic: str, route: Route, path: str) -> None:
-        """Ask the near nodes what they have of the former carrier at `path`, and keep its `_tombstone` meanwhile."""
+        """Ask the near nodes which messages they keep from the departed node at `path`, and keep a marker meanwhile."""
         is_root = route.phase != "carrier"
         self.inherit([(*_tombstone(path, topic), 1)])
         self._greet(self._in_exchange(), topic, route)
         if is_root:
-            # It carries every topic anyway, and no node is to keep a route for it.
+            # The root receives every topic anyway, so tell the near nodes to keep no route for it.
             self._port.send(self._in_exchange(), Quit(topic))
 
     def awaited_for(self, path: str) -> list[ProcessId]:
-        """A new root is this node's twin, and must have every topic. So this node first borrows its siblings'."""
+        """Return the siblings to wait for before admitting a new root, and request their topics from them.
+
+        A new root starts as a copy of this node, and must have every topic.
+        """
         if parent(path):
             return []
         siblings = self._children_of(path)
@@ -727,7 +742,10 @@ class RoutedLoCaMu(LoCaMu):
         return [peer for peer, position in self._around.view.near.items() if parent(position.path) == path]
 
     def hand_down(self, child: ProcessId) -> tuple[tuple[str, str, int], ...]:
-        """A new node carries, from its first step, each topic of this node that its position has not drained."""
+        """Send a new node its initial topics and kept messages, and return its stream counters.
+
+        From its first step, it carries each topic of this node that its position has not drained.
+        """
         self._recipients.clear()
         self._review.below = None
         routes = self.routes
@@ -762,7 +780,7 @@ class RoutedLoCaMu(LoCaMu):
         return any(row in self.log.seen and self._is_on_the_way(path, row) for row in self._index.of(topic))
 
     def release(self, peer: ProcessId) -> tuple[tuple[str, str, int], ...]:
-        """Hand over everything, since a fence at `peer` might ignore plain copies. `peer` picks what it carries."""
+        """Send `peer` all kept messages as `Handed`, since it might ignore plain ones. It picks its own topics."""
         self._hand(peer, self.log.kept.values())
         self._port.send((peer,), Bridge(tuple((*row, counter) for row, counter in self.log.seen.items())))
         return ()
@@ -780,23 +798,23 @@ class RoutedLoCaMu(LoCaMu):
 
 
 def _tombstone(path: str, topic: str) -> Row:
-    """Return the row that stands for the unknown messages of a former carrier at `path`.
+    """Return the placeholder stream that stands for the unknown messages of a departed node at `path`.
 
-    It has no origin and no messages, and is reported and forgotten like any row. So it lasts until all near nodes have
-    answered, and what they keep from that position has come.
+    The stream has no origin and no messages, and is reported and forgotten like any other. So it lasts until all near
+    nodes have answered, and the messages that they keep from that position have arrived.
     """
     return (f"{path}{PATH_END}", topic)
 
 
 def _supersede(route: Route, peer: ProcessId, term: int) -> None:
-    """Drop the parent's word about `peer`, if `peer` has spoken for itself up to that admission."""
+    """Drop the parent's announcement that `peer` carries a topic, once `peer` has confirmed that admission itself."""
     if peer in route.named and route.named[peer] <= term:
         del route.named[peer]
 
 
 @lru_cache(1)
 def _carrying(subscribers: tuple[ProcessId, ...], names: tuple[ProcessId, ...], children: int) -> frozenset[str]:
-    """The paths of `subscribers` and of all above them, without the root."""
+    """Return the tree paths of `subscribers` and of all their ancestors, except the root."""
     paths = layout(names, children).paths
     found: set[str] = set()
     for name in subscribers:

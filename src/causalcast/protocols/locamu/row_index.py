@@ -14,9 +14,9 @@ if TYPE_CHECKING:
 
 
 class RowIndex:
-    """By topic, the rows that a node has seen, has reported, or was told that a near node keeps.
+    """By topic, the message streams that a node has seen, has reported, or was told that a near node keeps.
 
-    It may have more rows than these, and is not stored. Its order is that of the origins, so a replay repeats it.
+    The index may list further streams, and is not stored. It is ordered by origin, so a replay is deterministic.
     """
 
     def __init__(self) -> None:
@@ -24,17 +24,17 @@ class RowIndex:
         self._size = 0
 
     def add(self, row: Row) -> None:
-        """Enter `row`, unless it is there."""
+        """Add the stream `row` to the index, unless it is already listed."""
         origins = self._origins.setdefault(row[1], set())
         self._size += row[0] not in origins
         origins.add(row[0])
 
     def of(self, topic: str) -> list[Row]:
-        """Return the rows of `topic`."""
+        """Return the message streams of `topic`, ordered by origin."""
         return [(origin, topic) for origin in sorted(self._origins.get(topic, ()))]
 
     def rebuild(self, log: TreeLog) -> None:
-        """Have just the rows of `log`. O(rows x near nodes)."""
+        """Rebuild the index so that it lists exactly the streams of `log`. O(rows x near nodes)."""
         rows = set(log.seen)
         for link in log.links.values():
             rows.update(link.shown or ())
@@ -45,6 +45,6 @@ class RowIndex:
             self.add(row)
 
     def prune(self, log: TreeLog) -> None:
-        """Rebuild the index if more than half of its rows are forgotten."""
+        """Rebuild the index if more than half of its streams no longer exist."""
         if self._size > 2 * len(log.seen):
             self.rebuild(log)

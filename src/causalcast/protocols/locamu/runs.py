@@ -1,4 +1,4 @@
-"""A *run* is a part of a burst: messages that differ only in their payloads, and in their numbers, which count up.
+"""A *run* is a batch of consecutive messages of one stream, which differ only in their payloads and numbers.
 
 A node makes the same decisions for all messages of a run. So its host hands it the first one as usual, and offers the
 rest to `LoCaMuProcess.continue_run`. That leads to the same deliveries, frames and state as handing them over singly,
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from causalcast.protocols.port import WireMessage
 
 LEAST_RUN: Final = 4
-"""Fewer messages cost less one by one."""
+"""The fewest consecutive messages to process as a batch. Fewer are cheaper to process one by one."""
 
 _COUNTER: Final = attrgetter("counter")
 _SHARED_FIELDS: Final[dict[type, Callable[[Any], object]]] = {
@@ -31,17 +31,17 @@ _SHARED_FIELDS: Final[dict[type, Callable[[Any], object]]] = {
 
 
 class RunPort(Protocol):
-    """What a host offers beside its `Port`, if it hands over runs."""
+    """The batch operations that a host offers in addition to its `Port`, if it passes messages in batches."""
 
     def send_run(self, destinations: Sequence[ProcessId], copies: Sequence[Copy]) -> None:
-        """Do what `Port.send` does for each of `copies`."""
+        """Send all `copies`, in order, to each of `destinations`."""
 
     def deliver_run(self, messages: Iterable[Message]) -> None:
-        """Do what `Port.deliver` does for each of `messages`."""
+        """Deliver all `messages` to the application, in order."""
 
 
 def split_runs(messages: Iterable[WireMessage]) -> Iterator[tuple[Sequence[WireMessage], Sequence[Copy]]]:
-    """Yield all messages in order, in pairs: some to be received singly, and the rest of the last one's run, if any."""
+    """Yield `messages` in order, as pairs: messages to receive singly, and a batch that continues the last of them."""
     singles: list[WireMessage] = []
     for kind, alike in groupby(messages, type):
         if kind not in _SHARED_FIELDS:

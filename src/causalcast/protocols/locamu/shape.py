@@ -20,11 +20,11 @@ Path: TypeAlias = str
 CACHED_PAIRS: Final = 65_536
 
 HERE: Final = "@."
-"""The topic that never leaves its publisher, which only journals it."""
+"""The topic whose messages never leave their publisher, which only writes them to its journal."""
 UP: Final = "@.."
 """The topic that only its publisher's ancestors carry. No path is `.` or `..`, so neither name can mean a scope."""
 LABELLED: Final = "@/"
-"""Begins the topic of a broadcast with a label, see `labels`. No name has a slash, so this is no scope either."""
+"""The prefix of the topic of a broadcast with a label, see `labels`. No name has a slash, so it is not a scope."""
 
 
 def parent(path: Path) -> Path:
@@ -46,7 +46,7 @@ def is_within(path: Path, top: Path) -> bool:
 
 @lru_cache(CACHED_PAIRS)
 def distance(one: Path, other: Path) -> int:
-    """The hops between two nodes."""
+    """Return the number of hops between two nodes of the tree."""
     first = one.split(".")
     second = other.split(".")
     hops = len(first) + len(second)
@@ -59,16 +59,16 @@ def distance(one: Path, other: Path) -> int:
 
 @lru_cache(CACHED_PAIRS)
 def fork(one: Path, other: Path) -> Path:
-    """The highest node on the way between two nodes."""
+    """Return the lowest common ancestor of two nodes, which may be one of them."""
     while one and not is_within(other, one):
         one = parent(one)
     return one
 
 
 def is_sideways(one: Path, other: Path, f: int) -> bool:
-    """Whether two nodes lie on different branches, and a detour around f nodes can pass above their fork.
+    """Whether two nodes lie on different branches, and a detour around f nodes can pass above their common ancestor.
 
-    With f = 1, `hq.g.a` and `hq.g.b` are: `hq` stands in for their fork `hq.g`. `hq.g` and `hq.h` are not.
+    With f = 1, `hq.g.a` and `hq.g.b` qualify, since `hq` stands in for `hq.g`. `hq.g` and `hq.h` do not.
     """
     top = fork(one, other)
     return top not in {one, other} and top.count(".") >= f
@@ -94,7 +94,7 @@ def hops_to_scope(path: Path, topic: str) -> int:
 
 
 class Layout:
-    """A tree that is given whole, as the simulator and the explorer give it.
+    """A complete tree that is laid out from a list of all names, as the simulator and the model checker need it.
 
     Names with dots are their own paths. Names without fill a tree level by level, `children` below each node.
     Raises `InvalidNameError` unless the names form one tree.
@@ -114,7 +114,7 @@ class Layout:
             self.edges[named[parent(path)]].append(named[path])
 
     def within(self, name: ProcessId, hops: int) -> dict[ProcessId, Path]:
-        """The other nodes at most `hops` away, nearest first. Costs as much as there are of them."""
+        """Return the other nodes at most `hops` away, nearest first, in time proportional to their number."""
         found = {}
         ring = [name]
         while ring and hops:
@@ -125,4 +125,4 @@ class Layout:
 
 
 layout: Final = lru_cache(4)(Layout)
-"""One layout for all nodes of a run."""
+"""Returns a cached `Layout`, so that all nodes of a simulation share one."""
