@@ -79,22 +79,22 @@ if TYPE_CHECKING:
     from causalcast.protocols.port import Port, Timer
 
 TIMEOUT_MS: Final = 500
-"""The default for how long an announced message may stay away before its first announcer is asked for it (TIMEOUT1).
+"""The default wait for an announced message before it is requested from its first announcer (TIMEOUT1).
 
-Each announcer that is asked may take half as long, before the next one is (TIMEOUT2).
+Each request then gets half of this time, before the next announcer is asked (TIMEOUT2).
 """
 
 STUCK_NS: Final = 30_000_000_000
-"""An announcement that is not answered for one to two times as long is never going to be."""
+"""The period of the check for stuck links. An announcement unanswered for one to two periods ends its link."""
 
 BACKLOG: Final = 1024
-"""With more messages behind an announcement that is answered, a lazy link sends them all."""
+"""The longest queue for which a link keeps announcing messages one by one. A longer one is sent as payloads."""
 
 ORIGINS_SAID: Final = 128
-"""An announcement gives at most so many counts, which fit the smallest frame."""
+"""The most per-origin counts in one announcement, so that it fits the smallest frame."""
 
 Queue: TypeAlias = "dict[MessageId | WireMessage, WireMessage]"
-"""What waits on a link, in order: messages by their names, control messages by themselves."""
+"""A link's ordered queue of unsent messages. Payloads are keyed by their ids, control messages by themselves."""
 
 MISSING_TIMER: Final = "cptcast.missing"
 STUCK_TIMER: Final = "cptcast.stuck"
@@ -106,7 +106,7 @@ class Announce(WireMessage, frozen=True, array_like=True, gc=False, omit_default
     origin: str
     counter: int
     counts: tuple[tuple[str, int], ...] = ()
-    """By origin, up to where the sender has messages too. They are not announced."""
+    """By origin, the number up to which the sender also has messages. These messages need no answer."""
 
 
 class Graft(WireMessage, frozen=True, array_like=True, gc=False, tag=134):
@@ -161,23 +161,23 @@ class CPTCast(PRC):
         self._timeout_ns = timeout_ms * 1_000_000
         self._pruning = None if printed else Pruning(port)
         self._lazy: dict[ProcessId, None] = {}
-        """Neighbours to whom messages are announced."""
+        """The neighbours that are sent announcements (message ids) instead of payloads."""
         self._waiting: dict[ProcessId, Queue] = {}
-        """For each link that is blocked, the message that was announced and what waits behind it."""
+        """For each link that awaits the answer to an announcement, the announced message and the queue behind it."""
         self._withheld: dict[ProcessId, int] = {}
-        """For each blocked link, the bytes of the payloads in its queue."""
+        """For each link that awaits the answer to an announcement, the bytes of the payloads in its queue."""
         self._unsaid: dict[ProcessId, dict[ProcessId, int]] = {}
-        """For each blocked link, the counts of the messages that have joined its queue since its last announcement."""
+        """For each blocked link, the per-origin counts of the messages queued since its last announcement."""
         self._missing: dict[MessageId, list[ProcessId]] = {}
-        """By message that was announced and is not here, the announcers that were not asked for it yet."""
+        """For each message that was announced and has not arrived, the announcers that were not asked for it yet."""
         self._grafted: dict[MessageId, list[ProcessId]] = {}
-        """By missing message, the announcers that were asked for it."""
+        """For each message that was announced and has not arrived, the announcers that were asked for it."""
         self._stuck: dict[ProcessId, WireMessage] | None = None
-        """The head of each blocked link when `STUCK_TIMER` was set; `None` while that timer is not set."""
+        """The first message of each blocked link when the check for stuck links was scheduled; `None` if it is not."""
         self._batch: Callable[[ProcessId, Sequence[MessageId]], None] | None = None
 
     def batch_acks(self, send: Callable[[ProcessId, Sequence[MessageId]], None]) -> None:
-        """Let the host take several `Ack`s for a peer in one call. It must keep their place among all that is sent."""
+        """Send several `Ack`s to a peer through one call of `send`, which must keep their order with other frames."""
         self._batch = send
 
     # ------------------------------------------------------------------ outgoing
@@ -193,7 +193,7 @@ class CPTCast(PRC):
         if sender is not None:
             told.append(sender)
         eager, lazy = self._queue_or_sort(name, message, self._lacking(message, sender), told)
-        # Whoever announced it waits for an answer, whether this link carries messages yet or not.
+        # Each announcer waits for an acknowledgement, even if the link to it is not safe yet.
         known = [peer for peer in dict.fromkeys(told) if peer in self._safe or peer != sender]
         if self._pruning is not None:
             for peer in lazy:
@@ -202,7 +202,7 @@ class CPTCast(PRC):
             self._port.send(known, Ack(*name))
         if eager:
             self._port.send(eager, message)
-        if self._pruning is None:  # the print acknowledges first and announces last
+        if self._pruning is None:  # The printed algorithm acknowledges first and announces last.
             for peer in lazy:
                 self._announce_head(peer, {name: message})
         elif known:
@@ -211,9 +211,9 @@ class CPTCast(PRC):
     def _queue_or_sort(
         self, name: MessageId, message: PathMessage, peers: Sequence[ProcessId], told: list[ProcessId]
     ) -> tuple[list[ProcessId], list[ProcessId]]:
-        """Queue `message` on the blocked links to `peers`, and return the eager and the lazy ones among the others.
+        """Queue `message` on the blocked links to `peers`, and return the other peers, split into eager and lazy.
 
-        Those in `told` have the message, and are left out.
+        The peers in `told` already have the message, and are left out.
         """
         eager = []
         lazy = []
@@ -252,7 +252,7 @@ class CPTCast(PRC):
             self._acknowledge(sender, names)
 
     def _withhold(self, peers: list[ProcessId], names: list[MessageId], run: list[PathMessage]) -> None:
-        """Queue `run`, whose messages have these `names`, on links that are lazy or blocked."""
+        """Queue the batch `run`, whose messages have the ids `names`, on links that are lazy or blocked."""
         entries: Queue = dict(zip(names, run, strict=True))
         size = payload_bytes(run)
         counts = dict(names)
@@ -271,7 +271,7 @@ class CPTCast(PRC):
                 self._pace.backlogged(peer)
 
     def _acknowledge(self, peer: ProcessId, names: Sequence[MessageId]) -> None:
-        """Send an `Ack` for each of `names`."""
+        """Send `peer` an acknowledgement for each of the message ids `names`."""
         if self._batch is None:
             for name in names:
                 self._port.send((peer,), Ack(*name))
@@ -279,7 +279,7 @@ class CPTCast(PRC):
             self._batch(peer, names)
 
     def _behind(self, peer: ProcessId, message: WireMessage) -> None:
-        """Send a control message to `peer`, behind all that waits on that link."""
+        """Send a control message to `peer`, after all messages that are queued on that link."""
         if peer in self._waiting:
             self._waiting[peer][message] = message
         else:
@@ -297,7 +297,7 @@ class CPTCast(PRC):
             self._watch()
 
     def _release(self, peer: ProcessId, queue: Queue, *, as_payloads: bool) -> None:
-        """Unblock the link to `peer`. Send all that waits `as_payloads`, or else announce the next message."""
+        """Unblock the link to `peer`: send its whole queue if `as_payloads`, or else announce the next message."""
         del self._waiting[peer]
         if as_payloads or len(queue) > BACKLOG:
             for message in queue.values():
@@ -327,7 +327,7 @@ class CPTCast(PRC):
             self._port.send((sender,), Ack(*name))
 
     def _has_all(self, sender: ProcessId, counts: dict[ProcessId, int]) -> None:
-        """Do as `_has` for all that `counts` cover behind the head. The head gets an answer of its own."""
+        """Dequeue and acknowledge the messages that the `counts` of `sender` cover, except for the announced head."""
         queue = self._waiting.get(sender, {})
         names = [name for name in islice(queue, 1, None) if type(name) is tuple and name[1] <= counts.get(name[0], 0)]
         self._dequeue(sender, queue, names)
@@ -371,7 +371,7 @@ class CPTCast(PRC):
         return None
 
     def _again(self, sender: ProcessId, name: MessageId) -> None:
-        """Prune the link from `sender`, which has brought a duplicate, if that message is one that prunes."""
+        """Remove the link from `sender` from the tree after a duplicate, if that message is allowed to prune."""
         prunes = self._pruning is None or name == self._pruning.leader
         if prunes and sender in self._safe:
             self._lazy[sender] = None
@@ -409,7 +409,7 @@ class CPTCast(PRC):
             super().receive(sender, message)
 
     def receive_acks(self, sender: ProcessId, names: Sequence[MessageId]) -> None:
-        """Handle an `Ack` of `sender` for each of `names`. That of the announced message comes last.
+        """Handle an `Ack` from `sender` for each of the ids `names`, and the one for the announced message last.
 
         Otherwise each of `names` would become the head of the queue in turn, and be announced in vain.
         """
@@ -423,7 +423,7 @@ class CPTCast(PRC):
                 self._has(sender, head)  # type: ignore[arg-type] # it is one of `names`
         expected = self._expected if sender in self._in else {}
         for name in names:
-            # `_came`, without a call for each name.
+            # This inlines `_came`, to save a call for each message.
             if (links := expected.get(name)) is not None and sender in links:
                 links.remove(sender)
                 if not links:
@@ -436,7 +436,7 @@ class CPTCast(PRC):
             self._port.send((*self._missing.pop(name), *self._grafted.pop(name, ())), Ack(*name))
 
     def _announced(self, sender: ProcessId, name: MessageId) -> None:
-        """Acknowledge an announced message that is here. Ask for a missing one, at once or when its timer is due."""
+        """Acknowledge an announced message that has arrived. Request a missing one, at once or after a timeout."""
         if name in self._expected or self._ledger.is_late(*name):
             self._came(sender, name)
             queue = self._waiting.get(sender)
@@ -454,7 +454,7 @@ class CPTCast(PRC):
             self._port.set_timer(self._timeout_ns, (MISSING_TIMER, name))
         elif sender not in announcers:
             if not announcers:
-                # All before it were asked, and perhaps none of them is there any more.
+                # All earlier announcers were asked, and may all be gone, so schedule a request to this one.
                 self._port.set_timer(self._timeout_ns // 2, (MISSING_TIMER, name))
             announcers.append(sender)
 
@@ -507,7 +507,7 @@ class CPTCast(PRC):
             return
         if not announcers:
             if name not in self._grafted:
-                # All who announced it are gone; who brings it now announces it anew, or just brings it.
+                # All announcers are gone. Forget the message until another neighbour announces or sends it.
                 del self._missing[name]
             return
         peer = announcers.pop(0)
@@ -521,7 +521,7 @@ class CPTCast(PRC):
         self._port.set_timer(STUCK_NS, STUCK_TIMER)
 
     def _unstick(self) -> None:
-        """Close each link that has been blocked by the same message for a whole period."""
+        """Replace each neighbour whose link has been blocked by one unanswered announcement for a whole period."""
         before = self._stuck or {}
         self._stuck = None
         for peer, head in before.items():

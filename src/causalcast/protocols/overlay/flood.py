@@ -1,4 +1,4 @@
-"""R-broadcast: everyone passes each message on to all neighbours, once.
+"""R-broadcast, or flooding: every process forwards each message once to all its neighbours.
 
 Source: Nédelec 2018, algorithm 1. Keeps P1, and P2 while no link breaks with messages on it. Causal on a static overlay
 of FIFO links only (Nédelec 2018, Theorem 1; Friedman and Manor): a new link is a shortcut, so on a growing overlay it
@@ -55,7 +55,7 @@ class Flood(Dissemination):
         self._port.send(self._neighbours.copy(), message)
 
     def receive(self, sender: ProcessId, message: WireMessage) -> None:
-        """Deliver and pass on a message that was not here before."""
+        """Deliver and forward `message`, unless it is a duplicate."""
         if not isinstance(message, PathMessage) or message.counter < 1:
             raise ProtocolViolationError(f"{sender!r} sent {message}, which is no message of a flood")
         if self._new(message):
@@ -88,5 +88,5 @@ class Flood(Dissemination):
         return self._seen.knows(origin)
 
     def tables(self) -> dict[str, int]:
-        """Sizes of its tables."""
+        """Return the number of entries in each internal table, by name."""
         return {"origins": len(self._seen)}

@@ -1,12 +1,13 @@
-"""Order by path: a message is delivered the moment its dissemination hands it over, which does so in causal order.
+"""The ordering layer of the overlays, which delivers at once because its dissemination already keeps causal order.
 
 Source: Nédelec 2018, section 3.2 (Definition 6 and Lemma 4): where every message takes only safe links, the order of
 first arrival is causal. The print has no handler for this layer, which only numbers messages and passes them on; `pc`
 maps the handlers. Keeps what the dissemination keeps. Per message on the wire: one dot. Per process: one counter.
 
-A tag says who and which number; it cannot be compared, for nothing travels that would tell before from concurrent
-(Nédelec 2018, section 5). A broadcast follows everything that this process has handed to its application's queue, taken
-or not: more than the application has seen may count as its cause, which no receiver can tell from the right order.
+A tag has only the origin and the number. It cannot be compared, since no metadata travels that would tell earlier from
+concurrent (Nédelec 2018, section 5). A broadcast follows every message that this process has queued for its
+application, consumed or not. So more than the application has seen may count as its cause, which no receiver can tell
+from the right order.
 """
 
 from __future__ import annotations
@@ -29,7 +30,7 @@ if TYPE_CHECKING:
 
 
 class PathMessage(BroadcastMessage, frozen=True, array_like=True, gc=False, tag=110):
-    """A message with its dot."""
+    """An application message whose only metadata is its dot: its origin and its sequence number."""
 
     counter: int
     payload: bytes
@@ -45,7 +46,7 @@ class LabelledMessage(PathMessage, frozen=True, array_like=True, gc=False, tag=2
 
 
 class Path(Ordering):
-    """Numbers what is broadcast, delivers what arrives."""
+    """An ordering layer that numbers each broadcast, and delivers each message as soon as it arrives."""
 
     __slots__ = ("_dissemination", "_membership", "_port", "_roster", "_sent", "rosters")
 
@@ -61,7 +62,7 @@ class Path(Ordering):
         """By origin, the `RunRoster` for its tags. A host sets this if two processes can have the same name."""
 
     def start(self) -> None:
-        """Nothing to do."""
+        """Do nothing, since this layer needs no start-up."""
 
     def subscribe(self, topic: str) -> None:
         """Complete the subscription at once, since every member gets every topic. Raises `TopicError`."""
@@ -69,7 +70,7 @@ class Path(Ordering):
         self._port.announce(Subscribed(topic))
 
     def unsubscribe(self, topic: str) -> None:
-        """Mark where the host begins to skip the topic, whose messages keep coming. Raises `TopicError`."""
+        """Announce the unsubscription, after which the host skips the topic's messages. Raises `TopicError`."""
         check_topic(topic)
         self._port.announce(Unsubscribed(topic))
 
@@ -91,13 +92,13 @@ class Path(Ordering):
         return [*map(Tag, repeat(name), counters, repeat(()), repeat(()), repeat(self.rosters.get(name, self._roster)))]
 
     def next_run(self, payloads: list[bytes], topic: str) -> list[PathMessage]:
-        """Number `payloads` as `broadcast` would, which has just accepted `topic`. The caller must send the result."""
+        """Return `payloads` as the next numbered messages to the already checked `topic`. The caller must send them."""
         fields = (repeat(self._port.name), count(self._sent + 1), payloads)
         self._sent += len(payloads)
         return [*map(LabelledMessage, *fields, repeat(topic))] if topic else [*map(PathMessage, *fields)]
 
     def deliveries(self, run: list[PathMessage]) -> list[Delivered]:
-        """Return the events that `receive` would cause for each message of `run`."""
+        """Return the delivery event for each message of the batch `run`."""
         rosters = self.rosters
         plain = self._roster
         return [
@@ -112,7 +113,7 @@ class Path(Ordering):
         ]
 
     def receive(self, message: BroadcastMessage) -> None:
-        """Deliver: what is new and in order is the dissemination's to know."""
+        """Deliver `message` at once, since the dissemination layer has already ordered it and removed duplicates."""
         if not isinstance(message, PathMessage) or message.counter < 1:
             raise ProtocolViolationError(f"{message} is no message of this ordering")
         roster = self.rosters.get(message.origin, self._roster)
@@ -120,20 +121,20 @@ class Path(Ordering):
         self._port.deliver(Message(message.payload, tag, message.topic if type(message) is LabelledMessage else ""))
 
     def take(self, event: Event) -> None:
-        """Nothing depends on what was taken."""
+        """Do nothing, since the order does not depend on which events the application has consumed."""
 
     def timer(self, timer: Timer) -> None:
-        """No timers here."""
+        """Do nothing, since this layer sets no timers."""
 
     def pending(self, origin: ProcessId) -> int:
-        """Nothing waits."""
+        """Return 0, since this layer holds back no message."""
         return 0
 
     def entries(self, message: BroadcastMessage) -> int:
-        """None: a message says nothing of others."""
+        """Return 0, since a message carries no metadata about other messages."""
         return 0
 
     @property
     def unstable(self) -> int:
-        """No stability here."""
+        """Always 0, since this ordering does not track causal stability."""
         return 0

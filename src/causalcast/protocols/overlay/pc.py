@@ -53,7 +53,7 @@ if TYPE_CHECKING:
 
 
 class Pong(WireMessage, frozen=True, array_like=True, gc=False, tag=130):
-    """The ping with this number has arrived."""
+    """Confirms that the ping with this number has arrived, which makes the new link to the sender safe."""
 
     number: int
 
@@ -134,9 +134,9 @@ class PC(SafeLinks):
         self._port.send((message.opener,), Pong(message.number))
 
     def receive(self, sender: ProcessId, message: WireMessage) -> None:
-        """A pong, or what all protocols over safe links share."""
+        """Handle an application message or a pong, and pass any other control message to `SafeLinks`."""
         if (type(message) is PathMessage or type(message) is LabelledMessage) and message.counter > 0:
-            # Most arrivals are duplicates.
+            # Check the count first, since most arrivals are duplicates.
             if message.counter > self._ledger.recent.get(message.origin, 0):
                 self._arrived(sender, message)
             return

@@ -44,13 +44,13 @@ if TYPE_CHECKING:
     from causalcast.protocols.port import Port, Timer
 
 TIMEOUT_MS: Final = 500
-"""The default for how long an announced message may stay away before its first announcer is asked for it (TIMEOUT1).
+"""The default wait for an announced message before it is requested from its first announcer (TIMEOUT1).
 
-Each announcer that is asked may take half as long, before the next one is (TIMEOUT2).
+Each request then gets half of this time, before the next announcer is asked (TIMEOUT2).
 """
 
 ANNOUNCED_AT_ONCE: Final = 256
-"""Identities in one announcement, at most."""
+"""The most message ids in one announcement."""
 
 MISSING_TIMER: Final = "plumtree.missing"
 KEEP_TIMER: Final = "plumtree.keep"
@@ -74,7 +74,7 @@ class Prune(WireMessage, frozen=True, array_like=True, gc=False, tag=113):
 
 
 class Plumtree(Dissemination):
-    """One process's part of the tree. Each neighbour is in `_eager` or in `_lazy`, never in both."""
+    """One process of Plumtree. Each neighbour gets either payloads (`_eager`) or announcements (`_lazy`)."""
 
     __slots__ = (
         "_eager",
@@ -112,9 +112,9 @@ class Plumtree(Dissemination):
         self._seen = Seen()
         self._kept: Kept[BroadcastMessage] = Kept(retention)
         self._missing: dict[MessageId, list[ProcessId]] = {}
-        """What was announced and is not here, with those announcers who were not asked for it yet."""
+        """For each message that was announced and has not arrived, the announcers that were not asked for it yet."""
         self._periods = 0
-        """How many periods have begun since there was something to remember; 0 while there is nothing."""
+        """The retention periods begun since this process last had no message to remember; 0 while it has none."""
 
     def broadcast(self, message: BroadcastMessage) -> None:
         name = identity(message)
@@ -122,7 +122,7 @@ class Plumtree(Dissemination):
         self._pass_on(name, message, None)
 
     def receive(self, sender: ProcessId, message: WireMessage) -> None:
-        """A message, or what neighbours say about messages."""
+        """Handle an application message, an announcement (IHAVE), a GRAFT or a PRUNE from `sender`."""
         match message:
             case BroadcastMessage():
                 self._gossip(sender, message)
@@ -166,13 +166,14 @@ class Plumtree(Dissemination):
             self._port.send(lazy, IHave((name,)))
 
     def _announced(self, sender: ProcessId, messages: tuple[MessageId, ...]) -> None:
-        """Record who has announced each missing message, and ask at once or set its timer."""
+        """Record `sender` as an announcer of each missing message, and request it at once or after a timeout."""
         for name in messages:
             if name in self._seen:
                 continue
             announcers = self._missing.get(name)
             if self._pruning is not None and sender in self._eager and len(messages) == 1:
-                # Not for the backlog of a new neighbour: several offer the same, and most of it is on its way.
+                # Request only a single announcement at once. Several peers offer a new neighbour one backlog, which is
+                # mostly in flight.
                 self._missing[name] = [sender, *(peer for peer in announcers or () if peer != sender)]
                 self._ask_for(name)
             elif announcers is None:
@@ -196,7 +197,7 @@ class Plumtree(Dissemination):
         if announcers is None:
             return
         if not announcers:
-            # Whoever had it is gone or had it no more; somebody else may still announce it.
+            # Every announcer is gone or has dropped the message. Forget it until another neighbour announces it.
             del self._missing[name]
             return
         peer = announcers.pop(0)
@@ -250,5 +251,5 @@ class Plumtree(Dissemination):
         return self._seen.knows(origin)
 
     def tables(self) -> dict[str, int]:
-        """Sizes of its tables."""
+        """Return the number of entries in each internal table, by name."""
         return {"origins": len(self._seen), "kept": len(self._kept), "missing": len(self._missing)}

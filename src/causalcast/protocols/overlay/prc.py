@@ -61,7 +61,7 @@ if TYPE_CHECKING:
 
 
 class Begin(WireMessage, frozen=True, array_like=True, gc=False, tag=131):
-    """The link is safe; the first `burst` messages on it are those gathered since BETA."""
+    """Marks the start of a safe link. Its first `burst` messages are the ones buffered during its handshake."""
 
     number: int
     burst: int
@@ -79,17 +79,17 @@ class Incoming(msgspec.Struct, eq=False, gc=False):
 
     number: int
     before: dict[tuple[str, int], None] = {}
-    """B_alpha: what came between ALPHA and PI."""
+    """B_alpha: the ids of the messages delivered between the link handshake's ALPHA and PI."""
     since: dict[tuple[str, int], None] | None = None
-    """B_pi: what came since PI, or since the other side was told the counts; all of it will come over this link."""
+    """B_pi: the ids of the messages delivered since PI or since the counts were sent, which the link will bring."""
 
 
 class Burst(msgspec.Struct, eq=False, gc=False):
-    """The start of an incoming link: so many messages of B_beta are `left` to come."""
+    """The initial backlog (B_beta) of a new incoming link, of which `left` messages have yet to arrive."""
 
     left: int
     known: dict[tuple[str, int], None]
-    """B_alpha: these messages are delivered here already, although they are not expected."""
+    """B_alpha: the ids of messages that are already delivered here, although no link is expected to bring them."""
 
 
 class PRC(SafeLinks):
@@ -113,7 +113,7 @@ class PRC(SafeLinks):
         discovery: bool = False,
         printed: bool = False,
     ) -> None:
-        """With `discovery`, the way for each new link is found by a flood, as algorithms 2 to 4 print it.
+        """With `discovery`, a flood finds the route for each new link's handshake, as in algorithms 2 to 4.
 
         With `printed`, a payload also goes back over the link that brought it, as in line 23 of algorithm 1.
         Otherwise an acknowledgement takes its place.
@@ -122,12 +122,12 @@ class PRC(SafeLinks):
         self._discovers = discovery
         self._echoes = printed
         self._in: dict[ProcessId, int] = {}
-        """Neighbours from whom every message comes over the link, once, and which attempt has made it so."""
+        """The neighbours whose incoming link is safe, each with the number of the attempt that made it safe."""
         self._incoming: dict[ProcessId, Incoming] = {}
         """The neighbours whose link to this process is being made safe."""
         self._bursts: dict[ProcessId, Burst] = {}
         self._ahead: dict[ProcessId, dict[ProcessId, int]] = {}
-        """Counts of neighbours that were ahead of this process when they were asked what they have."""
+        """By neighbour, its message counts that exceeded this process's own when the link to it was opened."""
         self._expected: dict[MessageId, list[ProcessId]] = {}
         """By message that is delivered here, the neighbours from which a copy is still to come."""
 
@@ -148,7 +148,7 @@ class PRC(SafeLinks):
                 return
         links = self._expected.get(name)
         if links is not None:
-            # `_came`, without a second look-up: most arrivals are duplicates.
+            # This inlines `_came` to save a second look-up, since most arrivals are duplicates.
             if sender in links:
                 links.remove(sender)
                 if not links:
@@ -167,7 +167,7 @@ class PRC(SafeLinks):
                 del self._expected[name]
 
     def _again(self, sender: ProcessId, name: MessageId) -> None:
-        """A hook for `CPTCast`: `sender` has brought the payload of a message that was here already."""
+        """A hook for `CPTCast`, called when `sender` has sent the payload of a message that had already arrived."""
 
     def _has(self, sender: ProcessId, name: MessageId) -> None:
         """A hook for `CPTCast`: `sender` has shown that it has the message `name`."""
@@ -195,7 +195,7 @@ class PRC(SafeLinks):
             self._port.send((spared,), Ack(message.origin, message.counter))
 
     def _lacking(self, message: PathMessage, sender: ProcessId | None) -> list[ProcessId]:
-        """The neighbours that get a new message: all but `sender`, and those that had it before their link was safe."""
+        """Return the neighbours to send a new message to: all safe ones but `sender` and any that already had it."""
         others = self._safe_but(sender)
         if not self._ahead:
             return others
@@ -210,8 +210,8 @@ class PRC(SafeLinks):
         return others
 
     def receive(self, sender: ProcessId, message: WireMessage) -> None:
-        """An acknowledgement, the beginning of a link, or what all protocols over safe links share."""
-        # Not `match`: its class patterns would cost more than the handling of a duplicate.
+        """Handle a message, an acknowledgement or the start of a link, and pass other frames to `SafeLinks`."""
+        # Avoid `match` here, since its class patterns would cost more than the handling of a duplicate.
         if (type(message) is PathMessage or type(message) is LabelledMessage) and message.counter > 0:
             self._arrived(sender, message)
         elif type(message) is Ack:
@@ -261,11 +261,11 @@ class PRC(SafeLinks):
         if message.kind == "alpha":
             latest = self._in.get(opener, -1) if incoming is None else incoming.number
             if opener not in self._membership.neighbours:
-                # It is no neighbour yet, or not any more: asked over their own link it would say so.
+                # The opener is not a neighbour yet, or no longer. Report a broken route, so that it tries again.
                 self._tell_broken(message)
                 return
             if latest >= number:
-                # One of an attempt that was abandoned since, delayed on its way.
+                # This alpha was delayed, and belongs to an attempt that has since been abandoned.
                 return
             self._forget_incoming(opener)
             self._incoming[opener] = Incoming(number, {})

@@ -1,8 +1,9 @@
 """Pruning chooses the messages whose duplicates take links out of a broadcast tree, for Plumtree and CPTCast.
 
-In print every duplicate prunes (Dias 2020, section 3.4.2). The links over which one message comes second can all go,
-since those over which it came first span the group. That is false of two messages at once: each prunes another link of
-the same cycle, which splits the tree. The severed processes wait for a timer and all graft, which makes new cycles.
+In the paper every duplicate prunes (Dias 2020, section 3.4.2). The links over which one message arrives second can all
+be removed, since the links over which it arrived first span the group. That is false of two messages at once: each
+prunes another link of the same cycle, which splits the tree. The severed processes wait for a timer and all graft,
+which makes new cycles.
 
 Here every message has a rank, a hash of its identity, and so the same at all processes. A message *leads* if none that
 came in this period or the last has a lower rank. Only duplicates of the latest leader prune. Of concurrent leaders the
@@ -35,32 +36,35 @@ if TYPE_CHECKING:
 PRUNING_TIMER: Final = "pruning.period"
 
 PERIOD_NS: Final = 500_000_000
-"""Messages that come further apart than this may both lead. A new cycle costs copies for a few times as long."""
+"""The period of the election of the message whose duplicates prune the tree.
+
+Two messages that arrive further apart may both win. A new cycle causes duplicates for a few periods.
+"""
 
 _ABOVE_ALL: Final = 1 << 64
 
 
 def rank(name: MessageId) -> int:
-    """The rank of a message: the same at all processes, and unrelated to any pattern of names or numbers."""
+    """Return a message's rank: a hash of its id, equal at all processes and unrelated to any pattern of ids."""
     return int.from_bytes(blake2b(f"{name[0]}:{name[1]}".encode(), digest_size=8).digest())
 
 
 class Pruning:
-    """The leader at one process. Its owner passes `PRUNING_TIMER` on to `age`."""
+    """Elects the message whose duplicates prune the broadcast tree. Its owner calls `age` on `PRUNING_TIMER`."""
 
     __slots__ = ("_lowest", "_lowest_now", "_port", "leader")
 
     def __init__(self, port: Port) -> None:
         self._port = port
         self.leader: MessageId | None = None
-        """The message whose duplicates prune."""
+        """The id of the message whose duplicates remove links from the broadcast tree."""
         self._lowest = _ABOVE_ALL
-        """The lowest rank of this period and the last."""
+        """The lowest rank (hash) of any message that arrived in this period or the previous one."""
         self._lowest_now = _ABOVE_ALL
-        """The lowest rank of this period alone."""
+        """The lowest rank (hash) of any message that arrived in this period."""
 
     def leads(self, name: MessageId) -> bool:
-        """Record a new message, and return whether it is the leader from now on."""
+        """Record a new message, and return whether it becomes the one whose duplicates prune the tree."""
         own = rank(name)
         if own >= self._lowest_now:
             return False
@@ -74,12 +78,12 @@ class Pruning:
         return True
 
     def any_leads(self, names: Sequence[MessageId]) -> bool:
-        """Do what `leads` does for each of `names`, and return whether one has led. Only the lowest rank matters."""
+        """Record the new messages `names`, and return whether one becomes the message whose duplicates prune."""
         digests = [blake2b(f"{origin}:{counter}".encode(), digest_size=8).digest() for origin, counter in names]
         return self.leads(names[digests.index(min(digests))])
 
     def age(self) -> None:
-        """End a period, so that the ranks of the one before count no longer."""
+        """End a period, so that the message ranks of the previous period no longer count."""
         self._lowest = self._lowest_now
         self._lowest_now = _ABOVE_ALL
         if self._lowest != _ABOVE_ALL:

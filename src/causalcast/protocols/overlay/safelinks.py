@@ -1,28 +1,30 @@
-"""Safe links: what protocols share that deliver in the order in which messages arrive (Nédelec 2018, section 3.2).
+"""Safe links: the common base of the protocols that deliver in order of arrival (Nédelec 2018, section 3.2).
 
 A link from A to B is *safe* if B has received, or will receive before anything else that A sends on it, all that A has
 delivered. Every process forwards each message once on all of its safe links and on no other. Then first arrivals are in
 causal order, whatever links and processes come and go: that a link is safe depends on nothing but the link.
 
 Theory of operation. A link begins unsafe when the membership names a neighbour, and its *opener*, the sending side,
-makes it safe in one of three ways:
+makes it safe by one of three methods:
 
-* Control messages go to the other side over safe links only, each behind what its forwarder has delivered: what they
-  say, and how the link is made safe then, is the protocol's (ping and pong of PC, alpha to rho of PRC). The way is the
-  one over which the membership has just learnt of the neighbour, if there is one, or one that was searched for.
-* A process that joins through a neighbour has delivered nothing: the link to its contact is safe at once. The contact's
-  counts become its own, so that all that was before is old to it, and the link back is safe too. It also gets the
-  latest messages that the contact keeps, or nobody could catch up from a group of newcomers.
-* Where no safe way is found, the other side says what it has, a count per recently active origin, and is sent what it
-  lacks (anti-entropy). This is what finds again what a crashed process took with it, and joins halves that were apart.
-  It costs bytes in proportion to the recently active origins, once a link; section 3.2 of Nédelec 2018 rejects it as
-  the rule.
+* Control messages go to the other side over safe links only, each behind the messages that its forwarder has delivered.
+  Their content, and how the link is then made safe, depends on the protocol (ping and pong of PC, alpha to rho of PRC).
+  Their route (a *way* in the code) is the one over which the membership has just learnt of the neighbour, if there is
+  one, or one that a search has found.
+* A process that joins through a neighbour has delivered nothing: the link to its contact is safe at once. It adopts the
+  contact's counts, so that all earlier messages are old to it, and the link back is safe too. It also gets the latest
+  messages that the contact keeps, or nobody could catch up from a group of newcomers.
+* Where no safe route is found, the other side reports a count per recently active origin, and is sent the messages that
+  it lacks (anti-entropy). This recovers messages that were lost with a crashed process, and merges partitions. It costs
+  bytes in proportion to the recently active origins, once for each link; section 3.2 of Nédelec 2018 rejects it as the
+  general method.
 
 `pc` and `prc` map the printed handlers to the methods here. Asking what the other side has, and skipping, are ours.
 
-What is missing and nobody keeps any more (apart for longer than messages are kept) is skipped openly: the process tells
-its application that it has left the group, with the gaps, and is back, so nothing before that is owed to it. A link
-skips only when its other side has stopped closing the gaps: another neighbour may still keep what this one does not.
+Missing messages that nobody keeps any more, after a partition that outlasted their retention, are skipped openly: the
+process tells its application that it has left the group, with the gaps, and has rejoined, so no earlier message is
+guaranteed to it. A link skips only when its other side has stopped closing the gaps, since another neighbour may still
+keep the messages.
 
 A host may keep a replicated state, see `Rows`. It travels wherever counts travel without their messages: ahead of
 `State` and of the `Skip` that opens a link. A `Skip` that is passed on over a safe link has only the rows that it has
@@ -60,49 +62,49 @@ LINK_TIMER: Final = "link.open"
 AGE_TIMER: Final = "link.age"
 
 WAY_NS: Final = 20_000_000_000
-"""How long the first attempt over a way of safe links may take; each further one twice as long."""
+"""The timeout of the first handshake for a new link over a route of safe links. It doubles with each attempt."""
 SEARCH_NS: Final = 3_000_000_000
-"""How long a search for a way may take; then the next attempt begins."""
+"""The timeout of a search for a route to a new neighbour, after which the next attempt begins."""
 ASK_NS: Final = 5_000_000_000
-"""How long the first attempt by asking may take; each further one twice as long."""
+"""The timeout of the first request for a new neighbour's message counts. It doubles with each attempt."""
 GAP_NS: Final = 1_000_000_000
-"""The pause before a neighbour that lacks more than is kept here is asked again."""
+"""The pause before a neighbour that lacks messages no longer kept here is asked for its counts again."""
 GAP_ASKS: Final = 2
-"""After so many answers in a row that show no progress, the gaps are skipped."""
+"""The number of consecutive answers without progress after which a neighbour is told to skip its gaps."""
 
 MAX_WAYS: Final = 3
-"""Attempts over ways of safe links (MAX_DISCOVERIES), before the other side is asked what it has."""
+"""The most handshakes over routes of safe links (MAX_DISCOVERIES), before the peer is asked for its counts."""
 
 MAX_ATTEMPTS: Final = 8
-"""Attempts of both kinds before the link is abandoned for another neighbour (SWITCH_NEIGHBOUR)."""
+"""The most attempts to make a link safe, before the neighbour is replaced by another (SWITCH_NEIGHBOUR)."""
 
 MAX_DOUBLINGS: Final = 7
-"""How often the time for an attempt doubles at most."""
+"""The most times that the timeout of an attempt to make a link safe is doubled."""
 
 BUFFER: Final = 1024
-"""Messages that may gather while one attempt lasts (maxSize); one more, and the next attempt begins."""
+"""The most messages to buffer during one attempt to make a link safe (maxSize). An overflow starts the next."""
 
 
 class Rows(Protocol):
-    """The application's state, which the host keeps. It has the effects of exactly the messages that are counted."""
+    """The application's replicated state, kept by the host. It reflects exactly the messages counted as delivered."""
 
     archive: CountArchive
-    """The counts of the dormant origins. The host sends and saves them with the rows."""
+    """The message counts of the long-silent origins. The host sends and saves them with the application's state."""
 
     def counts_from(self, peer: ProcessId) -> StagedCounts:
-        """Return the counts that `peer` has sent ahead with its rows, as far as they exceed the archive's."""
+        """Return the message counts that `peer` has sent with its state, as far as they exceed the archived ones."""
 
     def prepare(self, peer: ProcessId) -> bool:
-        """Begin to send the rows to `peer`, once it is its turn. Return whether `finish` may be called."""
+        """Start the state transfer to `peer` when its turn comes, and return whether `finish` may be called."""
 
     def finish(self, peer: ProcessId) -> None:
-        """Send the last changes, so that `peer` has the rows exactly as they are now."""
+        """Send the last changes of the state transfer, so that `peer` has the state exactly as it is now."""
 
     def cancel(self, peer: ProcessId) -> None:
-        """Stop sending the rows to `peer`, if that has begun."""
+        """Stop the state transfer to `peer`, if one has begun."""
 
     def merge(self, peer: ProcessId, rows: bytes) -> bytes | None:
-        """Merge `rows`, or if they are empty those that `peer` has sent ahead.
+        """Merge `rows` into the replicated state, or if they are empty the state that `peer` has transferred.
 
         Returns the rows that have changed, or `None` if these are too many for a `Skip`.
         """
@@ -112,29 +114,29 @@ class Pace(Protocol):
     """The host's congestion control. It sees the queues of its connections, and is told of those in the protocol."""
 
     def backlogged(self, peer: ProcessId) -> None:
-        """Note that much waits for `peer`, see `SafeLinks.withheld_bytes` and `SafeLinks.is_far_behind`."""
+        """Record a large backlog for `peer`. See `SafeLinks.withheld_bytes` and `SafeLinks.is_far_behind`."""
 
     def advanced(self, peer: ProcessId, size: int) -> None:
-        """Note that `peer` has got `size` bytes of that by another link."""
+        """Record that `peer` has received `size` bytes of its backlog over another link."""
 
 
 class RunPort(Protocol):
     """What a host adds to its `Port` for *runs*: consecutive messages of the application that are handled together."""
 
     def send_run(self, destinations: Sequence[ProcessId], messages: list[PathMessage]) -> None:
-        """Do what `Port.send` does for each of `messages`."""
+        """Send all `messages`, in order, to each of `destinations`."""
 
     def deliver_run(self, messages: list[PathMessage]) -> None:
-        """Deliver `messages`, as the ordering would one by one."""
+        """Deliver all `messages` to the application, in order."""
 
 
 class State(WireMessage, frozen=True, array_like=True, gc=False, tag=120):
-    """The contact's counts, which a joiner takes as delivered before it came."""
+    """The contact's message count for each origin, which a joining process adopts as already delivered."""
 
     counts: tuple[tuple[str, int], ...]
     dormant: tuple[tuple[str, int], ...] = ()
     past: int = 0
-    """How many `Past` messages follow."""
+    """The number of `Past` frames that follow, each with a recent message for the joiner to keep."""
 
 
 class Past(WireMessage, frozen=True, array_like=True, gc=False, tag=129):
@@ -144,17 +146,17 @@ class Past(WireMessage, frozen=True, array_like=True, gc=False, tag=129):
 
 
 class Along(WireMessage, frozen=True, array_like=True, gc=False, tag=121):
-    """A control message on its way over safe links."""
+    """A control message of a new link's handshake, which is forwarded along a route of safe links."""
 
     kind: str
     number: int
     opener: str
     path: tuple[str, ...]
-    """Everyone on the way, from whom it comes to whom it goes."""
+    """The members on the control message's route, from its sender to its final receiver."""
 
 
 class Broken(WireMessage, frozen=True, array_like=True, gc=False, tag=122):
-    """Tells the opener that the way of its attempt `number` is interrupted."""
+    """Tells the process that opens a link that the route of its handshake attempt `number` is broken."""
 
     number: int
 
@@ -173,20 +175,20 @@ class Have(WireMessage, frozen=True, array_like=True, gc=False, tag=124):
 
 
 class AskAbout(WireMessage, frozen=True, array_like=True, gc=False, tag=214):
-    """An `Ask` whose answer must list these origins, because they are active at the sender."""
+    """A request for message counts whose answer must list `origins`, because they are active at the sender."""
 
     number: int
     origins: list[str]
 
 
 class HaveSummary(WireMessage, frozen=True, array_like=True, gc=False, tag=215):
-    """A `Have` that lists only some counts, and summarizes the rest. Only members with an archive exchange it."""
+    """An answer that lists some origins' message counts and summarizes the rest, between members with archives."""
 
     number: int
     counts: tuple[tuple[str, int], ...]
     digest: int
     messages: int
-    """With `digest`, the `ArchiveSummary` of the rest."""
+    """The sum of the unlisted message counts. With `digest`, it forms their `ArchiveSummary`."""
 
 
 class Skip(WireMessage, frozen=True, array_like=True, gc=False, omit_defaults=True, tag=125):
@@ -194,29 +196,29 @@ class Skip(WireMessage, frozen=True, array_like=True, gc=False, omit_defaults=Tr
 
     counts: tuple[tuple[str, int], ...]
     rows: bytes = b""
-    """With a state, and on a safe link: the rows that the lost messages have changed at the sender."""
+    """With a replicated state and on a safe link, the rows that the lost messages have changed at the sender."""
 
 
 class Opening(msgspec.Struct, eq=False, gc=False):
     """An outgoing link that is not safe yet."""
 
     route: tuple[ProcessId, ...]
-    """The way over others that the membership knew."""
+    """The route to the new neighbour through other members, as the membership layer reported it."""
     number: int = 0
     """The number of the present attempt. A message with another number belongs to an abandoned attempt."""
     attempts: int = 0
     under_way: bool = False
-    """Whether this attempt has a way, and its control messages are on it."""
+    """Whether the current attempt to make the link safe has found a route, and has sent its handshake along it."""
     buffer: list[PathMessage] | None = None
     """The messages delivered since the protocol began to buffer for this link; `None` before that."""
     gaps: tuple[tuple[str, int], ...] = ()
-    """The other side's counts at its last answer, of the origins of which it lacked more than is kept here."""
+    """The peer's last reported counts of the origins for which it lacked messages that are no longer kept here."""
     stalls: int = 0
-    """Answers in a row in which none of these had grown."""
+    """The number of consecutive answers in which the peer has made no progress on its gaps."""
     is_asked: bool = False
-    """Whether this attempt is an `Ask` that has no answer yet."""
+    """Whether the current attempt has asked the peer for its message counts, and has no answer yet."""
     is_asked_about: bool = False
-    """Whether this attempt has gone on with an `AskAbout`."""
+    """Whether the current attempt has already asked the peer for the counts of specific origins (`AskAbout`)."""
 
 
 class SafeLinks(Dissemination):
@@ -252,7 +254,7 @@ class SafeLinks(Dissemination):
     )
     timers: ClassVar[tuple[str, ...]] = (LINK_TIMER, AGE_TIMER, SEARCH_TIMER)
     transfers_state: ClassVar[bool] = True
-    """A join is complete with the contact's `State`."""
+    """Tells the membership layer that a join is complete only when the contact's message counts have arrived."""
 
     def __init__(self, port: Port, membership: Overlay, retention: Retention = DEFAULT_RETENTION) -> None:
         self._port = port
@@ -263,9 +265,9 @@ class SafeLinks(Dissemination):
         self._pace: Pace | None = None
         self._room = 0
         self.on_catch_up: Callable[[ProcessId, int], None] | None = None
-        """Called when a peer has been sent so many messages at once that were delivered here earlier."""
+        """Called with a peer and a number of messages, after that backlog was sent to the peer at once."""
         self._saved: dict[ProcessId, int] | None = None
-        """The counts that `restore` has given, until this process is in a group."""
+        """The message counts that were restored from disk, kept until this process is in a group."""
         self._searches = Search(port)
         self._max_size = BUFFER
         self._max_attempts = MAX_ATTEMPTS
@@ -276,26 +278,30 @@ class SafeLinks(Dissemination):
         self._opening: dict[ProcessId, Opening] = {}
         """The neighbours to which the link is not safe yet."""
         self._past: tuple[ProcessId, int, list[PathMessage]] | None = None
-        """The contact, how many `Past` it sends, and those so far. Only all of them together are free of gaps."""
+        """During a join: the contact, how many `Past` messages it sends, and the ones received so far.
+
+        Only the complete list is free of gaps.
+        """
 
     # ------------------------------------------------------------------ what a host on sockets adds
 
     def carry(self, rows: Rows) -> None:
-        """Keep a state. Call this before `start`. The counts say what the rows contain, so no origin is forgotten."""
+        """Attach a replicated state, before `start`. Its message counts describe it, so no origin is forgotten."""
         self._rows = rows
         self._ledger = ArchivingLedger(self._retention, rows.archive)
 
     def restore(self, counts: dict[ProcessId, int]) -> None:
-        """Note that the rows come from a disk, and contain the messages of the archive and of `counts`.
+        """Record that the state was loaded from disk, and reflects the messages of the archive and of `counts`.
 
         Call this before `start`. Most of `counts` are active at the contact, and need not enter the archive.
         """
         self._saved = counts
 
     def count_restored(self) -> None:
-        """Count the restored messages as delivered. A join does this itself, and a founder's host must.
+        """Count the restored messages as delivered. A join calls this itself, and an initial member's host must.
 
-        The contact may lack some, so the link to it is not safe after all. It is opened anew, which compares the two.
+        The contact may lack some of them, so the link to it is not safe after all. It is reopened, which compares the
+        counts of both ends.
         """
         if self._saved is None:
             return
@@ -310,7 +316,7 @@ class SafeLinks(Dissemination):
         self._ledger.hold_beyond(self._port.name, confirmed)
 
     def report_to(self, pace: Pace, room: int) -> None:
-        """Tell `pace` of each peer that is far behind, or for which `room` bytes are withheld."""
+        """Report to `pace` each peer that is far behind, or whose queued payloads reach `room` bytes."""
         self._pace = pace
         self._room = room
 
@@ -323,7 +329,7 @@ class SafeLinks(Dissemination):
         return {}
 
     def is_far_behind(self, peer: ProcessId) -> bool:
-        """Whether `peer` lacks more than is kept here, but still gets it by other links.
+        """Whether `peer` lacks messages that are no longer kept here, but is still receiving them over other links.
 
         Its link cannot open until it has caught up. If its other links are replaced before that, it has a gap.
         """
@@ -331,24 +337,24 @@ class SafeLinks(Dissemination):
         return opening is not None and bool(opening.gaps) and opening.stalls < GAP_ASKS
 
     def has_asked(self, peer: ProcessId) -> bool:
-        """Whether the link to `peer` waits for the answer to an `Ask`."""
+        """Whether this process has asked `peer` for its message counts, and awaits the answer to open the link."""
         return peer in self._opening and self._opening[peer].is_asked
 
     def send_behind(self, peer: ProcessId, message: WireMessage) -> None:
-        """Send a message of the host over the safe link to `peer`, behind all that was delivered here."""
+        """Send a host's message over the safe link to `peer`, after all messages that this process has delivered."""
         self._behind(peer, message)
 
     def receives_from(self, peer: ProcessId) -> bool:
-        """Whether this process is a member, and takes the messages that come over the link from `peer`."""
+        """Whether this process is a member, and accepts the messages that arrive over the link from `peer`."""
         return self._membership.member and self._carries(peer)
 
     def retry_broken_ways(self) -> None:
-        """If no link is safe, begin the next attempt for each link that has a way, since its first hop has gone."""
+        """If no link is safe any more, retry each link handshake in progress, since its route's first hop is gone."""
         for peer in [each for each, opening in self._opening.items() if opening.under_way and not self._safe]:
             self._attempt(peer)
 
     def was_away(self, nanoseconds: int) -> None:
-        """End the periods whose timers this process has missed, so that it serves no message that others forgot."""
+        """End the retention periods missed during a pause, so that no message is resent that others have forgotten."""
         period_ns = self._retention.period_ns
         periods = 0 if period_ns is None else nanoseconds // period_ns
         for _ in range(min(periods, 2 * self._retention.forget_after)):
@@ -366,35 +372,35 @@ class SafeLinks(Dissemination):
     def _count_run(
         self, sender: ProcessId, messages: Iterator[PathMessage], run: list[PathMessage]
     ) -> PathMessage | None:
-        """Move the next `messages` that are simply new to `run`, and raise their counts in `Ledger.recent`.
+        """Move the next `messages` that are new and in order to `run`, and raise their counts in `Ledger.recent`.
 
         Returns the first message that needs `receive`, or `None` at the end.
         """
         return next(messages, None)
 
     def _pass_run_on(self, run: list[PathMessage], sender: ProcessId | None, port: RunPort) -> None:
-        """Do all that the protocol adds to the delivery of each message of `run`. It is called only if `takes_runs`."""
+        """Forward a batch of just delivered messages, and update the protocol's tables. Called only if `takes_runs`."""
 
     def _carries(self, sender: ProcessId) -> bool:
         """Whether the link from `sender` is safe as far as is known at this end."""
         return True
 
     def _control(self, message: Along) -> None:
-        """Handle a control message that has reached the end of its way."""
+        """Handle a control message of a link handshake that has reached the end of its route."""
 
     def _begin(self, peer: ProcessId, opening: Opening, path: tuple[ProcessId, ...]) -> None:
         """Try to make the link safe along `path`, whose first link is safe."""
 
     def _find_way(self, peer: ProcessId, opening: Opening) -> bool:
-        """Begin an attempt over a way of safe links; return false if the other side is to be asked instead."""
+        """Start a handshake over a route of safe links, or return false if `peer` is to be asked for its counts."""
         return opening.attempts == 1 and self._try_known_way(peer, opening)
 
     def _behind(self, peer: ProcessId, message: WireMessage) -> None:
-        """Send on a safe link behind all that was delivered here."""
+        """Send `message` over the safe link to `peer`, after all messages that this process has delivered."""
         self._port.send((peer,), message)
 
     def _will_receive(self, peer: ProcessId, number: int) -> None:
-        """Prepare for a link from `peer`, which is told the counts now and will send all beyond them."""
+        """Prepare for a link from `peer`, which is now sent this process's counts and will send all later messages."""
 
     def _skipped(self, sender: ProcessId, end_of: Callable[[ProcessId], int]) -> None:
         """Record that no message up to `end_of(origin)` is new from now on, and that none will come from `sender`."""
@@ -405,11 +411,11 @@ class SafeLinks(Dissemination):
     def _catch_up(
         self, peer: ProcessId, number: int, messages: list[PathMessage], counts: tuple[tuple[str, int], ...]
     ) -> None:
-        """The link becomes safe with these messages, which `peer` lacks; it has those of `counts`."""
+        """Start the newly safe link to `peer` with the `messages` that it lacks. `counts` say what it already has."""
         self._send_earlier(peer, messages)
 
     def _send_earlier(self, peer: ProcessId, messages: list[PathMessage]) -> None:
-        """Send `peer` the messages with which its link begins."""
+        """Send `peer` the backlog of already delivered messages with which its new link begins."""
         for message in messages:
             self._port.send((peer,), message)
         if self.on_catch_up is not None:
@@ -430,7 +436,7 @@ class SafeLinks(Dissemination):
         return False
 
     def broadcast_run(self, run: list[PathMessage], port: RunPort) -> None:
-        """Do what `broadcast` does for each of the next own messages."""
+        """Broadcast a batch of this process's next messages, in one step for each link if possible."""
         last = run[-1]
         if not (self.takes_runs and self._safe and last.origin in self._ledger.recent):
             for message in run:
@@ -442,10 +448,10 @@ class SafeLinks(Dissemination):
         self._pass_run_on(run, None, port)
 
     def receive_run(self, sender: ProcessId, messages: Iterator[PathMessage], port: RunPort) -> None:
-        """Do what `receive` does for each of `messages`, with the same deliveries, state and output on each link.
+        """Receive `messages` as a batch, with the deliveries, state and output of receiving them one by one.
 
-        The messages may have several origins. Those that are simply new take one step for each link, instead of one
-        for each message and link. Raises `ProtocolViolationError`.
+        The messages may have several origins. Messages that are new and in order take one step for each link, instead
+        of one for each message and link. Raises `ProtocolViolationError`.
         """
         while True:
             run: list[PathMessage] = []
@@ -474,7 +480,7 @@ class SafeLinks(Dissemination):
         return others
 
     def _remember(self, message: PathMessage) -> None:
-        """Count and keep a delivered message, and add it to the buffers. A full buffer ends its attempt."""
+        """Record a delivered message, and buffer it for each opening link. An overflow restarts the link's attempt."""
         self._ledger.add(message)
         if not self._aging:
             self._age_later()
@@ -490,7 +496,7 @@ class SafeLinks(Dissemination):
             self._attempt(peer)
 
     def receive(self, sender: ProcessId, message: WireMessage) -> None:
-        """A message, or what makes links safe."""
+        """Handle an application message, or a control message that serves to make a link safe."""
         match message:
             case PathMessage(counter=counter):
                 if counter < 1:
@@ -513,7 +519,7 @@ class SafeLinks(Dissemination):
                 self._take_over(sender, message)
 
     def _take_part(self, sender: ProcessId, message: Seek | Help | Found) -> None:
-        """Handle a message of a search."""
+        """Handle a message of the search for a route of safe links between two new neighbours."""
         match message:
             case Seek():
                 self._found(self._searches.seek(message, sender, self._safe))
@@ -524,7 +530,7 @@ class SafeLinks(Dissemination):
                 self._found(message)
 
     def _take_over(self, sender: ProcessId, message: WireMessage) -> None:
-        """Handle counts and messages of others that this process takes over without delivering them."""
+        """Handle a frame with counts or messages that this process adopts without delivering: a join's, or a skip's."""
         match message:
             case State(counts, dormant, due):
                 if not self._membership.member and sender in self._safe:
@@ -534,7 +540,8 @@ class SafeLinks(Dissemination):
             case Past(past):
                 self._inherit(sender, past)
             case Skip(counts, rows):
-                # Changed rows make sense only behind all messages that the link has carried before.
+                # Changed rows are valid only after all messages that the link has carried before, so the link must be
+                # safe.
                 if not rows or self._carries(sender):
                     self._skip(sender, counts, rows)
             case _:
@@ -550,7 +557,7 @@ class SafeLinks(Dissemination):
                 self._age_later()
 
     def _interrupted(self, number: int) -> None:
-        """Begin the next attempt for the link whose attempt `number` has found its way broken."""
+        """Retry making a link safe, because the route of its attempt `number` is broken."""
         for peer, opening in self._opening.items():
             if opening.number == number:
                 opening.route = ()
@@ -558,7 +565,7 @@ class SafeLinks(Dissemination):
                 break
 
     def _along(self, message: Along) -> None:
-        """Pass a control message on over a safe link, handle it at its end, or report that its way is broken."""
+        """Forward a control message along its route, handle it at the route's end, or report the route as broken."""
         path = message.path
         me = self._port.name
         if me not in path:
@@ -602,7 +609,7 @@ class SafeLinks(Dissemination):
         self._forget(peer)
 
     def _forget(self, peer: ProcessId) -> None:
-        """Drop all that was kept for the links to and from `peer`."""
+        """Drop all state of the links to and from `peer`."""
         self._close_outgoing(peer)
         if self._past is not None and self._past[0] == peer:
             self._past = None
@@ -610,17 +617,17 @@ class SafeLinks(Dissemination):
             self._port.cancel_timer((LINK_TIMER, peer))
 
     def _close_outgoing(self, peer: ProcessId) -> None:
-        """Count the link to `peer` as unsafe, and drop what waits on it."""
+        """Mark the link to `peer` as unsafe, and drop the messages that are queued on it."""
         self._safe.pop(peer, None)
 
     def _reopen(self, peer: ProcessId) -> None:
-        """Count the safe link to `peer` as unsafe, and ask what `peer` has."""
+        """Mark the safe link to `peer` as unsafe, and ask `peer` for its message counts to make it safe again."""
         self._close_outgoing(peer)
         self._opening[peer] = Opening((), attempts=MAX_WAYS)
         self._attempt(peer)
 
     def _attempt(self, peer: ProcessId) -> None:
-        """Begin the next attempt to make the link to `peer` safe: by a known way, by a search, or by asking."""
+        """Start the next attempt to make the link to `peer` safe: by a known route, a search, or comparing counts."""
         opening = self._opening[peer]
         opening.buffer = None
         opening.under_way = False
@@ -644,14 +651,14 @@ class SafeLinks(Dissemination):
             self._port.send((peer,), Ask(opening.number))
 
     def _try_known_way(self, peer: ProcessId, opening: Opening) -> bool:
-        """Try the way over which the membership has learnt of `peer`; return false if it does not begin safely."""
+        """Start a handshake over the route that introduced `peer`. Return false if its first link is not safe."""
         is_usable = len(opening.route) > 1 and opening.route[1] in self._safe
         if is_usable:
             self._try_way(peer, opening, opening.route)
         return is_usable
 
     def _search(self, peer: ProcessId, opening: Opening, *, floods: bool) -> bool:
-        """Begin a search for a way to `peer`; return false if there is no safe link to search over."""
+        """Start a search for a route to `peer`. Return false if there is no safe link to search over."""
         if not self._safe:
             return False
         self._port.set_timer(SEARCH_NS, (LINK_TIMER, peer))
@@ -660,7 +667,7 @@ class SafeLinks(Dissemination):
         return True
 
     def _found(self, found: Found | None) -> None:
-        """Try the way, if it is usable and its link still waits for one."""
+        """Start a handshake over the route that a search has found, if it is usable and its link still needs one."""
         if found is None:
             return
         opening = self._opening.get(found.target)
@@ -683,7 +690,7 @@ class SafeLinks(Dissemination):
         return self._opening.pop(peer)
 
     def _tell_counts(self, sender: ProcessId, question: Ask | AskAbout) -> None:
-        """Tell a neighbour what this process has."""
+        """Answer a neighbour's question with this process's count of delivered messages for each origin."""
         if sender not in self._membership.neighbours or not self._membership.member:
             return
         ledger = self._ledger
@@ -695,7 +702,7 @@ class SafeLinks(Dissemination):
             self._port.send((sender,), Have(question.number, ledger.counts() + ledger.dormant()))
 
     def _answered(self, sender: ProcessId, answer: Have | HaveSummary) -> None:
-        """Work out the counts of `sender` from its answer, and go on opening the link to it."""
+        """Derive the message counts of `sender` from its answer, and continue opening the link to it."""
         opening = self._opening.get(sender)
         if opening is None or opening.number != answer.number:
             return
@@ -708,7 +715,7 @@ class SafeLinks(Dissemination):
         elif (rest := ledger.archive.summary(without=answer.counts)).digest == answer.digest:
             self._send_lacking(sender, opening, ledger.completed(answer.counts))
         elif not opening.is_asked_about and (unlisted := ledger.listed().keys() - dict(answer.counts).keys()):
-            # Origins become dormant at different times, so the other side may only have archived these first.
+            # Origins become dormant at different times, so the peer may merely have archived the unlisted ones earlier.
             opening.is_asked_about = True
             opening.is_asked = True
             self._port.set_timer(ASK_NS, (LINK_TIMER, sender))
@@ -717,7 +724,7 @@ class SafeLinks(Dissemination):
             self._reconcile_archives(sender, opening, is_giver=rest.messages >= answer.messages)
 
     def _reconcile_archives(self, peer: ProcessId, opening: Opening, *, is_giver: bool) -> None:
-        """Give the state to `peer`, whose archive differs, or else wait for its state. Then ask again."""
+        """Send the replicated state to `peer`, whose archived counts differ, or wait for its state. Then ask again."""
         assert self._rows is not None
         opening.gaps = ()
         opening.stalls += 1
@@ -727,7 +734,7 @@ class SafeLinks(Dissemination):
             opening.stalls = 0
             self._rows.finish(peer)
             self._port.send((peer,), Skip(self._ledger.counts()))
-            # At once, while the messages that follow the state are still kept.
+            # Ask again immediately, while the messages that follow the transferred state are still kept.
             self._ask_again(peer, opening, after_ns=0)
             return
         self._ask_again(peer, opening, after_ns=GAP_NS)
@@ -737,7 +744,7 @@ class SafeLinks(Dissemination):
         self._port.set_timer(after_ns, (LINK_TIMER, peer))
 
     def _send_lacking(self, sender: ProcessId, opening: Opening, counts: tuple[tuple[str, int], ...]) -> None:
-        """Send `sender` what its `counts` lack, which makes the link safe. At a gap, ask again or skip."""
+        """Send `sender` the messages beyond its `counts`, which makes the link safe. At a gap, ask again or skip."""
         messages, gaps = self._ledger.lacking(counts)
         if gaps:
             theirs = dict(counts)
@@ -777,7 +784,7 @@ class SafeLinks(Dissemination):
     # ------------------------------------------------------------------ loss
 
     def _lapse(self, gaps: tuple[Gap, ...]) -> None:
-        """Tell the application that it has missed these messages."""
+        """Tell the application that it has missed the messages in `gaps`, as a leave followed by a rejoin."""
         self._port.announce(MembershipChanged(left=(self._port.name,), missed=gaps))
         self._port.announce(MembershipChanged(joined=(self._port.name,)))
 
@@ -795,7 +802,7 @@ class SafeLinks(Dissemination):
             ends = {origin: staged.count(origin) for origin in origins} | ends
         lost = {origin: end for origin, end in sorted(ends.items()) if end > ledger.count(origin)}
         gaps = tuple(Gap(origin, ledger.count(origin) + 1, end) for origin, end in lost.items())
-        # Without a gap a merge changes nothing, and only frees what was sent ahead.
+        # Merge even without a gap: that changes no row, but frees the state that the peer has transferred.
         changed = b"" if self._rows is None else self._rows.merge(sender, rows)
         if bulk is not None:
             gaps = tuple(chain(gaps, bulk.commit(unreported=ends)))
@@ -809,12 +816,13 @@ class SafeLinks(Dissemination):
                 if changed is not None:
                     self._behind(peer, Skip(tuple(lost.items()), changed))
                 else:
-                    # Later messages must not overtake so many rows, so the link is opened anew with the whole state.
+                    # The changes are too large for a `Skip`, and later messages must not overtake them. So reopen the
+                    # link with a full state transfer.
                     self._reopen(peer)
         self._skipped(
             sender, lambda origin: ends.get(origin, 0) if bulk is None or origin in ends else bulk.count(origin)
         )
-        # A buffer cannot tell of the gap inside it.
+        # Restart each handshake that buffers messages, since its buffer cannot represent the gap.
         for peer in [peer for peer, opening in self._opening.items() if gaps and opening.buffer is not None]:
             self._attempt(peer)
 
@@ -826,7 +834,7 @@ class SafeLinks(Dissemination):
             self._port.set_timer(self._retention.period_ns, AGE_TIMER)
 
     def timer(self, timer: Timer) -> None:
-        """An attempt took too long, a search is old, or a period is over."""
+        """Handle a timer: retry a link handshake that timed out, expire old searches, or end a retention period."""
         if timer == AGE_TIMER:
             self._aging = False
             if self._ledger.age():
@@ -839,7 +847,7 @@ class SafeLinks(Dissemination):
     standing: ClassVar[frozenset[str]] = frozenset({"safe", "dormant"})
 
     def tables(self) -> dict[str, int]:
-        """Sizes of its tables; `safe` and `opening` are links, `buffered` the messages that wait for the latter."""
+        """Return the table sizes. `safe` and `opening` count links, and `buffered` the messages for opening links."""
         buffered = sum(len(opening.buffer or ()) for opening in self._opening.values())
         return {
             "safe": len(self._safe),
@@ -854,20 +862,20 @@ class SafeLinks(Dissemination):
 
     @property
     def position(self) -> int:
-        """See `Ledger.position`."""
+        """The number of messages that this process has recorded, as a position for `counts_at`. A gap adds many."""
         return self._ledger.position
 
     @property
     def kept_count(self) -> int:
-        """See `Ledger.kept_count`."""
+        """How many delivered messages are kept for retransmission over new links."""
         return self._ledger.kept_count
 
     def counts_at(self, position: int) -> tuple[tuple[str, int], ...]:
-        """See `Ledger.counts_at`."""
+        """Return the message counts at an earlier `position`, or nothing unless all later messages are still kept."""
         return self._ledger.counts_at(position)
 
     def active_counts(self) -> tuple[tuple[str, int], ...]:
-        """The counts of the origins that are not dormant."""
+        """Return the message counts of the origins that are not dormant (long silent)."""
         return self._ledger.counts()
 
     def count(self, origin: ProcessId) -> int:

@@ -1,7 +1,7 @@
-"""The search for a way of safe links between two processes that have just become neighbours (Dias 2020, DISCOVERY).
+"""The search for a route of safe links between two processes that have just become neighbours (Dias 2020, DISCOVERY).
 
 Dias 2020 floods the whole overlay from one end, and back from the other. Here both ends flood at once, and only so far
-that each reaches about `REACH` processes; a process that both floods reach knows a way. Two random sets of that many
+that each reaches about `REACH` processes; a process that both floods reach knows a route. Two random sets of that size
 out of 10,000 have about six in common, and about a thousand messages are sent instead of twice the links of the
 overlay.
 
@@ -11,9 +11,10 @@ overlay.
 | algorithm 3, flood; algorithm 4, receive DISCOVERY | `Search.seek` |
 | traversals | `Search.traversals` |
 
-To ask the other end what it has instead (see `safelinks`) costs two messages with a count per recently active origin:
-less, in bytes too, than those thousand messages, unless the origins are thousands. So with fewer than `FEW_ORIGINS`
-nothing is searched for, and the exchange over safe ways serves the links whose way the membership knows.
+Asking the other end for its counts instead (see `safelinks`) costs two messages with a count per recently active
+origin. That is less than the thousand messages, in bytes too, unless there are thousands of origins. So with fewer than
+`FEW_ORIGINS` there is no search, and the handshake over safe links serves only the links whose route the membership
+knows.
 
 A search that `floods` has no limit of hops, as printed. It costs up to four messages for each link of the overlay.
 """
@@ -32,45 +33,46 @@ if TYPE_CHECKING:
     from causalcast.protocols.port import Port
 
 FEW_ORIGINS: Final = 1_000
-"""With fewer origins heard of lately the other end is asked what it has, without a search."""
+"""The fewest active origins for which a route search is cheaper than asking the new neighbour for its counts."""
 
 REACH: Final = 250
-"""How many processes each end of a search reaches, about."""
+"""The approximate number of processes that each end of a route search reaches."""
 
 FLOOD_HOPS: Final = 2**30
-"""The hops of a search that floods."""
+"""The hop limit of a route search that floods the whole overlay, which is effectively unlimited."""
 
 SEARCHES: Final = 512
-"""Of so many searches a process remembers where they came from (`traversals` of the print), the latest. A flood
-displaces none: only being remembered ends it.
+"""The number of recent route searches whose paths a process remembers (`traversals` in the paper).
+
+A flooding search evicts no entry, since a flood ends only because processes remember it.
 """
 
 FORGET_NS: Final = 30_000_000_000
-"""After this time, and at most twice as long, a search is forgotten."""
+"""The time after which a process forgets a route search. It may be remembered for up to twice as long."""
 
 SEARCH_TIMER: Final = "search.age"
 
 
 class Seek(WireMessage, frozen=True, array_like=True, gc=False, tag=126):
-    """One end's search, on its way out."""
+    """A probe that spreads from one end of a new link, to find a route of safe links to the other end."""
 
     opener: str
     number: int
     target: str
     hops: int
     path: tuple[str, ...]
-    """From one end to the sender."""
+    """The processes that the probe has visited, from the end that started it to the sender."""
 
 
 class Help(WireMessage, frozen=True, array_like=True, gc=False, omit_defaults=True, tag=127):
-    """The opener asks the other end of the new link to search too."""
+    """Asks the other end of a new link to search from its side too for a route of safe links between the two."""
 
     number: int
     floods: bool = False
 
 
 class Found(WireMessage, frozen=True, array_like=True, gc=False, tag=128):
-    """Tells the opener of a way of safe links to `target`."""
+    """Tells the process that opens a link about a route of safe links to `target`."""
 
     number: int
     target: str
@@ -78,30 +80,30 @@ class Found(WireMessage, frozen=True, array_like=True, gc=False, tag=128):
 
 
 class Search:
-    """The searches that pass through one process. Methods get `safe`, the neighbours to which its links are safe."""
+    """The route searches that pass through one process. An argument `safe` lists its neighbours with safe links."""
 
     __slots__ = ("_forgetting", "_port", "traversals")
 
     def __init__(self, port: Port) -> None:
         self._port = port
         self.traversals: dict[tuple[ProcessId, int], dict[ProcessId, tuple[ProcessId, ...]]] = {}
-        """By opener and number of a search, the way from each of its ends to this process."""
+        """By opener and number of a route search, the path from each end of the new link to this process."""
         self._forgetting: list[tuple[ProcessId, int]] | None = None
-        """The searches that were known when the timer was set; `None` while it is not set."""
+        """The route searches to forget when the expiry timer fires; `None` while that timer is not set."""
 
     @staticmethod
     def pays(origins: int) -> bool:
-        """Whether a search costs less than to ask the other end about so many origins."""
+        """Whether a route search costs less than asking the new neighbour for the counts of `origins` origins."""
         return origins >= FEW_ORIGINS
 
     def begin(
         self, opener: ProcessId, number: int, target: ProcessId, safe: Collection[ProcessId], *, floods: bool = False
     ) -> Found | None:
-        """Search from this process, which is one of the two ends. Returns what `seek` returns."""
+        """Start a route search from this end of a new link. Return a route if this process opens it and has one."""
         return self.seek(Seek(opener, number, target, FLOOD_HOPS if floods else _hops(len(safe)), ()), None, safe)
 
     def seek(self, message: Seek, sender: ProcessId | None, safe: Collection[ProcessId]) -> Found | None:
-        """Take part in a search. A way that it completes goes to the opener: it is returned if that is this process."""
+        """Record and forward a search probe. A completed route is sent to the link's opener, or returned there."""
         me = self._port.name
         path = (*message.path, me)
         end = path[0]
@@ -135,7 +137,7 @@ class Search:
             self._port.set_timer(FORGET_NS, SEARCH_TIMER)
 
     def forget(self) -> None:
-        """`SEARCH_TIMER` is due: drop the searches that are old."""
+        """Drop the route searches that were already known when the expiry timer was set."""
         for key in self._forgetting or ():
             self.traversals.pop(key, None)
         self._forgetting = None
@@ -144,7 +146,7 @@ class Search:
 
 
 def _hops(degree: int) -> int:
-    """How far a search must go to reach `REACH` processes."""
+    """Return how many hops a search needs to reach `REACH` processes, if each has `degree` neighbours."""
     reached = degree
     hops = 1
     while reached < REACH and hops < REACH and degree > 1:

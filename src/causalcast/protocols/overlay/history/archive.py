@@ -28,17 +28,23 @@ if TYPE_CHECKING:
     from causalcast.protocols.overlay.history.identity import MessageId
 
 BUCKETS: Final = 4096
-"""Peers and journals depend on this number. The digests of so many buckets fit the smallest frame."""
+"""The number of hash buckets for the archived message counts. Peers and journals depend on it.
+
+The digests of all buckets fit the smallest frame.
+"""
 
 _decode: Final = msgspec.msgpack.Decoder(dict[str, int]).decode
 
 
 class ArchiveSummary(NamedTuple):
-    """What stands for many counts in a comparison."""
+    """A digest and a total that stand for many origins' message counts when two members compare them."""
 
     digest: int
     messages: int
-    """The sum of the counts. Of two archives that differ, one whose sum is not smaller has what the other lacks."""
+    """The sum of the message counts.
+
+    Of two archives that differ, one whose sum is not smaller counts messages that the other lacks.
+    """
 
 
 class _Bucket(msgspec.Struct, frozen=True, gc=False):
@@ -63,7 +69,7 @@ def _number_of(origin: ProcessId) -> int:
 
 
 class CountArchive:
-    """A count for each of many origins. Methods that take a bucket's `data` raise `msgspec.DecodeError`."""
+    """A message count for each of many origins. Methods that take a bucket's `data` raise `msgspec.DecodeError`."""
 
     __slots__ = ("_buckets", "_digest", "_messages", "_origins")
 
@@ -77,27 +83,27 @@ class CountArchive:
         return self._origins
 
     def count(self, origin: ProcessId) -> int:
-        """Return the count of `origin`, or 0."""
+        """Return the archived message count of `origin`, or 0."""
         data = self._bucket(_number_of(origin)).data
         return _decode(data).get(origin, 0) if origin.encode() in data else 0
 
     def items(self) -> Iterator[MessageId]:
-        """Yield each origin with its count."""
+        """Yield each archived origin with its message count."""
         for bucket in self._buckets.values():
             yield from _decode(bucket.data).items()
 
     def assign(self, counts: Iterable[MessageId]) -> None:
-        """Set these counts, also where that lowers one. A count of 0 removes its origin."""
+        """Set each origin's message count in `counts`, even if that lowers it. A count of 0 removes the origin."""
         for number, changes in _by_bucket(counts).items():
             self._change(number, changes)
 
     def merge(self, counts: Iterable[MessageId]) -> None:
-        """Take over those of `counts` that are higher than the present ones."""
+        """Raise each origin's archived message count to its value in `counts`, if that is higher."""
         for number, theirs in _by_bucket(counts).items():
             self._change(number, self._higher(number, theirs))
 
     def summary(self, without: Iterable[MessageId]) -> ArchiveSummary:
-        """Return the summary of the counts of all origins but those in `without`."""
+        """Return the digest and the sum of the message counts of all origins that are not in `without`."""
         digest = self._digest
         messages = self._messages
         for number, left_out in _by_bucket(without).items():
@@ -115,7 +121,7 @@ class CountArchive:
         return {number: bucket.digest for number, bucket in self._buckets.items()}
 
     def buckets_unlike(self, digests: dict[int, int]) -> Iterator[tuple[int, bytes]]:
-        """Yield the number and data of each bucket that differs from `digests`, and enter its digest there.
+        """Yield the number and data of each bucket whose digest differs from `digests`, and update `digests`.
 
         The archive may change meanwhile. A further call with the same `digests` then yields what has changed.
         """
@@ -126,7 +132,7 @@ class CountArchive:
                 yield number, bucket.data
 
     def merge_bucket(self, number: int, data: bytes) -> None:
-        """Take over the higher counts of another archive's bucket."""
+        """Raise the message counts of bucket `number` to the values in another archive's encoded bucket `data`."""
         if number in self._buckets:
             self._change(number, self._higher(number, _decode(data)))
         else:
@@ -164,10 +170,10 @@ class _StagedBucket(NamedTuple):
 
 
 class StagedCounts:
-    """The counts of another archive that exceed those of `archive`, set aside until the rows with their effects count.
+    """Higher message counts from another member's archive, held back until that member's state is merged.
 
-    Rows and counts must change in one step. So each bucket is compared and merged into a copy when it comes, and
-    `commit` only puts the copies in place.
+    The application's rows and the counts must change in one step. So each bucket is compared and merged into a copy
+    when it arrives, and `commit` only puts the copies in place.
     """
 
     __slots__ = ("_archive", "_staged")
@@ -180,11 +186,11 @@ class StagedCounts:
         return sum(len(staged.gaps) for staged in self._staged.values())
 
     def origins(self) -> Iterable[ProcessId]:
-        """Return the origins that have a staged count."""
+        """Return the origins for which a higher message count waits to be committed."""
         return (gap.origin for staged in self._staged.values() for gap in staged.gaps)
 
     def count(self, origin: ProcessId) -> int:
-        """Return the staged count of `origin`, or 0."""
+        """Return the message count of `origin` that waits to be committed, or 0."""
         staged = self._staged.get(_number_of(origin))
         return 0 if staged is None else next((gap.last for gap in staged.gaps if gap.origin == origin), 0)
 
@@ -200,7 +206,7 @@ class StagedCounts:
         self._staged[number] = _StagedBucket(before, _packed(counts), tuple(gaps))
 
     def commit(self, unreported: Iterable[ProcessId]) -> Iterator[Gap]:
-        """Raise the archive's counts. Return the messages that this skips, but for those of the `unreported` origins.
+        """Apply the staged counts to the archive, and return the skipped messages, except of `unreported` origins.
 
         A bucket is merged again only if the archive has changed it since `add`.
         """

@@ -26,11 +26,13 @@ if TYPE_CHECKING:
     from causalcast.protocols.overlay.history.retention import Retention
 
 LISTED_ORIGINS: Final = 1024
-"""The origins of a gap become active, and are listed to the neighbours, only if they are at most so many."""
+"""The most origins that one gap may mark as active. Beyond it, their counts go directly into the archive."""
 
 
 class ArchivingLedger(Ledger):
-    """A `Ledger` whose dormant counts are in `archive`. An active origin's count is at least its archived one.
+    """A `Ledger` that keeps the message counts of long-silent origins in `archive`, and so forgets none.
+
+    An active origin's count is at least its archived count.
 
     The counts that `lacking` is given need to list only the origins that are active here or differ from the archive.
     """
@@ -48,22 +50,22 @@ class ArchivingLedger(Ledger):
         return counter <= (self.recent.get(origin) or self.count(origin))
 
     def dormant(self) -> tuple[MessageId, ...]:
-        """The counts of all dormant origins. That costs O(origins)."""
+        """Return the message counts of all long-silent (dormant) origins. This costs O(origins)."""
         return tuple(each for each in self.archive.items() if not self._is_active(each[0]))
 
     def listed(self, also: Iterable[ProcessId] = ()) -> dict[ProcessId, int]:
-        """Return the counts of `also`, and of all origins that are active or may have a kept message."""
+        """Return the message counts of the origins `also`, and of all that are active or may have a kept message."""
         owner = [self._held[0].origin] if self._held else []
         return {origin: self.count(origin) for origin in (*self._old, *self.recent, *owner, *also)}
 
     def completed(self, listed: Iterable[MessageId]) -> tuple[MessageId, ...]:
-        """Return the counts for `lacking`, of a peer that has `listed` these and has an equal summary of the rest."""
+        """Extend the counts that a peer has `listed` with archived ones, given that its summary of the rest matches."""
         theirs = dict(listed)
         rest = ((origin, self.archive.count(origin)) for origin in self.listed() if origin not in theirs)
         return (*theirs.items(), *rest)
 
     def reduced(self, counts: Iterable[MessageId]) -> tuple[MessageId, ...]:
-        """Return the counts for `lacking`, of a peer that has sent all its `counts`. That costs O(origins)."""
+        """Reduce a peer's full `counts` to the origins that are active here or differ from the archive. O(origins)."""
         theirs = dict(counts)
         listed = {origin: theirs.get(origin, 0) for origin in self.listed()}
         for origin, count in self.archive.items():
@@ -74,7 +76,7 @@ class ArchivingLedger(Ledger):
     def take_over(self, counts: Iterable[MessageId], dormant: Iterable[MessageId] = ()) -> None:
         self.archive.merge(dormant)
         for origin, counter in counts:
-            # Also an origin whose count is in the archive already, since a joiner gets its messages to keep.
+            # Activate even an origin whose count is already archived, since a joiner gets its messages to keep.
             self.jump(origin, max(counter, self.count(origin)))
 
     def tables(self) -> dict[str, int]:

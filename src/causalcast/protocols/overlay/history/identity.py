@@ -13,11 +13,11 @@ if TYPE_CHECKING:
     from causalcast.protocols.port import WireMessage
 
 MessageId: TypeAlias = tuple[str, int]
-"""Stream and number. The stream is the origin, or for messages without a dot of their own `origin/type`."""
+"""A message's stream and its number. The stream is the origin, or `origin/type` for a message without a dot."""
 
 
 def identity(message: WireMessage) -> MessageId:
-    """The identity of `message`: its dot; of one that is only numbered among its kind, as a phantom is, that number.
+    """Return the id of `message`: its dot, or for a phantom or the like its stream and its number among its type.
 
     Raises `ProtocolViolationError` if it is no message of an ordering.
     """

@@ -29,11 +29,11 @@ def payload_bytes(messages: Iterable[PathMessage]) -> int:
 
 
 class Ledger:
-    """Deliveries of one process, of each origin in order of number.
+    """The record of one process's deliveries: a message count for each origin, and the latest messages.
 
-    A count is enough where messages of an origin come in order (Nédelec 2018, section 3.4). Origins silent for long
-    become dormant, later than their messages are dropped: what may be sent again is always known to whoever has had
-    it. The messages kept of one origin are consecutive and end at its count.
+    A count is enough where an origin's messages arrive in order (Nédelec 2018, section 3.4). Origins that are silent
+    for long become dormant, but only after their messages are dropped, so a process always recognizes a retransmission
+    of a message that it has had. The kept messages of one origin are consecutive and end at its count.
 
     Own messages that nobody else is known to have do not expire, if the host asks for that: see `hold_beyond`.
     """
@@ -48,33 +48,33 @@ class Ledger:
         self._kept: deque[PathMessage] = deque()
         self._bytes = 0
         self._aged = 0
-        """How many of the kept messages, the first ones, came before this period."""
+        """How many of the kept messages, counted from the oldest, arrived before the current period."""
         self.recent: dict[ProcessId, int] = {}
-        """Counts of the origins heard of most recently. Others change it only as `keep_all` says."""
+        """The message counts of the recently active origins. Other classes change them only as `keep_all` describes."""
         self._old: dict[ProcessId, int] = {}
         self._dormant: dict[ProcessId, int] = {}
         self._skipped: dict[ProcessId, int] = {}
-        """By origin, the end of its last gap."""
+        """By origin, the number of the last message that was skipped as lost."""
         self._periods = 0
         self._owner: ProcessId | None = None
         self._confirmed = 0
         self._held: deque[PathMessage] = deque()
-        """The unconfirmed messages of `_owner` that have left `_kept`."""
+        """The process's own messages that have expired from `_kept`, and that no other member is known to have."""
         self.exposed = 0
-        """The latest own message that may have reached another process."""
+        """The number of the latest own message that may have reached another process."""
         self.position = 0
-        """How many messages were added. A gap counts as more than are ever kept, so `counts_at` cannot look past it."""
+        """How many messages were recorded. A gap adds more than are ever kept, so `counts_at` cannot look past it."""
 
     def count(self, origin: ProcessId) -> int:
         """The number of the latest message of `origin`; 0 if none is known."""
         return self.recent.get(origin) or self._old.get(origin) or self._dormant.get(origin, 0)
 
     def is_late(self, origin: ProcessId, counter: int) -> bool:
-        """Whether a message that no link is expected to bring is counted already, as one from inside a gap is."""
+        """Whether a message that no link was expected to bring already counts as delivered, as a skipped one does."""
         return counter <= self._skipped.get(origin, 0)
 
     def add(self, message: PathMessage) -> None:
-        """Count a delivered message, and keep it to be sent again."""
+        """Count a delivered message, and keep it for retransmission."""
         if message.origin in self.recent:
             self.recent[message.origin] = message.counter
         else:
@@ -88,7 +88,7 @@ class Ledger:
             self._drop()
 
     def keep_all(self, messages: list[PathMessage]) -> None:
-        """Do the rest of `add` for each of `messages`, for which the caller has raised the counts in `recent`."""
+        """Keep delivered `messages` for retransmission. The caller has already raised their counts in `recent`."""
         kept = self._kept
         most = self._retention
         kept.extend(messages)
@@ -101,7 +101,7 @@ class Ledger:
             self._drop()
 
     def inherit(self, past: list[PathMessage]) -> None:
-        """Keep what a contact had kept, before all that was delivered here, as far as there is room."""
+        """Keep the `past` messages from the join's contact as older than all delivered ones, within the limits."""
         firsts = {message.origin: message.counter for message in reversed(self._kept)}
         for message in reversed(past):
             size = self._bytes + len(message.payload)
@@ -144,16 +144,16 @@ class Ledger:
         return self._bytes // max(len(self._kept), 1)
 
     def counts(self) -> tuple[MessageId, ...]:
-        """The count of every origin that is not dormant."""
+        """Return the message count of every origin that is not dormant (long silent)."""
         return (*self._old.items(), *self.recent.items())
 
     @property
     def kept_count(self) -> int:
-        """How many messages are kept for new links."""
+        """How many delivered messages are kept for retransmission over new links."""
         return len(self._kept)
 
     def counts_at(self, position: int) -> tuple[MessageId, ...]:
-        """All counts at an earlier `position`, or nothing if the later messages are not all kept. O(messages kept)."""
+        """Return the message counts at an earlier `position`, or nothing if later messages are dropped. O(kept)."""
         later = self.position - position
         if later > len(self._kept):
             return ()
@@ -162,18 +162,18 @@ class Ledger:
         return tuple(each for each in counts.items() if each[1])
 
     def dormant(self) -> tuple[MessageId, ...]:
-        """The counts of the dormant origins, the longest silent first."""
+        """Return the message counts of the dormant origins, beginning with the one that has been silent longest."""
         return tuple(self._dormant.items())
 
     def take_over(self, counts: Iterable[MessageId], dormant: Iterable[MessageId] = ()) -> None:
-        """Begin with the counts of another process."""
+        """Adopt another process's per-origin message counts, where they are higher than the own ones."""
         self._dormant.update((origin, counter) for origin, counter in dormant if not self.count(origin))
         for origin, counter in counts:
             if counter > self.count(origin):
                 self.jump(origin, counter)
 
     def skip(self, ends: dict[ProcessId, int]) -> None:
-        """Count the messages up to `ends` as delivered, although they never come. O(messages kept)."""
+        """Count the messages up to `ends` as delivered, although they will never arrive. O(messages kept)."""
         self._count_skipped(ends)
         self.position += 2 * self._retention.messages + 1
         self._aged = sum(message.origin not in ends for message in islice(self._kept, self._aged))
@@ -185,13 +185,15 @@ class Ledger:
         self._skipped.update(ends)
 
     def lacking(self, counts: Iterable[MessageId]) -> tuple[list[PathMessage], list[MessageId]]:
-        """What a process with those counts, dormant ones included, has not got, in order of delivery; and the counts up
-        to which more is missing than is kept here.
+        """Return the kept messages that a peer with `counts` lacks, and the gaps that they cannot fill.
+
+        `counts` include the dormant origins. The messages are in the order of delivery. Each gap is given as an origin
+        and the count up to which its messages are missing.
         """
         theirs = dict(counts)
-        # A process that knows so many origins may have forgotten a dormant one.
+        # A peer that lists as many origins as the limit allows may have forgotten a dormant one.
         complete = len(theirs) < self._retention.dormant
-        # It may then have had old messages of this process already. A gap is better than a second delivery.
+        # Such a peer may already have had this process's old messages. A gap is better than a second delivery.
         doubtful = 0 if complete or self._owner in theirs else self.exposed
         kept = chain((message for message in self._held if message.counter > doubtful), self._kept)
         messages = [message for message in kept if message.counter > theirs.get(message.origin, 0)]
@@ -201,7 +203,7 @@ class Ledger:
         return messages, [(origin, end) for origin, end in ends if end > theirs.get(origin, 0)]
 
     def _dormant_to_compare(self, theirs: dict[ProcessId, int]) -> Iterable[MessageId]:
-        """The dormant counts, without those that a process with the counts `theirs` may have forgotten.
+        """Yield the dormant origins' counts, except ones that a peer with the counts `theirs` may have forgotten.
 
         Processes forget the longest silent origins first. So one that still knows many origins that fell silent before
         a given one cannot have forgotten that one. The orders of two processes differ by up to the active origins.
@@ -219,7 +221,7 @@ class Ledger:
         self._dormant = dict(silent[max(len(silent) - self._retention.dormant, 0) :])
 
     def age(self) -> bool:
-        """End a period, and return whether anything is left that ages."""
+        """End a retention period, and return whether any message or origin is left to expire."""
         self._periods += 1
         while self._aged:
             self._drop()
@@ -232,14 +234,14 @@ class Ledger:
         return bool(self._kept or self._old or self.recent)
 
     def latest(self) -> list[PathMessage]:
-        """The messages for a joiner to keep: the latest that have `Retention.past_bytes`, oldest first."""
+        """Return the latest messages, up to `Retention.past_bytes` and oldest first, for a joiner to keep."""
         sizes = accumulate(len(message.payload) for message in reversed(self._kept))
         return list(islice(self._kept, sum(total > self._retention.past_bytes for total in sizes), None))
 
     def messages(self) -> Iterator[PathMessage]:
-        """The messages kept, oldest first."""
+        """Iterate over the messages that are kept for retransmission, oldest first."""
         return iter(self._kept)
 
     def tables(self) -> dict[str, int]:
-        """Sizes of its tables."""
+        """Return the number of entries in each internal table, by name."""
         return {"origins": self.origins, "kept": len(self._kept) + len(self._held), "dormant": len(self._dormant)}

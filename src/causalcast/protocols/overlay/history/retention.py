@@ -1,4 +1,4 @@
-"""How long messages are kept to be sent again, and silent origins remembered.
+"""The limits on how long messages are kept for retransmission, and silent origins are remembered.
 
 A member finds gaps by comparing a message count for each origin. It remembers these counts for the last 1,024 origins
 that have been silent for 10 to 20 minutes. Their order tells an origin that a member has missed from one that it has
@@ -19,32 +19,33 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class Retention:
-    """Bounds of what is remembered."""
+    """The limits on the delivered messages and per-origin counts that an overlay member keeps."""
 
     period_ns: int | None = 150_000_000_000
-    """Messages are kept for this long, and at most twice as long; `None`: until newer ones displace them."""
+    """The retention period. Messages are kept for one to two periods, or with `None` until newer ones displace them."""
     messages: int = 4096
-    """Twice so many messages are kept at most, for the two periods together."""
+    """Half of the most messages that are kept, since the limit covers two retention periods."""
     forget_after: int = 4
-    """An origin is forgotten once it was silent for so many periods, and at most for twice as many: its next message
-    counts as new whatever its number. No copy of a message may be under way for longer. Over safe links it
-    becomes dormant first.
+    """The periods of silence after which an origin is forgotten. It may be remembered for up to twice as long.
+
+    Its next message then counts as new whatever its number, so no copy of a message may be in flight for longer. Over
+    safe links, the origin becomes dormant first.
     """
     payload_bytes: int = 32 * 2**20
-    """Over safe links, payloads that are kept at most. A new link gets them at once, so they must fit its buffer."""
+    """The most payload bytes to keep over safe links. A new link gets them at once, so they must fit its buffer."""
     past_bytes: int = 2**20
-    """Over safe links, the latest payloads that a joiner gets to keep. New messages wait behind them."""
+    """The most bytes of recent payloads that a joiner gets to keep, over safe links. New messages wait behind them."""
     dormant: int = 1024
-    """Over safe links, silent origins whose counts are kept, the latest. They tell a gap from a forgotten origin."""
+    """The most long-silent origins whose counts are kept, over safe links, to tell a gap from a forgotten origin."""
 
 
 DEFAULT_RETENTION: Final = Retention()
 BY_NUMBER: Final = Retention(period_ns=None)
-"""Nothing is forgotten by time: for groups whose members are fixed, and where time is nobody's, as in the explorer."""
+"""Retention that is limited by message count only, for fixed groups and for the model checker, which has no clock."""
 
 
 class Kept[T]:
-    """The latest messages in the order in which they came, by identity."""
+    """A bounded buffer of the latest messages, in order of arrival and indexed by message id."""
 
     __slots__ = ("_limit", "_messages", "_old", "_order")
 
@@ -53,7 +54,7 @@ class Kept[T]:
         self._messages: dict[MessageId, T] = {}
         self._order: deque[MessageId] = deque()
         self._old = 0
-        """How many of the kept messages, the first ones, came before this period."""
+        """How many of the kept messages, counted from the oldest, arrived before the current period."""
 
     def add(self, name: MessageId, message: T) -> None:
         """Keep a new message, and drop the oldest if there are too many."""
@@ -67,11 +68,11 @@ class Kept[T]:
         self._old = max(self._old - 1, 0)
 
     def get(self, name: MessageId) -> T | None:
-        """The message of that name, if it is kept."""
+        """Return the message with the id `name`, if it is still kept."""
         return self._messages.get(name)
 
     def age(self) -> bool:
-        """End a period: drop the messages of the one before. Return whether any message is left."""
+        """End a retention period, drop the previous period's messages, and return whether any message is left."""
         while self._old:
             self._drop()
         self._old = len(self._order)
@@ -81,7 +82,7 @@ class Kept[T]:
         return iter(self._messages)
 
     def messages(self) -> Iterator[tuple[MessageId, T]]:
-        """Every message with its name, oldest first."""
+        """Iterate over the kept messages with their ids, oldest first."""
         return iter(self._messages.items())
 
     def __len__(self) -> int:

@@ -12,13 +12,13 @@ if TYPE_CHECKING:
     from causalcast.model import ProcessId
 
 WINDOW: Final = 1024
-"""A message that many numbers or more behind the latest of its origin counts as seen."""
+"""The size of the duplicate detection window. A message this far behind its origin's latest counts as seen."""
 
 
 class Seen:
-    """For each origin the highest number and a bit for each of the `WINDOW` below it.
+    """A duplicate filter: for each origin, the highest message number and a bit for each of the `WINDOW` below it.
 
-    What was heard of since the last `age`, and what before: whatever stays silent through two of them goes.
+    Origins are kept in two generations. One that stays silent through two calls of `age` is dropped.
     """
 
     __slots__ = ("_old", "_young")

@@ -2,13 +2,14 @@
 
 An arc belongs to the process that it leaves from; the link under it carries messages both ways ("links are FIFO,
 bidirectional", Nédelec 2018, section 4). So two processes are neighbours while either has an arc to the other: each
-tells the other when its first arc there comes and its last one goes. A link whose last arc went stays for `linger_ns`,
-for the control messages of new links go over it: whoever gave an arc away is the way to its end (Nédelec 2018: the ping
-goes over the introducer).
+tells the other when it adds its first arc to it and removes its last. A link whose last arc was removed stays for
+`linger_ns`, because the control messages of new links travel over it: the process that gave an arc away is the route to
+the arc's end (Nédelec 2018: the ping goes over the introducer).
 
-A peer whose link failed is remembered, as many as `LOST`, and one is asked now and then whether it is there again. So
-are the latest names that were heard of: a process that has lost its last arc asks them all, and every `mix_every`-th
-round one of them gets an arc instead of an older one, or parts that crashes have partitioned would not meet again.
+Up to `LOST` peers whose links failed are remembered, and one of them is probed now and then. The names that were seen
+most recently are remembered too. A process that has lost its last arc probes them all, and in every `mix_every`-th
+round one of them gets an arc in place of an older arc. Otherwise partitions that crashes have caused would not merge
+again.
 """
 
 from __future__ import annotations
@@ -32,68 +33,68 @@ REPLY_TIMER: Final = "arcs.reply"
 
 JOIN_AGAIN_NS: Final = 500_000_000
 REPLY_NS: Final = 300_000_000_000
-"""With `hands_on`, a link has failed if an exchange gets no reply for so long. Congestion can delay one by minutes."""
+"""On sockets, the wait for the reply to a view exchange before the link fails. Congestion can last minutes."""
 LOST: Final = 16
 ENOUGH_ARCS: Final = 4
-"""With `hands_on`, a view of so many arcs grows only by joins, and not by repairs."""
+"""On sockets, the view size from which a view grows only by joins, and no longer by repairs."""
 RESCUERS: Final = 3
-"""Arcs that a process takes after it has lost all; with one each, such processes would form islands."""
+"""The neighbours that a process adds after losing all. With only one each, such processes would form islands."""
 
 
 @dataclass(frozen=True, slots=True)
 class ArcParameters:
-    """Times in nanoseconds; of Cyclon also the size of the view and of what is exchanged."""
+    """The timing of view exchanges, in nanoseconds, and for Cyclon the sizes of the view and of an exchange."""
 
     round_ns: int = 10_000_000_000
     linger_ns: int = 20_000_000_000
     quiet_rounds: int = 10
-    """Rounds go on for so long after a member came or went nearby."""
+    """The number of rounds for which view exchanges continue after a nearby member has joined or left."""
     mix_every: int = 2
     view: int = 8
     exchanged: int = 4
 
 
 class Join(WireMessage, frozen=True, array_like=True, gc=False, tag=140):
-    """The sender asks to be admitted."""
+    """A joining process's request that the receiver admit it to the overlay."""
 
 
 class Answer(WireMessage, frozen=True, array_like=True, gc=False, tag=141):
-    """The answer to `Join`."""
+    """A contact's answer to `Join`, which accepts or refuses the joining process."""
 
     accepted: bool
     reserve: tuple[str, ...] = ()
-    """Other members, should the joiner's neighbours go."""
+    """Other members that the joining process can contact if it loses its neighbours."""
 
 
 class Arc(WireMessage, frozen=True, array_like=True, gc=False, tag=142):
-    """The sender's first arc to the receiver has come, or its last one has gone."""
+    """Says that the sender has added the receiver to its partial view, or has removed its last entry for it."""
 
     up: bool
     route: tuple[str, ...] = ()
-    """A way from the receiver to the sender over others, if one is known."""
+    """A route from the receiver to the sender through other members, if one is known."""
     reserve: tuple[str, ...] = ()
-    """For a joiner: members that came through other contacts."""
+    """For a joining process, fallback members that have joined through other contacts."""
 
 
 class Introduce(WireMessage, frozen=True, array_like=True, gc=False, omit_defaults=True, tag=143):
-    """Take an arc to the joiner."""
+    """Asks the receiver to add a joining process to its partial view."""
 
     joiner: str
     as_contact: bool = False
-    """Instead, act as the joiner's contact: introduce it to the end of each arc."""
+    """Whether the receiver must instead act as the joiner's contact, and introduce it to each member of its view."""
     contact: str = ""
     """The joiner's real contact, if the sender has acted in its place."""
 
 
 class Exchange(WireMessage, frozen=True, array_like=True, gc=False, tag=144):
-    """Arcs that the sender gives away. With `reply` they are the answer to the receiver's own offer."""
+    """The view entries that the sender hands to the receiver. With `reply`, they answer the receiver's own offer."""
 
     reply: bool
     names: tuple[str, ...]
 
 
 class Leave(WireMessage, frozen=True, array_like=True, gc=False, tag=145):
-    """The sender leaves the group."""
+    """Announces that the sender leaves the group."""
 
 
 class Meet(WireMessage, frozen=True, array_like=True, gc=False, tag=146):
@@ -103,7 +104,7 @@ class Meet(WireMessage, frozen=True, array_like=True, gc=False, tag=146):
 
 
 class Arcs(Overlay):
-    """The links under a view of arcs, and the rounds of exchanges. A subclass keeps the view, and chooses from it."""
+    """Maintains the links of a partial view and its periodic exchanges. A subclass stores and samples the view."""
 
     __slots__ = (
         "_awake",
@@ -128,63 +129,63 @@ class Arcs(Overlay):
         super().__init__(port, group)
         self.of = parameters
         self.hands_on = False
-        """Whether the rules for sockets apply, see `spray`. For one, a contact hands a joiner on to a neighbour."""
+        """Whether the rules for sockets apply (see `spray`), such as that a contact delegates a join to a neighbour."""
         self._theirs: dict[ProcessId, None] = {}
-        """The peers that have an arc to this process."""
+        """The peers that have this process in their partial views."""
         self._linger: dict[ProcessId, None] = {}
-        """The peers to which the last arc went not long ago, and whose link still stands."""
+        """The peers that were recently removed from the view, and whose links are still open."""
         self._offered: tuple[ProcessId, tuple[ProcessId, ...]] | None = None
-        """The exchange at hand: with whom, and which arcs were offered."""
+        """The view exchange in progress: the partner, and the view entries that were offered to it."""
         self._lost: dict[ProcessId, None] = {}
         self._seeking = SeekingSchedule()
         self._heard: dict[ProcessId, None] = {}
-        """The latest names in joins and exchanges, the oldest first."""
+        """The member names most recently seen in joins and view exchanges, the oldest first."""
         self._contact: ProcessId | None = None
         self._mixed: ProcessId | None = None
-        """The peer that is to get an arc instead of an older one, if it answers."""
+        """The probed peer that will replace an older entry of the view if it answers."""
         self._rescuers = 0
-        """How many more of the peers that answer in this round get an arc."""
+        """How many more of the peers that answer a probe in this round are added to the view, after it became empty."""
         self._quiet = 0
         self._awake = True
 
     @property
     def arcs(self) -> Sequence[ProcessId]:
-        """The peer at the end of each of this process's arcs."""
+        """The peers in this process's partial view, once for each entry (arc)."""
         return tuple(self._arcs())
 
     @property
     def _on_offer(self) -> Sequence[ProcessId]:
-        """Arcs of the exchange at hand, which go once its reply comes."""
+        """The view entries offered in the exchange in progress, which are removed when its reply arrives."""
         return self._offered[1] if self._offered is not None else ()
 
     # ------------------------------------------------------------------ the view, which a protocol keeps
 
     def _arcs(self) -> Sequence[ProcessId]:
-        """The peer at the end of each arc. A subclass keeps them."""
+        """Return the peers in the partial view, once for each entry. A subclass stores them."""
         return ()
 
     def _add(self, peer: ProcessId) -> None:
-        """Add an arc to `peer`."""
+        """Add an entry (arc) for `peer` to the partial view."""
 
     def _remove(self, peer: ProcessId) -> bool:
-        """Remove one arc to `peer`, and return whether there was one."""
+        """Remove one entry for `peer` from the partial view, and return whether there was one."""
         return False
 
     def _failed(self, peer: ProcessId) -> None:
-        """Remove all arcs to `peer`, whose link is gone."""
+        """Remove all entries for `peer` from the partial view, because its link has ended."""
 
     def _partner(self) -> ProcessId | None:
-        """The peer with which to exchange arcs in this round."""
+        """Return the peer with which to exchange view entries in this round, if any."""
         return None
 
     def _sample(self, partner: ProcessId, *, reply: bool) -> list[ProcessId]:
-        """Arcs to give to `partner`; `reply`: it has asked."""
+        """Choose the view entries to hand to `partner`. `reply` says that `partner` has started the exchange."""
         return []
 
     # ------------------------------------------------------------------ coming and going
 
     def start(self) -> None:
-        """Rounds begin at random, so that those of a group are spread over time."""
+        """Schedule the first round after a random delay, so that the members' rounds are spread over time."""
         if self._awake:
             self._port.set_timer(1 + int(self._port.random.random() * self.of.round_ns), ROUND_TIMER)
 
@@ -239,14 +240,16 @@ class Arcs(Overlay):
             self._lost[peer] = None
             self._seeking.restart()
             self._gone(peer)
-            # Should it be there, and have taken this process for a neighbour meanwhile: it is none.
+            # The peer may be alive and may have reconnected meanwhile, so tell it that the two are no longer
+            # neighbours.
             self._port.send((peer,), Arc(False))
 
     def dial_failed(self, peer: ProcessId) -> None:
-        """Do what `link_down` does, for a link that never came about. Only a host on sockets can tell the two apart.
+        """Handle a failed dial to `peer` as a broken link, but without prolonging the view exchanges.
 
-        No member has come or gone, so the exchanges are not prolonged. Otherwise they would never end in a group with
-        members behind NAT: each would hand out another arc that cannot be dialled.
+        Only a host on sockets can tell the two cases apart. No member has joined or left. If the exchanges were
+        prolonged, they would never end in a group with members behind NAT: each would hand out another arc that cannot
+        be dialled.
         """
         quiet = self._quiet
         self.link_down(peer)
@@ -323,7 +326,7 @@ class Arcs(Overlay):
             self._take(joiner, ())
 
     def _ends_for(self, joiner: ProcessId) -> list[ProcessId]:
-        """The peers that are to take an arc to `joiner`: the end of each arc."""
+        """Return the peers that are to add `joiner` to their views: one for each entry of this process's view."""
         return [peer for peer in self._arcs() if peer != joiner]
 
     def _introduced(self, sender: ProcessId, message: Introduce) -> None:
@@ -348,7 +351,8 @@ class Arcs(Overlay):
         self._contact = None
         self._add(sender)
         if sender in self._neighbours:
-            # It had found this process before the join reached it, and has dropped that link and its arcs since.
+            # The contact had linked to this process before it got the join, and has since dropped that link and its
+            # arcs.
             self._theirs.pop(sender, None)
             self._down(sender)
         self._up(sender, joining=True)
@@ -378,7 +382,7 @@ class Arcs(Overlay):
             self._mix(sender)
 
     def _mix(self, peer: ProcessId) -> None:
-        """Give `peer` an arc instead of another one.
+        """Replace an entry of the partial view by one for `peer`.
 
         In a small view, the oldest arc may be the only one between two parts of the group. With `hands_on`, such a view
         therefore drops only an arc that it has twice.
@@ -392,7 +396,7 @@ class Arcs(Overlay):
             self._give(doubled[0])
 
     def _take_for_repair(self, peer: ProcessId) -> None:
-        """Add an arc to a peer that was found again. Its lost arc was replaced, so a full view drops another."""
+        """Add a rediscovered peer to the view. Its lost entry was already replaced, so a full view drops the oldest."""
         if self.hands_on and len(self._arcs()) >= ENOUGH_ARCS:
             self._take_instead_of_oldest(peer)
         else:
@@ -414,7 +418,7 @@ class Arcs(Overlay):
     # ------------------------------------------------------------------ arcs and their links
 
     def _take(self, peer: ProcessId, route: tuple[ProcessId, ...], reserve: tuple[ProcessId, ...] = ()) -> None:
-        """Add an arc to `peer`, and open the link under it if it is the first."""
+        """Add an entry for `peer` to the partial view, and open a link to `peer` if it has none."""
         if peer == self.name:
             return
         self._hear(peer)
@@ -434,13 +438,13 @@ class Arcs(Overlay):
             self._up(peer, route=route)
 
     def _give(self, peer: ProcessId) -> None:
-        """Remove one arc to `peer`. After the last one its link stays for a while."""
+        """Remove one entry for `peer` from the partial view. After the last, its link stays open for a while."""
         if self._remove(peer) and peer not in self._arcs() and peer in self._neighbours:
             self._linger[peer] = None
             self._port.set_timer(self.of.linger_ns, (LINGER_TIMER, peer))
 
     def _close(self, peer: ProcessId) -> None:
-        """Part with `peer` if nobody has an arc."""
+        """Close the link to `peer` if neither process has the other in its view, and the link does not linger."""
         kept = peer in self._theirs or peer in self._linger or peer in self._arcs()
         if peer in self._neighbours and not kept:
             self._down(peer)
@@ -448,7 +452,7 @@ class Arcs(Overlay):
 
     def _exchanged(self, sender: ProcessId, names: tuple[ProcessId, ...], *, reply: bool) -> None:
         if sender not in self._neighbours:
-            # Exchanges are between neighbours: the sender takes this process for one.
+            # Only neighbours exchange views, so tell the sender that it wrongly treats this process as one.
             self._port.send((sender,), Arc(False))
             return
         if reply:
@@ -468,25 +472,28 @@ class Arcs(Overlay):
 
     def _down(self, peer: ProcessId) -> None:
         super()._down(peer)
-        # No reply will come. Without `hands_on`, the next round replaces the offer.
+        # The partner will not reply, so end the exchange. Without `hands_on`, the next round replaces the offer.
         if self.hands_on and self._offered is not None and self._offered[0] == peer:
             self._end_offer()
 
     def _trade(self, partner: ProcessId, given: Sequence[ProcessId], names: Sequence[ProcessId]) -> None:
-        """Part with arcs and take others. An arc to the other side becomes, there, one from it to here."""
+        """Complete a view exchange: remove the entries `given` to `partner`, and add the `names` received from it.
+
+        An arc to the partner is reversed: the partner gets an arc to this process instead.
+        """
         for name in given:
             self._give(name)
         for name in names:
             self._take_from(partner, name)
 
     def _take_from(self, partner: ProcessId, name: ProcessId) -> None:
-        """Add an arc to `name`, which `partner` has given away."""
+        """Add a view entry for `name`, which `partner` has handed over in an exchange."""
         self._take(name, (self.name, partner, name) if name != partner else ())
 
     # ------------------------------------------------------------------ time
 
     def timer(self, timer: Timer) -> None:
-        """A round, the end of a link without arcs, a joiner's next attempt, or an overdue reply."""
+        """Handle a timer: an exchange round, the expiry of an unused link, a join retry, or an overdue reply."""
         if timer == ROUND_TIMER:
             self._round()
         elif timer == JOIN_TIMER:
@@ -519,7 +526,7 @@ class Arcs(Overlay):
             self._mixed = self._one_of(strangers)
             self._port.send((self._mixed,), Meet(False))
         if self.hands_on and self._offered is not None:
-            # The partner may have given its arcs away already. A new offer would lose them, and can split the overlay.
+            # The partner may already have handed over its arcs. A new offer would lose them, and can split the overlay.
             return
         partner = self._partner()
         if partner is not None:
@@ -538,14 +545,14 @@ class Arcs(Overlay):
             self._port.send((self._one_of(tuple(self._lost)),), Meet(False))
 
     def _stir(self) -> None:
-        """Let rounds go on or begin again, because members came or went nearby."""
+        """Restart or prolong the exchange rounds, because a nearby member has joined or left."""
         self._quiet = 0
         if not self._awake:
             self._awake = True
             self._port.set_timer(self.of.round_ns, ROUND_TIMER)
 
     def _usable(self, peer: ProcessId) -> bool:
-        """Whether arcs to `peer` may be given away or exchanged over: the link carries messages."""
+        """Whether `peer` may take part in a view exchange, as partner or as entry: its link must carry messages."""
         is_safe = getattr(self.above, "is_safe", None)
         return peer in self._neighbours and (is_safe is None or bool(is_safe(peer)))
 

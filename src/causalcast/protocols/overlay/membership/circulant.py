@@ -1,7 +1,7 @@
-"""Static members who are neighbours of a few: each of those 1, 2, 4, ... positions before and after it in the roster.
+"""A fixed overlay in which each member's neighbours are 1, 2, 4, ... positions before and after it in the roster.
 
-Everyone is known to all, as the orderings with tags want it; a tree over such neighbours sends each message n - 1 times
-in all, and no process more than a few times. The distance of two members is at most half of log2(n), about.
+All members know each other, as the orderings with tags require. A tree over these neighbours sends each message n - 1
+times in total, and no process sends it more than a few times. Two members are at most about log2(n) / 2 hops apart.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 
 class CirculantMembership(StaticMembership):
-    """The roster as given, and the neighbours on its circle."""
+    """A static membership whose neighbours are at power-of-two distances on the ring of the roster."""
 
     __slots__ = ()
 

@@ -1,9 +1,10 @@
-"""Cyclon: views of fixed size whose oldest arc is exchanged with its end in each round.
+"""Cyclon: partial views of fixed size. In each round, a process swaps entries with the peer of its oldest entry.
 
 Source: Dias 2020, section 2.2.1, after Voulgaris, Gavidia and van Steen, "Cyclon: inexpensive membership management
 for unstructured P2P overlays" (2005); the other membership that section 5.2 of Dias 2020 asks for. A round gives the
-oldest arc and a few more to the end of that arc, which takes one to here instead, and gets a few back. What comes back
-fills the room that there is, then replaces what went. Per process: the arcs of its view, and whose arcs lead here.
+oldest arc and a few more to the end of that arc, which adds an arc to this process instead, and returns a few of its
+own. The returned arcs first fill the view's free slots, and then replace the arcs that were sent. Per process: the arcs
+of its view, and the peers whose arcs lead to it.
 
 | Dias 2020, which has no listing | Here |
 |---|---|
@@ -13,7 +14,7 @@ fills the room that there is, then replaces what went. Per process: the arcs of 
 
 A joiner is introduced as in Spray, by the ends of its contact's arcs, each of which puts out its oldest arc for it if
 its view is full (the paper walks at random instead). Its own view, like one that lost arcs, is filled by exchanges, or
-from those who have arcs to here.
+from the peers that have arcs to it.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ if TYPE_CHECKING:
 
 
 class Cyclon(Arcs):
-    """One process's arcs, oldest first; at most one to each peer."""
+    """One process's Cyclon view, oldest entry first, with at most one entry for each peer."""
 
     __slots__ = ("_view",)
 

@@ -24,8 +24,8 @@ Departures from the paper, each for an overlay that stays or becomes one:
 * The process at the end of a walk, like one that asks to be a neighbour, becomes one only when the other has agreed.
 * Peers whose link failed are remembered, as many as fit the passive view, and one is asked again now and then with high
   priority: two halves of a broken network have nobody else to find each other by.
-* A neighbour that is dropped to make room is told of a process that has room: the joiner, or the neighbour that the
-  other end drops. So making room does not partition the overlay.
+* A neighbour that is dropped from a full view is told of a process with a free slot: the joiner, or the neighbour that
+  the other end drops. So freeing a slot does not partition the overlay.
 * Every `mix_every`-th round asks a passive peer with high priority: where all joined at once through one contact,
   views can be full and closed, and nothing else would open them.
 * A process around which nothing changes for `quiet_rounds` stops shuffling until something does, and only looks for
@@ -63,7 +63,7 @@ JOIN_AGAIN_NS: Final = 500_000_000
 """How long a joiner waits before it asks again, after a refusal or a broken link."""
 
 SEEKING_ROUNDS: Final = 30
-"""For so many rounds after a loss, lost peers are tried in every round; then as `SeekingSchedule` says."""
+"""The rounds after a link failure in which a lost peer is tried every round. `SeekingSchedule` then backs off."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,26 +73,26 @@ class HyParViewParameters:
     active: int
     passive: int
     walk: int = 6
-    """ARWL of the paper."""
+    """The length of a random walk in hops, which the paper calls the active random walk length (ARWL)."""
     passive_walk: int = 3
-    """PRWL: with so many hops left the joiner's name goes into the passive view."""
+    """The remaining hops at which a join's walk adds the joiner to a passive view (the paper's PRWL)."""
     shuffle_active: int = 3
-    """ka."""
+    """The number of active neighbours that a shuffle lists (the paper's ka)."""
     shuffle_passive: int = 4
-    """kp."""
+    """The number of passive peers that a shuffle lists (the paper's kp)."""
     round_ns: int = 10_000_000_000
     quiet_rounds: int = 6
     mix_every: int = 3
 
     @classmethod
     def of(cls, size: int) -> HyParViewParameters:
-        """For a group of about `size` members: 5 and 30 for 10,000 (Dias 2020, section 4.2.1); never below 3."""
+        """Return view sizes for about `size` members: 5 and 30 for 10,000 (Dias 2020, section 4.2.1), at least 3."""
         active = max(3, round(math.log10(max(size, 1))) + 1)
         return cls(active, 6 * active)
 
 
 class HyParView(Overlay):
-    """One process's views. `_neighbours` is the active view.
+    """One process's active and passive views in HyParView. `_neighbours` is the active view.
 
     Invariants: neither view exceeds its size in `of`, no peer is in both, and this process is in neither.
     """
@@ -144,22 +144,22 @@ class HyParView(Overlay):
         self._asked: dict[ProcessId, None] = {}
         """The peers that were asked to become neighbours, and have not answered."""
         self._refused: dict[ProcessId, None] = {}
-        """The peers that have refused since the last round."""
+        """The peers that have refused to become neighbours since the last round."""
         self._sent: tuple[ProcessId, ...] = ()
-        """Names in the last SHUFFLE of this process: the first to make room for those that come back."""
+        """The names in this process's last SHUFFLE, which are the first to be replaced by the names in the reply."""
         self._contact: ProcessId | None = None
-        """The member through which this process joins, until it has."""
+        """The member through which this process is joining, until that member accepts it."""
         self._given_up: ProcessId = ""
-        """The neighbour to part with if the peer that was asked last agrees and the active view is full."""
+        """The neighbour to disconnect if the last peer asked agrees to be a neighbour and the active view is full."""
         self._round = 0
         self._quiet = 0
-        """Rounds since a member came or went nearby."""
+        """The number of rounds since a nearby member last joined or left."""
         self._awake = True
-        """Whether another round is due."""
+        """Whether another round of view maintenance is scheduled."""
         self._seeking = SeekingSchedule()
 
     def start(self) -> None:
-        """Rounds begin at random, so that those of a group are spread over time."""
+        """Schedule the first round after a random delay, so that the members' rounds are spread over time."""
         if self._awake:
             self._port.set_timer(1 + int(self._port.random.random() * self.of.round_ns), ROUND_TIMER)
 
@@ -213,7 +213,7 @@ class HyParView(Overlay):
     def receive(self, sender: ProcessId, message: WireMessage) -> None:
         """Handle a message of the membership."""
         if isinstance(message, ForwardJoin | Shuffle) and sender not in self._neighbours:
-            # Walks go from neighbour to neighbour: the sender takes this process for one.
+            # Random walks pass only between neighbours, so tell the sender that it wrongly treats this process as one.
             self._port.send((sender,), Disconnect(False))
         match message:
             case Join():
@@ -239,9 +239,9 @@ class HyParView(Overlay):
             self._port.send((joiner,), Answer(False))
             return
         if joiner in self._neighbours:
-            # It has lost its state, or comes back before the end of its old link is known here.
+            # The joiner has lost its state, or has returned before this process noticed the end of its old link.
             self._down(joiner)
-        # Asked to be a neighbour before it was a member, it refuses; that must not end the link of its join.
+        # The joiner refuses any earlier request to be a neighbour, and that refusal must not end the link of its join.
         self._asked.pop(joiner, None)
         self._port.connect(joiner)
         self._port.send((joiner,), Answer(True, self._introductions(joiner)))
@@ -267,7 +267,7 @@ class HyParView(Overlay):
         self._port.send((self._one_of(nexts),), ForwardJoin(joiner, hops - 1, (*message.path, self.name)))
 
     def _neighbour(self, sender: ProcessId, message: Neighbour) -> None:
-        """Accept a request to be neighbours if it has high priority or there is room."""
+        """Accept a request to be neighbours if it has high priority or the active view has a free slot."""
         if sender in self._neighbours:
             self._port.send((sender,), Answer(True))
         elif self.member and (message.high or len(self._neighbours) < self.of.active):
@@ -353,12 +353,13 @@ class HyParView(Overlay):
                 self._seeking.restart()
         if peer in self._neighbours:
             self._down(peer)
-            # Should it be there, and have taken this process for a neighbour meanwhile: it is none.
+            # The peer may be alive and may have reconnected meanwhile, so tell it that the two are no longer
+            # neighbours.
             self._port.send((peer,), Disconnect(False))
         self._fill()
 
     def timer(self, timer: Timer) -> None:
-        """A round, or a joiner's next attempt."""
+        """Handle a timer: run a round of view maintenance, or retry the join."""
         if timer == JOIN_TIMER:
             self._join_again()
             return
@@ -377,14 +378,14 @@ class HyParView(Overlay):
             self._port.set_timer(self.of.round_ns, ROUND_TIMER)
 
     def _stir(self) -> None:
-        """Let rounds go on or begin again, because members came or went nearby."""
+        """Restart or prolong the rounds of view maintenance, because a nearby member has joined or left."""
         self._quiet = 0
         if not self._awake:
             self._awake = True
             self._port.set_timer(self.of.round_ns, ROUND_TIMER)
 
     def _join_again(self) -> None:
-        """Through somebody who took this process for a neighbour meanwhile, else through the contact."""
+        """Retry the join through another known peer if there is one, and otherwise through the original contact."""
         if self._contact is not None:
             known = [peer for peer in (*self._neighbours, *self._passive) if peer != self._contact]
             if known:
@@ -411,7 +412,7 @@ class HyParView(Overlay):
             self._swap(self._one_of(candidates))
 
     def _swap(self, peer: ProcessId) -> None:
-        """Ask `peer` to be a neighbour, instead of a present one if there is no room."""
+        """Ask `peer` to be a neighbour, in place of a current neighbour if the active view is full."""
         full = len(self._neighbours) >= self.of.active
         self._given_up = self._dispensable() if full else ""
         self._ask(peer, high=True, instead=self._given_up)
@@ -426,10 +427,10 @@ class HyParView(Overlay):
     def _add(
         self, peer: ProcessId, *, joining: bool = False, route: tuple[ProcessId, ...] = (), instead: ProcessId = ""
     ) -> None:
-        """Make `peer` a neighbour, and room for it; its link stands. `instead` has room for who makes it."""
+        """Add the connected `peer` to the active view. If it is full, drop a neighbour and refer that to `instead`."""
         self._passive.pop(peer, None)
         if peer in self._lost:
-            # Parts that were partitioned have met, and must mix.
+            # Two partitions have reconnected, so restart the rounds to mix their views.
             del self._lost[peer]
             self._stir()
         if peer in self._neighbours:
@@ -444,7 +445,7 @@ class HyParView(Overlay):
         self._up(peer, joining=joining, route=route)
 
     def _dispensable(self) -> ProcessId:
-        """A random neighbour to part with. It is a pinned one only if all are."""
+        """Choose a random neighbour to disconnect. One in a long transfer is chosen only if all neighbours are."""
         return self._one_of([peer for peer in self._neighbours if not self.is_pinned(peer)] or self._neighbours)
 
     def _part(self, peer: ProcessId, farewell: Disconnect) -> None:
@@ -474,7 +475,7 @@ class HyParView(Overlay):
         self._port.send((peer,), Neighbour(high, route, instead))
 
     def _remember(self, peer: ProcessId, sent: Iterable[ProcessId] = ()) -> None:
-        """Put `peer` into the passive view. If that is full, a name just `sent` goes, or else a random one."""
+        """Add `peer` to the passive view. If the view is full, evict a name that was just `sent`, or a random one."""
         passive = self._passive
         if peer == self.name or peer in self._neighbours or peer in passive:
             return

@@ -9,16 +9,16 @@ from causalcast.protocols.port import WireMessage
 
 
 class Join(WireMessage, frozen=True, array_like=True, gc=False, tag=100):
-    """JOIN: the sender asks to be admitted."""
+    """JOIN: a joining process's request that the receiver admit it to the overlay."""
 
 
 class ForwardJoin(WireMessage, frozen=True, array_like=True, gc=False, tag=101):
-    """FORWARDJOIN: the news of a joiner, on a random walk with so many `hops` left."""
+    """FORWARDJOIN: announces a joining process along a random walk. `hops` is the remaining length of the walk."""
 
     joiner: str
     hops: int
     path: tuple[str, ...]
-    """Where it has been, from the contact on."""
+    """The members that the random walk has visited, beginning with the joiner's contact."""
 
 
 class Neighbour(WireMessage, frozen=True, array_like=True, gc=False, tag=102):
@@ -26,31 +26,31 @@ class Neighbour(WireMessage, frozen=True, array_like=True, gc=False, tag=102):
 
     high: bool
     route: tuple[str, ...] = ()
-    """A way from the receiver to the sender over others, if one is known."""
+    """A route from the receiver to the sender through other members, if one is known."""
     instead: str = ""
-    """With whom the sender will part for it: whoever the receiver parts with can take that one instead."""
+    """The neighbour that the sender will drop for the receiver. A peer that the receiver drops can link to it."""
 
 
 class Answer(WireMessage, frozen=True, array_like=True, gc=False, tag=103):
-    """The answer to a JOIN or NEIGHBOR."""
+    """Accepts or refuses a request to join (JOIN) or to become a neighbour (NEIGHBOR)."""
 
     accepted: bool
     reserve: tuple[str, ...] = ()
-    """For a joiner: other members to turn to if its neighbours go."""
+    """For a joining process, other members to contact if it loses its neighbours."""
 
 
 class Disconnect(WireMessage, frozen=True, array_like=True, gc=False, tag=104):
-    """DISCONNECT: the two are neighbours no longer. With `gone` the sender leaves the group."""
+    """DISCONNECT: the sender and the receiver are no longer neighbours. With `gone`, the sender leaves the group."""
 
     gone: bool
     instead: str = ""
-    """A peer that has room for the receiver now."""
+    """A peer with a free slot in its active view, which the receiver can ask to be a neighbour."""
     wait: bool = False
-    """Whether another process was told that the receiver has room, and will ask it."""
+    """Whether another process was told of the receiver's free slot, and will ask to be its neighbour."""
 
 
 class Shuffle(WireMessage, frozen=True, array_like=True, gc=False, tag=105):
-    """Names to exchange, on a random walk."""
+    """SHUFFLE: member names on a random walk, to be exchanged for names from the passive view at its end."""
 
     origin: str
     hops: int
@@ -58,6 +58,6 @@ class Shuffle(WireMessage, frozen=True, array_like=True, gc=False, tag=105):
 
 
 class ShuffleReply(WireMessage, frozen=True, array_like=True, gc=False, tag=106):
-    """SHUFFLEREPLY: names from the passive view, in exchange for those of a `Shuffle`."""
+    """SHUFFLEREPLY: names from the sender's passive view, in exchange for the names in a `Shuffle`."""
 
     names: tuple[str, ...]

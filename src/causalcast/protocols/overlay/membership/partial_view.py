@@ -19,17 +19,17 @@ if TYPE_CHECKING:
     from causalcast.protocols.port import Port
 
 DEFAULT_SIZE = 10_000
-"""How many members to expect where nothing is said: the size that Dias 2020 and Nédelec 2018 are made for."""
+"""The default expected group size, which is the size that Dias 2020 and Nédelec 2018 are designed for."""
 
 RESERVE: Final = 8
-"""A contact names so many of its latest joiners to the next, which turns to them if it loses all its neighbours."""
+"""The number of recent joiners that a contact lists for a new one, as fallbacks if it loses all neighbours."""
 
 LONGEST_WAIT: Final = 10
-"""At most so many rounds pass between two attempts of a process to reach a lost peer."""
+"""The most rounds between two attempts of a process to reach a lost peer."""
 
 
 class SeekingSchedule:
-    """In which rounds a process tries to reach one of its lost peers, so that a partitioned overlay merges again.
+    """The backoff schedule by which a process retries its lost peers, so that a partitioned overlay merges again.
 
     The waits double up to `LONGEST_WAIT`. A partition makes many processes lose peers in the same round, and they
     would all try in the same rounds too. So each shortens one wait at random, and they take turns from then on.
@@ -41,13 +41,13 @@ class SeekingSchedule:
         self.restart()
 
     def restart(self) -> None:
-        """A peer was lost: try in the next round."""
+        """Reset the backoff because a peer was lost, so that the next round makes an attempt."""
         self._rounds_left = 1
         self._wait = 1
         self._is_shifted = False
 
     def is_due(self, port: Port, *, has_lost_peers: bool) -> bool:
-        """Count one round, and return whether to make an attempt in it."""
+        """Count one round, and return whether to try to reach a lost peer in it."""
         if self._rounds_left > 1 or not has_lost_peers:
             self._rounds_left = max(self._rounds_left - 1, 1)
             return False
@@ -61,7 +61,7 @@ class SeekingSchedule:
 
 
 class Overlay(Membership):
-    """Neighbourhood is mutual: whoever has a neighbour is one of its neighbours, but for what is under way.
+    """The base of the membership layers with a partial view. Links are mutual, apart from messages in flight.
 
     A join is complete when its contact has answered or, if the dissemination above transfers state, with that state.
     """
@@ -74,18 +74,18 @@ class Overlay(Membership):
         self._port = port
         self._neighbours: dict[ProcessId, None] = {}
         self._reserve: tuple[ProcessId, ...] = ()
-        """The members that joined just before this process, or through it; see `RESERVE`."""
+        """Fallback contacts: the members that joined just before this process, or through it. See `RESERVE`."""
         self.member = True
-        """Whether this process is a member now: one that knows nobody and joins nobody is the first."""
+        """Whether this process is currently a member. One that joins through no contact is the group's first member."""
         self.joining: ProcessId | None = None
-        """While `neighbour_up` runs: that neighbour if one of the two joins the group through the other."""
+        """During `neighbour_up`, the new neighbour if either process is joining the group through the other."""
         self.route: tuple[ProcessId, ...] = ()
-        """While `neighbour_up` runs: a way to that neighbour over others, from here to there, if one is known."""
+        """During `neighbour_up`, a route from this process to the new neighbour through other members, if known."""
         self.is_transferring: Callable[[ProcessId], bool] | None = None
-        """A host on sockets says by this whether a link is amid a long transfer, which another link would repeat."""
+        """A socket host's test of whether the link to a peer is in a long transfer, which a new link would repeat."""
 
     def is_pinned(self, peer: ProcessId) -> bool:
-        """Whether the link to `peer` is to stay for now, where there is a choice."""
+        """Whether the link to `peer` is in a long transfer, and so should not be dropped if another can be."""
         return self.is_transferring is not None and self.is_transferring(peer)
 
     @property
@@ -98,20 +98,21 @@ class Overlay(Membership):
             raise NotAMemberError(f"{self.name!r} is not a member now: wait until its join is complete")
 
     def settle(self) -> None:
-        """The join is complete."""
+        """Mark the join as complete, and announce to the application that this process is a member."""
         if not self.member:
             self.member = True
             self._port.announce(MembershipChanged(joined=(self.name,)))
 
     def rest(self) -> None:
-        """Called before `start` where the overlay is given: no rounds are needed until a member comes or goes."""
+        """Suspend maintenance rounds until a member joins or leaves. Call it before `start`, for a prebuilt overlay."""
 
     def adopt(
         self, view: Sequence[ProcessId], incoming: Sequence[ProcessId], anybody: Callable[[int], list[ProcessId]]
     ) -> None:
-        """Take a position in a given overlay; called at all members after `start` and before any broadcast.
+        """Install this process's view of a prebuilt overlay. Each member calls it after `start`, before any broadcast.
 
-        `incoming` have this process in their views. `anybody` draws so many members, for peers kept in reserve.
+        `incoming` are the members that have this process in their views. `anybody(n)` draws n random members, as
+        fallback peers.
         """
         # Nothing was broadcast yet, so each link is safe at once, like that of a joiner to its contact.
         self.member = False
@@ -127,7 +128,7 @@ class Overlay(Membership):
         """Make a neighbour of `peer`, a member that the host has found, and that may be in another partition."""
 
     def _introductions(self, joiner: ProcessId) -> tuple[ProcessId, ...]:
-        """The reserve for a joiner, which becomes part of that of the next."""
+        """Return the fallback contacts for `joiner`, and add `joiner` to the list for later joiners."""
         names = tuple(name for name in self._reserve if name != joiner)
         self._keep_in_reserve((joiner,))
         return names[-RESERVE:]
@@ -139,7 +140,7 @@ class Overlay(Membership):
     standing: ClassVar[frozenset[str]] = frozenset({"neighbours", "lost"})
 
     def tables(self) -> dict[str, int]:
-        """Sizes of its tables."""
+        """Return the number of entries in each internal table, by name."""
         return {"neighbours": len(self._neighbours)}
 
     def _up(self, peer: ProcessId, *, joining: bool = False, route: tuple[ProcessId, ...] = ()) -> None:
@@ -162,7 +163,7 @@ class Overlay(Membership):
 
 
 def without_loops(way: tuple[ProcessId, ...]) -> tuple[ProcessId, ...]:
-    """`way` without the parts that return to a process it has passed."""
+    """Return the route `way` with its cycles removed."""
     passed: dict[ProcessId, None] = {}
     for name in way:
         if name in passed:

@@ -55,11 +55,11 @@ if TYPE_CHECKING:
 GIVERS_TIMER: Final = "spray.givers"
 
 FEWEST_INTRODUCTIONS: Final = ENOUGH_ARCS - 1
-"""With its own arc to its contact, a joiner then brings as many arcs as repairs keep in a view."""
+"""The fewest members to introduce a joiner to. With its contact, it then has as many arcs as repairs maintain."""
 
 
 class Spray(Arcs):
-    """One process's arcs, oldest first; the age of an arc is its position."""
+    """One process's Spray view, oldest entry first, so that an entry's position gives its age."""
 
     __slots__ = ("_givers", "_joiners", "_view")
 
@@ -71,14 +71,14 @@ class Spray(Arcs):
     def __init__(
         self, port: Port, roster: Roster, parameters: ArcParameters | None = None, *, seeds: bool = False
     ) -> None:
-        """`seeds` says that contacts are not random; see the module."""
+        """Create the view. `seeds` says that joiners contact a few seed members instead of random ones."""
         super().__init__(port, parameters or ArcParameters(), roster.group)
         self.hands_on = seeds
         self._view: list[ProcessId] = []
         self._givers: dict[ProcessId, dict[ProcessId, None]] = {}
-        """For each link that an exchange has begun within `linger_ns`, who has given its arcs to this process."""
+        """For each link that an exchange opened within `linger_ns`, the peers that handed over its view entries."""
         self._joiners: dict[ProcessId, None] = {}
-        """With `seeds`, the peers in the view that were introduced, and to which no arc was given away since."""
+        """With `seeds`, the peers that entered the view as joiners, and whose entry no exchange has moved since."""
 
     def link_down(self, peer: ProcessId) -> None:
         for giver in self._givers.get(peer, ()):
@@ -87,7 +87,7 @@ class Spray(Arcs):
         super().link_down(peer)
 
     def timer(self, timer: Timer) -> None:
-        """The end of the time in which an arc can go back, or a timer of `Arcs`."""
+        """Handle a timer: end the time in which an undialable entry is returned to its giver, or defer to `Arcs`."""
         if isinstance(timer, tuple) and timer[0] == GIVERS_TIMER:
             self._givers.pop(timer[1], None)
         else:
@@ -113,7 +113,7 @@ class Spray(Arcs):
             self._joiners[message.joiner] = None
 
     def _take_from(self, partner: ProcessId, name: ProcessId) -> None:
-        # A safe link would prove nothing: a pong from behind NAT arrives although the dial has no answer.
+        # Track the giver for a fixed time, since a pong from behind NAT makes the link safe even if the dial fails.
         if self.hands_on and name != self.name and name not in self._neighbours:
             self._givers[name] = {}
             self._port.set_timer(self.of.linger_ns, (GIVERS_TIMER, name))
@@ -145,7 +145,7 @@ class Spray(Arcs):
             self._take(self._one_of(tuple(self._theirs)), ())
 
     def _replace(self, lost: int) -> None:
-        """Make up for so many lost arcs by doubling others."""
+        """Compensate for `lost` removed view entries by duplicating remaining ones."""
         size = len(self._view) + lost
         for _ in range(lost):
             is_replaced = len(self._view) < ENOUGH_ARCS if self.hands_on else self._port.random.random() >= 1 / size
@@ -159,7 +159,7 @@ class Spray(Arcs):
         half = (len(self._view) + 1) // 2
         usable = [peer for peer in self._view if self._usable(peer)]
         if reply:
-            # What is on offer elsewhere is given away twice otherwise, and arcs multiply with the delay of messages.
+            # Leave out the arcs offered in another exchange. They would be given away twice, and multiply with latency.
             for name in self._on_offer:
                 if name in usable:
                     usable.remove(name)
