@@ -1,4 +1,4 @@
-"""The journal's calls of the file system, and the threads that make them beside the event loop."""
+"""The journal's file system calls, and the worker threads that keep them off the event loop."""
 
 from __future__ import annotations
 
@@ -19,10 +19,10 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 REWRITE_BYTES: Final = 2**20
-"""Read and written at once by `rewrite`."""
+"""The size of each read and write when `rewrite` copies a file onto itself."""
 
 OnEnd: TypeAlias = Callable[[BaseException | None], object]
-"""A function that is told of the end of a job: it gets what the job has raised, or `None`."""
+"""A callback for the end of a disk job. It receives the exception that the job raised, or `None`."""
 
 
 def write_at(file: int, data: bytes | memoryview, offset: int) -> None:
@@ -39,13 +39,14 @@ def rewrite(file: int) -> None:
 
 
 def publish(draft: Path, path: Path) -> None:
-    """Give `draft` the name `path`, unless another process has put a file there. Raises `OSError`."""
+    """Move the finished file `draft` into place as `path`, unless another process was first. Raises `OSError`."""
     try:
         os.link(draft, path)
     except FileExistsError:
         return
     except OSError:
-        # No hard links here (FAT, SMB, some container volumes). A rename overwrites, so creators take turns.
+        # The file system has no hard links (FAT, SMB, some container volumes). A rename overwrites, so lock the
+        # directory.
         folder = os.open(path.parent, os.O_RDONLY)
         try:
             wait_for_lock(folder)
@@ -77,21 +78,21 @@ class DiskWorker:
         threading.Thread(target=self._run, name=name, daemon=True).start()
 
     def start(self, job: Callable[[], object], on_end: OnEnd) -> None:
-        """Run `job` after all earlier ones, and then call `on_end` in the thread. This costs less than `submit`."""
+        """Queue `job`, and call `on_end` in the worker thread when it ends. This costs less than `submit`."""
         self._jobs.put((job, on_end))
 
     def submit(self, job: Callable[[], object]) -> Future[None]:
-        """Run `job` after all earlier ones, and return the future of its end."""
+        """Queue `job` behind all earlier jobs, and return a future for its completion."""
         done: Future[None] = Future()
         self.start(job, lambda error: done.set_result(None) if error is None else done.set_exception(error))
         return done
 
     def do_here(self, job: Callable[[], bool]) -> bool:
-        """Run a short job in the caller's thread, and return its result. A simulation lets time pass here."""
+        """Run a short job in the caller's thread, and return its result. A simulation overrides this to add latency."""
         return job()
 
     def stop(self) -> None:
-        """End the thread after the jobs so far, whose pauses are cut short."""
+        """Stop the worker thread after the queued jobs, skipping their pauses."""
         self._stopping.set()
         self._jobs.put(None)
 
@@ -104,12 +105,12 @@ class DiskWorker:
                 on_end(error)
             else:
                 on_end(None)
-            # A job may refer to a whole snapshot.
+            # Drop the reference while the thread is idle, because a job may hold a whole snapshot in memory.
             del job
 
 
 def call_from_thread(loop: asyncio.AbstractEventLoop, callback: Callable[..., object], *arguments: object) -> None:
-    """Have `loop` call back, unless that loop is closed."""
+    """Schedule `callback` on `loop` from any thread. Do nothing if the loop is closed."""
     try:
         loop.call_soon_threadsafe(callback, *arguments)
     except RuntimeError:

@@ -1,4 +1,4 @@
-"""This module has the stored record of how far one incarnation of a member of `tcb-dynamic` has come.
+"""The stored life cycle of one incarnation of a member of `tcb-dynamic`: joining, membership, and leave or eviction.
 
 Both structs are stored by the position of their fields, so a new field goes last.
 """
@@ -21,38 +21,38 @@ class RejoinState(msgspec.Struct, frozen=True, array_like=True):
     contacts: tuple[tuple[str, int], ...] = ()
     """The addresses of the other members of its group."""
     unconfirmed: tuple[Lost, ...] = ()
-    """The unstable messages that the group may lack, see `lost`.
+    """The unstable messages that the group may have lost with this member's eviction or leave, see `lost`.
 
-    Here `certain` means that no other message has the same dot and run.
+    In these events, `certain` means that no other message has both this dot and this run (start of the sender).
     """
     runs: tuple[int, ...] = ()
-    """For each message in `unconfirmed`, the run in which its origin sent it."""
+    """For each message in `unconfirmed`, the run (the start of its sender's process) in which it was sent."""
     identity: str = ""
-    """The identity that has ended."""
+    """The identity that the member had before it was evicted or left."""
     donor: tuple[str, int] | None = None
     """The address of the member whose state is to be copied."""
     given_up: tuple[Gap, ...] = ()
-    """The stable messages that the donor lacks, and that an operator has discarded."""
+    """The stable messages that the source of a resync lacks, and that an operator has chosen to discard."""
 
 
 class Lifecycle(msgspec.Struct, array_like=True):
     """The stages of one incarnation: one identity in one group, however often its process starts.
 
-    Only its methods change the fields. `busy` is no stage, and is set only in the copy that a snapshot stores.
+    Only its methods change the fields, except for `busy`, which is set only in the copy that a snapshot stores.
     """
 
     begun: bool = False
-    """Whether the member has bootstrapped its group, or has asked to be let in."""
+    """Whether the member has bootstrapped its group, or has asked to join."""
     entered: bool = False
-    """Whether the application knows that it is a member."""
+    """Whether the application has been told that it is a member of the group."""
     ended_as: str = ""
     """`WAS_EVICTED` or `HAS_LEFT`, once the incarnation has ended. It is empty before."""
     busy: bool = False
-    """Whether the protocol was delaying joiners at the snapshot."""
+    """Whether the protocol was delaying joiners when the snapshot was taken."""
     takes_state: bool = False
-    """Whether the member has joined with its contact's state."""
+    """Whether the member joined with a state transfer from the member that admitted it."""
     unused: bytes | None = None
-    """Journals of 0.1.0 have a joiner's state here."""
+    """No longer used. Journals of release 0.1.0 stored a joiner's state in this field."""
     identity: str = ""
     """The member's identity. It is empty before it is chosen, and in journals of 0.1.0, where it is the name."""
     group_id: str = ""
@@ -61,55 +61,55 @@ class Lifecycle(msgspec.Struct, array_like=True):
     outdated: bool = False
     """Whether the incarnation ended because it had lost state, so that it may have used a dot twice."""
     rejoin_state: RejoinState = RejoinState()
-    """What the incarnation before this one has left, as far as that is not dealt with yet."""
+    """The still unresolved part of what the previous incarnation kept for rejoining."""
     donor: str = ""
-    """This field and the next two are those of the `Ousted` input that ended the incarnation."""
+    """The member to resync from. It and the next two fields come from the `Ousted` input that ended the incarnation."""
     donor_address: tuple[str, int] | None = None
     forced: bool = False
     given_up: tuple[Gap, ...] = ()
-    """The last `RejoinState.given_up`, which the status goes on showing."""
+    """The messages that an operator discarded in the last resync, kept so that the member's status still shows them."""
 
     @property
     def is_half_joined(self) -> bool:
-        """Whether the member has asked to be let in, and its application does not know that it is a member."""
+        """Whether the member has asked to join, but its application has not yet been told that it is a member."""
         return self.begun and not self.entered
 
     def assume(self, identity: str, group_id: str = "", *, applies: bool = False) -> None:
-        """Take an identity in a group."""
+        """Set the member's identity and the id of its group."""
         self.identity = identity
         self.group_id = group_id
         self.applies = applies
 
     def begin(self, *, takes_state: bool = False) -> None:
-        """Note that the member bootstraps its group, or asks to be let in."""
+        """Note that the member bootstraps its group, or asks to join."""
         self.begun = True
         self.takes_state = takes_state
 
     def enter(self) -> None:
-        """Note that the application knows that it is a member."""
+        """Note that the application has been told that it is a member of the group."""
         self.entered = True
 
     def inherit(self, rejoin_state: RejoinState) -> None:
-        """Replace what is left of the incarnation before this one."""
+        """Store what the previous incarnation kept for rejoining, or the part of it that is still unresolved."""
         self.rejoin_state = rejoin_state
         self.given_up = rejoin_state.given_up or self.given_up
 
     def give_way(self, donor: str, address: tuple[str, int] | None, *, outdated: bool, forced: bool) -> None:
-        """Note why the incarnation is about to end, and whose state the next one is to copy."""
+        """Note why this incarnation is about to end, and from which member the next incarnation must resync."""
         self.donor = donor
         self.donor_address = address
         self.outdated = outdated
         self.forced = forced
 
     def end(self, how: str) -> None:
-        """End the incarnation as one that `WAS_EVICTED` or `HAS_LEFT`."""
+        """Mark the incarnation as ended. `how` is `WAS_EVICTED` or `HAS_LEFT`."""
         self.ended_as = how
 
     def close_for_good(self) -> None:
-        """End the incarnation as one that has left, unless it has ended already."""
+        """Mark the incarnation as having left its group, unless it has ended already."""
         self.ended_as = self.ended_as or HAS_LEFT
 
     def revive(self) -> None:
-        """Undo the end of an evicted member that goes on alone. This is the only step back."""
+        """Undo the eviction of a member that resumes as a group of one. No other transition goes backwards."""
         self.ended_as = ""
         self.give_way("", None, outdated=False, forced=False)

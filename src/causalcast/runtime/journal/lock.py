@@ -1,10 +1,10 @@
-"""This module keeps a second process from a journal, and notices when the journal's files have lost their names.
+"""This module locks a journal against a second process, and detects when its files are deleted, moved or replaced.
 
-SQLite's own lock is a POSIX lock, which ends when the process closes *any* descriptor of the file, as an application
-does that archives its folder. So `FILE-lock` is locked with `flock` first, which only its own descriptor can end. It is
-a file of its own because on macOS and NFS an `flock` on the journal would conflict with SQLite's lock.
+SQLite's own lock is a POSIX lock, which is released when the process closes *any* descriptor of the file, for example
+when an application archives its directory. So `FILE-lock` is locked first with `flock`, which only its own descriptor
+can release. It is a separate file because on macOS and NFS an `flock` on the journal would conflict with SQLite's lock.
 
-The file also has the journal's `sync_mark`, and stays for as long as it has one.
+The lock file also stores the journal's `sync_mark`, and is not deleted while the next start needs that mark.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ _READ_BYTES: Final = 512
 
 
 class Name(NamedTuple):
-    """A path, and the file that had it when the file was opened."""
+    """A path, with the device and inode that it referred to when the file was opened."""
 
     path: str
     device: int
@@ -31,12 +31,12 @@ class Name(NamedTuple):
 
     @classmethod
     def of(cls, path: str | Path, descriptor: int | None = None) -> Name:
-        """Return the name of an open file, or of the file that is at `path` now. Raises `OSError`."""
+        """Return the path, device and inode of an open file, or of the file now at `path`. Raises `OSError`."""
         status = os.stat(path if descriptor is None else descriptor)
         return cls(os.path.abspath(path), status.st_dev, status.st_ino)
 
     def is_lost(self) -> bool:
-        """Whether the file was deleted, moved or replaced, so that the next start would not find what it gets now."""
+        """Whether the file was deleted, moved or replaced, so that the next start would not find new writes to it."""
         try:
             status = os.stat(self.path)
         except OSError as error:
@@ -45,7 +45,7 @@ class Name(NamedTuple):
 
 
 def lock_of(journal: Path) -> Path:
-    """Return where the lock of a journal is. All symbolic links to one journal share it."""
+    """Return the path of a journal's lock file. All symbolic links to one journal share that file."""
     return Path(f"{os.path.realpath(journal)}-lock")
 
 
@@ -61,18 +61,18 @@ class JournalLock:
             self.name = Name.of(path, descriptor)
             if not self.name.is_lost():
                 break
-            close_lock(descriptor)  # its last holder has removed the file between this opening and locking
+            close_lock(descriptor)  # the previous holder deleted the lock file after this process opened it
         with contextlib.suppress(OSError):  # whoever may copy the journal may copy all its files
             os.fchmod(descriptor, journal.stat().st_mode & 0o666)
         self._descriptor = descriptor
         self._process = os.getpid()
         self.found_mark: SyncMark | None = None
-        """The mark that an earlier run has left, until `mark` replaces it."""
+        """The log position that an earlier run had synced, read from the lock file. `mark` clears it."""
         with contextlib.suppress(OSError):
             self.found_mark = SyncMark.decoded(os.pread(descriptor, _READ_BYTES, 0))
 
     def mark(self, mark: SyncMark) -> None:
-        """Write `mark` if the disk allows that."""
+        """Write the synced log position `mark` into the lock file, ignoring disk errors."""
         self.found_mark = None
         with contextlib.suppress(OSError):
             os.pwrite(self._descriptor, mark.encoded(), 0)

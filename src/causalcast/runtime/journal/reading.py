@@ -23,10 +23,10 @@ SQLITE_MAGIC: Final = b"SQLite format 3\0"
 
 
 def read_rows(path: Path, on_identity: Callable[[str], object] = str) -> Iterator[tuple[str, bytes | None]]:
-    """Yield the changes that give the state of a journal that is closed, killed or set aside; `None` deletes a row.
+    """Yield the row changes that rebuild the application's state from a journal not in use; `None` deletes a row.
 
     `on_identity` is given the identity of the journal's member.
-    Opening a journal writes to it, so this opens a copy in the temporary folder. Raises `JournalError`.
+    Opening a journal writes to it, so this opens a copy in the temporary directory. Raises `JournalError`.
     """
     with tempfile.TemporaryDirectory() as folder:
         copy = Path(folder, path.name)
@@ -54,11 +54,13 @@ def _copy(path: Path, copy: Path) -> None:
     try:
         with _unless_in_use(path), path.open("rb") as file:
             try:
-                fcntl.lockf(file, fcntl.LOCK_SH | fcntl.LOCK_NB)  # no member starts on it meanwhile
+                # Keeps a member from opening the journal during the copy.
+                fcntl.lockf(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
             except BlockingIOError, PermissionError:
                 raise _in_use(path) from None
             with copy.open("wb") as target:
-                shutil.copyfileobj(file, target)  # opening it again would end the lock
+                # Opening and closing the file a second time would release its POSIX lock.
+                shutil.copyfileobj(file, target)
             for suffix, beside in (("-wal", path.resolve()), ("-tail", path)):
                 with contextlib.suppress(FileNotFoundError):
                     shutil.copyfile(f"{beside}{suffix}", f"{copy}{suffix}")

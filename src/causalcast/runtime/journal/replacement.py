@@ -1,8 +1,8 @@
-"""The files of a journal that a new one replaces, after an eviction or a leave.
+"""This module renames the files when a new journal replaces an old one, after an eviction or a leave.
 
-The old journal waits as `FILE.old` while the new one is made at `FILE`. If that becomes whole, the old one is kept as
-`FILE.previous`; if not, it gets its name back. `FILE.old` exists exactly while this is undecided, and the order of the
-renames lets a process that is killed between any two take up from there. Both journals are closed when they move.
+The old journal is kept as `FILE.old` while the new journal is built at `FILE`. If the new journal is completed, the old
+one becomes `FILE.previous`; otherwise it gets its name back. `FILE.old` exists exactly while the outcome is open, and
+the order of the renames lets a process that is killed between any two resume. Both journals are closed when they move.
 
 It is the old journal that gets renamed, because an open SQLite file and its tail cannot change their names together.
 """
@@ -17,7 +17,7 @@ from causalcast.support.whole_files import rename, sync_folder
 
 
 class Replacement:
-    """The renames of one journal. Methods block, and raise `JournalError`."""
+    """The file renames that replace a journal by a new one. Methods block, and raise `JournalError`."""
 
     def __init__(self, path: Path) -> None:
         self.previous = Path(f"{path}.previous")
@@ -26,27 +26,27 @@ class Replacement:
 
     @property
     def is_undecided(self) -> bool:
-        """Whether an old journal waits."""
+        """Whether a replacement has begun and is neither committed nor rolled back, so that `FILE.old` exists."""
         return self._old.exists()
 
     def begin(self) -> None:
-        """Make way for a new journal."""
+        """Rename the journal to `FILE.old`, so that a new journal can be created at its path."""
         self._require_one_file()
         self._move((self._path, self._old), (_backlog(self._path), _backlog(self._old)))
 
     def commit(self) -> None:
-        """The new journal is whole, and on the disk."""
+        """Rename the old journal to `FILE.previous`. Call this once the new journal is complete and on the disk."""
         self._move((_backlog(self._old), _backlog(self.previous)), (self._old, self.previous))
 
     def roll_back(self) -> None:
-        """Put the old journal in the place of the new one, or just remove that if there is none."""
+        """Delete the new journal, and restore the old journal if there is one."""
         self._require_one_file()
         self._move((self._path, None), (_backlog(self._old), _backlog(self._path)), (self._old, self._path))
 
     def _require_one_file(self) -> None:
         """Raise `JournalError` if closing has left a part of the journal in other files, as it does on a failing disk.
 
-        No order of renames moves several files safely. The next start takes the parts in, and closes the journal again.
+        Several files cannot be renamed atomically. The next start merges the parts, and closes the journal again.
         """
         for suffix in ("-tail", "-wal"):
             if Path(f"{self._path}{suffix}").exists():

@@ -1,4 +1,4 @@
-"""Blocking calls beside the event loop."""
+"""This module runs blocking calls in threads, off the event loop."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ if TYPE_CHECKING:
 
 
 async def in_thread[T](work: Callable[[], T], undo: Callable[[T], object] | None = None) -> T:
-    """Run `work` in a thread. A cancellation waits for it and passes its result to `undo`, so nothing stays open."""
+    """Run `work` in a thread. If cancelled, wait for `work` and pass its result to `undo`, so nothing stays open."""
     running = asyncio.get_running_loop().run_in_executor(None, work)
     try:
         return await result_of(running)

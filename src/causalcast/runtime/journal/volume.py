@@ -1,9 +1,9 @@
-"""A volume is the part of the tail that records are added to. `tail` describes the format.
+"""A volume is a log segment in the journal's write-ahead file. `tail` describes the format.
 
-`MappedVolume` stores into a mapping, which costs no system call. That is safe only where the file system overwrites a
-block in place: one that copies on write needs new space for a store, and raises `SIGBUS` when the disk is full.
-Everywhere else, `WrittenVolume` makes system calls, which report a full disk as an error. They would cost a delivery
-about three quarters more CPU time in `bench_durability`, which is why the mapping stays where it is safe.
+`MappedVolume` writes through a memory mapping, which costs no system call. That is safe only where the file system
+overwrites blocks in place: a copy-on-write file system needs new space for each write, and raises `SIGBUS` when the
+disk is full. Everywhere else, `WrittenVolume` makes system calls, which report a full disk as an error. They cost a
+delivery about three quarters more CPU time in `bench_durability`, which is why the mapping is used where it is safe.
 """
 
 import ctypes
@@ -23,39 +23,42 @@ from causalcast.runtime.platforms import pread
 _IN_PLACE_FILE_SYSTEMS: Final = 0xEF53, 0x01021994
 """The magic numbers of ext4 and tmpfs, see statfs(2). XFS copies on write once `cp` has made a reflink of the file."""
 _WRITTEN_BYTES: Final = 16 * 1024
-"""From this size on, one system call costs less than a page fault for each page of a body."""
+"""The record size from which one system call costs less than the page faults of writing through the mapping."""
 MAX_GROWTH: Final = 4
-"""The tail doubles, by at most so many times `TAIL_BYTES`: each extent takes a file descriptor."""
-_PIECE_BYTES: Final = 16 * 1024
-"""An extent for small records is made by writes of this size.
+"""The largest step, in multiples of `TAIL_BYTES`, by which the write-ahead file grows.
 
-Linux caches a file in units as large as the writes that have made it, and a store into a mapping dirties its whole
-unit. Made by one write, an extent might go to the disk as a whole at every sync. The kernel drops clean pages when
-memory is short, so every later write has this size too, and the mapping reads nothing ahead.
+Below this limit the file doubles, because each extent takes a file descriptor.
+"""
+_PIECE_BYTES: Final = 16 * 1024
+"""The size of the writes that fill a new extent for small records with zeros.
+
+Linux caches a file in units as large as the writes that created it, and a write through a mapping dirties a whole unit.
+An extent created by one write might go to the disk as a whole at every sync. The kernel drops clean pages when memory
+is short, so every later write has this size too, and the mapping has no read-ahead.
 """
 _ZEROS: Final = memoryview(bytes(MAX_GROWTH * TAIL_BYTES))
-"""The bytes with which extents are wiped. They are never written, so they take no memory."""
+"""The zeros with which extents are wiped. The buffer is never modified, so it takes no physical memory."""
 WORD: Final = 8
 _ONE_WORD: Final = struct.Struct("=Q")
 _BEFORE = 5
 _VOLUME = 6
 FIRST = 7
-"""Words of an extent: two of its header, and the first record."""
+"""Word offsets in an extent: the previous segment's length, this segment's number, and the first record."""
 PRELUDE: Final = 2
-"""Words of a body before its bytes."""
+"""The number of 8-byte words before a record's data: its length and its checksum."""
 TAKE: Final = 1 << 63
 CHECKED: Final = 32
-"""The checksum of the volume is in the upper bits of its word."""
+"""The bit at which the checksum begins in the header word that holds a log segment's number."""
 
 
 class _Extent:
-    """An extent of the tail, and the end of the records of the volume that is written into it."""
+    """A region of the write-ahead file, and the write position of the log segment in that region."""
 
     def __init__(self, file: int, offset: int, size: int) -> None:
         self.size = size
         self.number = 0
         self.error: OSError | None = None
-        """Why a record could not be written although there was room. The volume then takes no more records."""
+        """The I/O error of a failed write to this log segment, which then accepts no more records."""
         self._file = file
         self._offset = offset
         self._piece_bytes = piece_bytes(size)
@@ -63,7 +66,7 @@ class _Extent:
         self._last = self._room - 1
         self._position = FIRST
         self._torn = False
-        """Whether an exception has interrupted a record, so that the bytes behind the last one are unknown."""
+        """Whether an exception has interrupted a write, so that the bytes after the last whole record are unknown."""
 
     @property
     def used(self) -> int:
@@ -78,7 +81,7 @@ class _Extent:
 
 
 class MappedVolume(_Extent):
-    """A volume that is written by stores into a mapping of its extent. Only Linux has it.
+    """A log segment that is written through a memory mapping. It is used only on Linux.
 
     The records end at the word `_position`, and that word is zero unless `_torn`. A record becomes visible by one store
     of one word, which comes last. So a kill between any two instructions leaves only whole records.
@@ -93,10 +96,13 @@ class MappedVolume(_Extent):
         self._bytes = memoryview(self._map)[skip:]
         self._words = self._bytes.cast("Q")
         self._checked = FIRST, 0
-        """The position up to which the last checksum covers all, and that checksum. One store changes both."""
+        """The position up to which the running checksum covers the records, and that checksum.
+
+        Both change atomically.
+        """
 
     def begin(self, incarnation: int, number: int, before: int) -> None:
-        """Make this free extent the volume `number`; the one before it has `before` bytes."""
+        """Start the log segment `number` in this free extent. The previous segment has `before` bytes."""
         self.number = number
         self._position = FIRST
         self._checked = FIRST, checksum_seed(incarnation, number)
@@ -104,7 +110,7 @@ class MappedVolume(_Extent):
         self._words[_VOLUME] = volume_word(incarnation, number)
 
     def take(self, time_ns: int) -> bool:
-        """Add the record of a take, and return whether there was room."""
+        """Append the one-word record that an event was consumed at `time_ns`, and return whether it fitted."""
         if self._torn:
             self._mend()
         position = self._position
@@ -116,7 +122,7 @@ class MappedVolume(_Extent):
         return True
 
     def put(self, body: bytes) -> bool:
-        """Add a record with `body`, which must not be empty, and return whether there was room."""
+        """Append a record with `body`, which must not be empty, and return whether it fitted."""
         if self._torn:
             self._mend()
         position = self._position
@@ -128,7 +134,7 @@ class MappedVolume(_Extent):
         words = self._words
         checked = end, crc32(body, self._until(position))
         self._torn = True
-        # An exception may have left a take there.
+        # Clear the first word, where an interrupted call may have left a one-word record.
         words[position] = 0
         if length < _WRITTEN_BYTES or not self._write(start, body):
             self._bytes[start : start + length] = body
@@ -141,7 +147,7 @@ class MappedVolume(_Extent):
         return True
 
     def _write(self, start: int, data: bytes | memoryview) -> bool:
-        """Store by a system call, and return whether all was stored."""
+        """Write `data` with a system call instead of through the mapping, and return whether that succeeded."""
         try:
             self._write_at(start, data)
         except OSError:
@@ -149,7 +155,7 @@ class MappedVolume(_Extent):
         return True
 
     def _mend(self) -> None:
-        """Wipe what is behind the last record. A body counts if its checksum does."""
+        """Zero everything after the last record. An interrupted record is kept if the running checksum includes it."""
         position = max(self._position, self._checked[0])
         self._position = position
         self._words[position] = 0
@@ -164,18 +170,18 @@ class MappedVolume(_Extent):
         return crc32(self._bytes[checked * WORD : position * WORD], checksum)
 
     def records(self) -> bytes:
-        """Return the bytes of all records, to be kept in the journal's file under `number`."""
+        """Return the bytes of all records of this log segment, for storing in SQLite."""
         return bytes(self._bytes[FIRST * WORD : self._position * WORD])
 
     def end(self) -> None:
-        """Close the volume to further records, and remove what an exception may have left behind the last one."""
+        """Close the log segment to further records, and erase any partial record after the last complete one."""
         if self._torn:
             self._mend()
         self._words[self._position] = 0
         self.release_pages()
 
     def wipe(self) -> None:
-        """Make the extent free; its records must be kept elsewhere."""
+        """Zero the extent for reuse. SQLite must already have its records, or a snapshot that replaces them."""
         self._words[_VOLUME] = 0
         end = self._position * WORD
         for start in range(FIRST * WORD, end, len(_ZEROS)):
@@ -187,7 +193,8 @@ class MappedVolume(_Extent):
     def release_pages(self) -> None:
         """Take the extent out of the process's resident memory, until it is next written."""
         if sys.platform == "linux":
-            # The page cache keeps the stores. Unmapped, the pages need not be write-protected one by one at the sync.
+            # The page cache keeps the writes. Once unmapped, the pages need not be write-protected one by one at the
+            # sync.
             self._map.madvise(mmap.MADV_DONTNEED)
 
     def close(self) -> None:
@@ -198,26 +205,26 @@ class MappedVolume(_Extent):
 
 
 class WrittenVolume(_Extent):
-    """A volume that is written by system calls. Its methods do what those of `MappedVolume` do.
+    """A log segment that is written by system calls. It has the interface of `MappedVolume`.
 
-    A record becomes visible by the write of one word, which comes last. After a record that has failed or was
-    interrupted, the volume counts as full, so nothing needs to be repaired on a disk that may take no write.
+    A record becomes visible by the write of one word, which comes last. After a failed or interrupted write, the
+    segment counts as full, so nothing needs to be repaired on a disk that may refuse all writes.
     """
 
     def __init__(self, file: int, offset: int, size: int) -> None:
         super().__init__(file, offset, size)
         self._checksum = 0
-        """That of all records so far."""
+        """The running checksum of all records in this log segment."""
 
     def begin(self, incarnation: int, number: int, before: int) -> None:
-        """Make this free extent the volume `number`; the one before it has `before` bytes. Raises `OSError`."""
+        """Start the log segment `number` in this free extent, after a segment of `before` bytes. Raises `OSError`."""
         self._write_at(_BEFORE * WORD, _ONE_WORD.pack(before) + _ONE_WORD.pack(volume_word(incarnation, number)))
         self.number = number
         self._position = FIRST
         self._checksum = checksum_seed(incarnation, number)
 
     def take(self, time_ns: int) -> bool:
-        """Add the record of a take, and return whether that worked."""
+        """Append the one-word record that an event was consumed at `time_ns`, and return whether that worked."""
         word = _ONE_WORD.pack(TAKE | time_ns)
         return self._append(word, b"", self._position + 1, crc32(word, self._checksum))
 
@@ -247,20 +254,21 @@ class WrittenVolume(_Extent):
         return True
 
     def records(self) -> bytes:
-        """Return the bytes of all records, to be kept in the journal's file under `number`. Raises `OSError`."""
+        """Return the bytes of all records of this log segment, for storing in SQLite. Raises `OSError`."""
         data = pread(self._file, self.used, self._offset + FIRST * WORD)
         if len(data) != self.used:
             raise OSError(errno.EIO, "the tail of the journal has lost its end")
         return data
 
     def end(self) -> None:
-        """Close the volume to further records, and hide the one that an exception may have left behind the last."""
+        """Close the log segment to further records, and hide any record that an interrupted write has left."""
         if self._torn:
-            with suppress(OSError):  # a full disk has taken no first word either
+            # If the disk is full, the word that makes the record visible was not written either.
+            with suppress(OSError):
                 self._write_at(self._position * WORD, bytes(WORD))
 
     def wipe(self) -> None:
-        """Make the extent free; its records must be kept elsewhere. Raises `OSError`, and may then be repeated."""
+        """Zero the extent for reuse, once SQLite has or replaces its records. Raises `OSError`, and may be retried."""
         self._write_at(_VOLUME * WORD, bytes(WORD))
         end = (self._room if self._torn else self._position) * WORD
         for start in range(FIRST * WORD, end, len(_ZEROS)):
@@ -272,14 +280,14 @@ class WrittenVolume(_Extent):
         """Do nothing, since no page of the extent is in the process's memory."""
 
     def close(self) -> None:
-        """Do nothing, since the tail owns the file."""
+        """Do nothing, since the `Tail` object owns and closes the file descriptor."""
 
 
 type Volume = MappedVolume | WrittenVolume
 
 
 def volume_at(file: int, offset: int, size: int) -> Volume:
-    """Return the volume for an extent that is written full of zeros. Raises `OSError`."""
+    """Return a log segment for a zero-filled extent, memory-mapped where that is safe. Raises `OSError`."""
     return (MappedVolume if overwrites_in_place(file) else WrittenVolume)(file, offset, size)
 
 
@@ -292,9 +300,9 @@ def overwrites_in_place(file: int) -> bool:
 
 
 def piece_bytes(size: int) -> int:
-    """Return the size of the writes to an extent of `size` bytes. One for a single large record is written whole.
+    """Return the size of each write to an extent of `size` bytes. An extent for one large record is written whole.
 
-    A quiet member stays in the smallest extents, and syncs each record alone. Units of one page spare its disk.
+    A quiet member uses only the smallest extents, and syncs each record alone. Writes of one page minimize its I/O.
     """
     if size <= TAIL_BYTES:
         return min(size, mmap.PAGESIZE)
@@ -302,10 +310,10 @@ def piece_bytes(size: int) -> int:
 
 
 def checksum_seed(incarnation: int, volume: int) -> int:
-    """Return the checksum from which that of the first record of a volume goes on."""
+    """Return the initial value of the running checksum of a log segment's records."""
     return crc32(struct.pack("=QQ", incarnation, volume))
 
 
 def volume_word(incarnation: int, volume: int) -> int:
-    """Return the word of the header that has the number of a volume, and the checksum of that number."""
+    """Return the header word that holds a log segment's number and the checksum of that number."""
     return volume | checksum_seed(incarnation, volume) << CHECKED

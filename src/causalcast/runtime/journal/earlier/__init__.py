@@ -1,4 +1,4 @@
-"""The code that reads what only earlier releases, or another stack, have written into a journal.
+"""The code that reads journal formats which only earlier releases, or another protocol stack, have written.
 
 * `fixed_tcb` converts a whole journal of the stack `tcb` to `tcb-dynamic`.
 * `tail` has the layout of the tail file of 0.1.0.

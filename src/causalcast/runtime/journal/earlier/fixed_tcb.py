@@ -37,7 +37,7 @@ if TYPE_CHECKING:
 def convert(
     path: Path, old: JournalOwner, new: JournalOwner, snapshot: bytes, peers: Mapping[ProcessId, Address]
 ) -> None:
-    """Give the closed journal, of which `snapshot` was taken, to `new` in one transaction; raises `JournalError`."""
+    """Convert a closed `tcb` journal, given its `snapshot`, for the owner `new`, atomically. Raises `JournalError`."""
     try:
         state = _converted(snapshot, old, peers)
         with contextlib.closing(JournalFile(path, old)) as file:

@@ -1,4 +1,4 @@
-"""What the replay of a journal needs only for the inputs and tallies of earlier releases."""
+"""Helpers that a journal's replay needs only for the records of earlier releases."""
 
 from __future__ import annotations
 
@@ -13,17 +13,20 @@ if TYPE_CHECKING:
 
 
 class GivenStates:
-    """The results of `give_state` that 0.1.0 recorded as `Given`, because it sent them inside the protocol."""
+    """The application states for joiners that release 0.1.0 logged as `Given`, since its protocol carried them."""
 
     def __init__(self) -> None:
         self._states: deque[bytes | None] = deque()
 
     def add(self, state: bytes | None) -> None:
-        """Note a result that the process will ask for during the next input. `None` stands for a failure."""
+        """Queue a logged state that the protocol will ask for during the next input. `None` stands for a failure."""
         self._states.append(state)
 
     def take(self, name: ProcessId) -> bytes | None:
-        """Return the next result of the member `name`, if there is one. Raises `StateTransferError` as it did."""
+        """Return the next logged state of the member `name`, if any.
+
+        Raises `StateTransferError` for a logged failure.
+        """
         if not self._states:
             return None
         state = self._states.popleft()
@@ -33,5 +36,5 @@ class GivenStates:
 
 
 def without_label(dot: tuple[str, int] | None) -> tuple[str, int] | None:
-    """Return a dot as this release has it. Up to 0.8.0, a tree delivers a label as a part of the origin."""
+    """Strip the topic label from a message id (dot). Up to release 0.8.0, LoCaMu made the label part of the origin."""
     return dot and (dot[0].partition(LABELLED)[0], dot[1])

@@ -1,6 +1,6 @@
-"""The tail file of 0.1.0: a single extent with a shorter header. `journal.tail` calls this module to read one.
+"""The write-ahead file (tail) of release 0.1.0: a single extent with a shorter header. `journal.tail` reads it.
 
-Its records have today's form. No checksum covers the last takes.
+Its records have the current format. No checksum covers the last one-word records of consumed events (takes).
 """
 
 from __future__ import annotations
@@ -10,19 +10,19 @@ from typing import Final
 
 MAGIC: Final = b"cctail 1"
 HEADER: Final = struct.Struct("=8sQQQQ")
-"""The magic word, the member's incarnation, the start of the machine, their checksum, and the volume's word."""
+"""The file header: a magic word, the incarnation, the machine's boot id, their checksum, and the segment number."""
 CHECKED_BYTES: Final = 24
 """The bytes of the header that its checksum covers."""
 _TAKE_BYTES: Final = 8
 _SECTOR: Final = 512
-"""Bytes that a disk writes as a whole."""
+"""The size of a disk sector, which is written atomically."""
 _DAY_NS: Final = 86_400 * 10**9
 
 
 def without_stale_takes(entries: list[bytes | int], end: int) -> tuple[list[bytes | int], int]:
-    """Drop the last takes that a loss of power may have left from an older volume, and return the rest with its end.
+    """Drop trailing one-word records that a power failure left from an older segment; return the rest and its end.
 
-    `entries` end at the offset `end`. The takes count as long as each sector goes on in time where the last one ended.
+    `entries` end at the offset `end`. Records are kept while each sector's timestamps continue the previous sector's.
     """
     first = max((index + 1 for index, entry in enumerate(entries) if isinstance(entry, bytes)), default=0)
     latest = 0
