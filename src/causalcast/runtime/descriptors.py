@@ -1,9 +1,9 @@
-"""This module keeps a member's locks and sockets from the children that its process forks.
+"""This module keeps forked child processes from inheriting a member's file locks and sockets.
 
-A child of `fork` has a copy of every descriptor. A process pool that outlived its parent would so keep the parent's
-slot locked and its port taken, and the peers would not see their connections end. Right after a fork, the child's
+A child of `fork` has a copy of every descriptor. A process pool that outlived its parent would thus keep the parent's
+slot locked and its port bound, and the peers would not see their connections end. Right after a fork, the child's
 copies are therefore replaced by `/dev/null`. They are not closed, since the child still has objects that will close
-these numbers. Programs that a process executes inherit none of them anyway.
+these descriptor numbers. Programs started with `exec` inherit none of the descriptors anyway.
 """
 
 from __future__ import annotations
@@ -20,17 +20,17 @@ if TYPE_CHECKING:
 
 
 class HasDescriptor(Protocol):
-    """A socket, or the object that an event loop gives instead of one."""
+    """A socket, or an event loop's wrapper of a socket."""
 
     def fileno(self) -> int:
-        """Return its descriptor; -1 once it is closed."""
+        """Return the socket's file descriptor, or -1 once the socket is closed."""
 
 
 _locks: Final[set[int]] = set()
 _sockets: Final[dict[int, tuple[HasDescriptor, int]]] = {}
-"""By descriptor, the last socket that had it, and its inode. The entry of a closed socket stays, and does no harm."""
+"""For each file descriptor, the last socket that used it and that socket's inode. Stale entries do no harm."""
 _no_fork: Final = threading.RLock()
-"""A fork waits for it, so that no child gets a lock's descriptor that is not in `_locks`."""
+"""A mutex that delays a fork, so that no child inherits a lock file's descriptor before it is listed in `_locks`."""
 
 
 def open_lock(path: Path) -> int:
@@ -51,7 +51,7 @@ def close_lock(descriptor: int) -> None:
 
 
 def try_lock(path: Path) -> int | None:
-    """Return a descriptor of `open_lock` that holds the lock; `None` if another one does. Raises `OSError`."""
+    """Lock the file at `path` and return its descriptor, or `None` if it is locked already. Raises `OSError`."""
     descriptor = open_lock(path)
     try:
         if lock(descriptor):
@@ -64,14 +64,14 @@ def try_lock(path: Path) -> int | None:
 
 
 def keep_from_children(socket: HasDescriptor | None) -> None:
-    """Have forked children drop their copy of a socket. One without a descriptor, as in a simulation, is ignored."""
+    """Make forked children drop their copy of a socket. A simulated socket without a descriptor is ignored."""
     with contextlib.suppress(AttributeError, OSError):
-        if socket is not None and not IS_WINDOWS:  # there, a socket's number is no descriptor
+        if socket is not None and not IS_WINDOWS:  # on Windows, a socket's number is not a file descriptor
             _sockets[socket.fileno()] = socket, os.fstat(socket.fileno()).st_ino
 
 
 def _is_open(descriptor: int) -> bool:
-    """Whether a descriptor is still that of its socket. The sockets of uvloop keep their number when they close."""
+    """Whether a descriptor still belongs to its registered socket. Closed sockets of uvloop keep their number."""
     socket, inode = _sockets[descriptor]
     try:
         return socket.fileno() == descriptor and os.fstat(descriptor).st_ino == inode

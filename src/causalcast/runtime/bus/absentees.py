@@ -1,7 +1,7 @@
-"""`Absentees` knows the members that have disappeared without a graceful shutdown, and what shows that they have ended.
+"""`Absentees` tracks the members that vanished without a graceful shutdown, and the evidence that they terminated.
 
-A bus whose publications nobody has acknowledged may stop waiting only if nobody is left who could lack them. A closed
-connection does not show that, since a proxy closes connections too. These do:
+A bus whose messages nobody has acknowledged may stop waiting only if no member is left that could lack them. A closed
+connection does not prove that, since a proxy closes connections too. The following evidence counts:
 
 | Evidence | `flush` returns | `close` logs instead of raising |
 |---|---|---|
@@ -10,13 +10,13 @@ connection does not show that, since a proxy closes connections too. These do:
 | Its port refuses connections | no | yes |
 | It was evicted over `LONG_EVICTED_S` ago | no | yes |
 
-A member of the same deployment that runs in a second group, after a split brain, counts as one that was just evicted.
-So does each seed while the bus has reached none of its list, even if other members have come and gone.
+A member of this deployment that runs in a second group, after a split brain, counts as just evicted. So does each seed
+while the bus has reached no address of its list, even if other members have come and gone.
 
-An acknowledgement shows only that one member has a publication. For example, two buses share a network link that is
-down, and a deploy closes both. Each acknowledges the other's publications, and the members behind the link never get
-them. The last of the two cannot tell those members from dead ones, so an error would fail every survivor of a crash. It
-logs a warning.
+An acknowledgement shows only that one member has a message. For example, two buses share a network link that is down,
+and a deploy closes both. Each acknowledges the other's messages, and the members behind the link never get them. The
+second bus to close cannot tell those members from dead ones, so an error would fail every survivor of a crash. It logs
+a warning instead.
 """
 
 from __future__ import annotations
@@ -37,41 +37,45 @@ if TYPE_CHECKING:
     from causalcast.runtime.transport.port_probes import PortProbes
 
 GIVEN_UP: Final = 64
-"""So many members that were evicted are remembered, and so many that are silent, the latest ones."""
+"""The most evicted members, and the most unreachable members, that a bus remembers. The latest are kept."""
 LONG_EVICTED_S: Final = 600.0
-"""After so long, a member that has not returned from its eviction makes no `close` fail."""
+"""The time since an eviction after which the missing member no longer makes `close` raise an error."""
 
 
 class _Absentee(NamedTuple):
     address: Address | None
     evicted_s: float | None
-    """For how long it has been evicted, if it is."""
+    """The seconds since the member was evicted, or `None` if it is not evicted."""
 
 
 class Absentees:
-    """The members that one member of a bus has evicted. Its host knows those that it still counts."""
+    """Tracks the members that a bus has evicted or cannot reach, to decide whether they have terminated."""
 
     def __init__(self) -> None:
         self._silent: list[ProcessId] = []
         self._given_up: dict[ProcessId, float] = {}
-        """The members that were evicted while they were silent, and when."""
+        """The members that were evicted while unreachable, each with the time of its eviction."""
         self._addresses: dict[ProcessId, Address | None] = {}
-        """Where the members in `_silent` and `_given_up` have listened."""
+        """The last listening addresses of the unreachable and the evicted members."""
         self._joined_at: dict[str, float] = {}
-        """By name, when a member has last joined, if joiners get no backlog. Such a group has a fixed list of names."""
+        """When each member name last joined.
+
+        It is kept only where joiners get no backlog, so the names are a fixed list.
+        """
         self._side = 1
-        """How many members this one has heard at the last event, itself included."""
+        """The size of this member's partition at the last membership event: the reachable members and itself."""
 
     def note(self, event: MembershipChanged, host: BaseHost) -> None:
-        """Take note of an event of `host`. This costs O(members)."""
+        """Update the unreachable and evicted members from a membership event. This costs O(members)."""
         now = time.monotonic()
         given_up = self._given_up
         if self._side > len(given_up):
-            # The larger side takes them for dead in the end. Otherwise one crash would make every later end warn.
+            # In the larger partition, forget evicted members after `MISSED_S`. Otherwise one crash would make every
+            # later `close` log a warning.
             given_up = {name: at for name, at in given_up.items() if now - at < MISSED_S}
         given_up |= {name: now for name in event.evicted if name in self._silent}
         silent = [name for name in (*self._silent, *event.silent) if name not in event.evicted]
-        # A successor may join before or after its predecessor is missed.
+        # A restarted process may join before or after its predecessor is reported as unreachable.
         heard = host.liveness.peers.reachable()
         returned = set(map(member_name, (*event.joined, *event.back, *event.left, *heard)))
         self._given_up = {name: at for name, at in [*given_up.items()][-GIVEN_UP:] if member_name(name) not in returned}
@@ -86,19 +90,22 @@ class Absentees:
             self._joined_at |= dict.fromkeys(map(member_name, event.joined), now)
 
     def have_all_ended(self, host: BaseHost, probes: PortProbes, has_ended: Callable[[ProcessId], bool]) -> bool:
-        """Return whether all other members are known to have ended. `has_ended` tells of a further proof."""
-        # An event that `note` has not seen yet may tell of an eviction.
+        """Return whether all other members are known to have terminated. `has_ended` supplies further evidence."""
+        # A membership event that is still queued may report an eviction that `note` has not seen.
         if any(map(host.liveness.is_connected, host.departure.recipients)) or MembershipChanged in map(
             type, host.inbox.queue
         ):
             return False
         unproved = [each for name, each in self._absentees(host).items() if not has_ended(name)]
-        # All are probed, since `seem_to_have_ended` needs the results later.
+        # Probe every port without short-circuiting, since `seem_to_have_ended` needs the results later.
         refusals = [probes.refuses(each.address) and each.evicted_s is not None for each in unproved]
         return all(refusals)
 
     def seem_to_have_ended(self, host: BaseHost, probes: PortProbes, has_ended: Callable[[ProcessId], bool]) -> bool:
-        """Return whether `close` only logs, at the end of a wait in which `have_all_ended` was asked."""
+        """Return whether all missing members have probably terminated, so that `close` logs instead of raising.
+
+        Call this after a wait that has polled `have_all_ended`.
+        """
         return not any(map(host.liveness.is_connected, host.departure.recipients)) and all(
             has_ended(name) or probes.refuses(each.address) or (each.evicted_s or 0) > LONG_EVICTED_S
             for name, each in self._absentees(host).items()
@@ -115,10 +122,11 @@ class Absentees:
         }
 
     def watch_close(self, host: BaseHost, *, waits: bool) -> Callable[[], set[ProcessId]]:
-        """Call this before `host` closes. Afterwards, the result returns whom it has missed, if it was the last to go.
+        """Call this before `host` closes. The returned function then lists the unreached members, if no peer remains.
 
-        A member that closes at the same time, or does not answer a close that `waits`, passes nothing on. Nor does one
-        that has joined during the partition without a backlog, as the successors in a deploy of VCube-PS do.
+        A peer does not count as remaining, since it forwards nothing, if it closes concurrently, or does not answer a
+        close that `waits`. Neither does a peer that joined during the partition without a backlog, as the new processes
+        in a deploy of VCube-PS do.
         """
         began = time.monotonic()
         missing = host.departure.missing

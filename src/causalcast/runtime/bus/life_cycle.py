@@ -16,14 +16,14 @@ class Stage(Enum):
     EVICTED = auto()
     """A publisher has learned of an eviction, but the subscriptions still get the evicted member's last events."""
     REJOINING = auto()
-    """The member was evicted, and its successor has not announced the losses yet."""
+    """The member was evicted, and the bus has not yet rejoined and announced which messages may be lost."""
     ENDED = auto()
     """The bus is closing, is closed or has failed. Its member can still run, to get its last acknowledgements."""
     ENDED_WHILE_REJOINING = auto()
 
 
 class Change(Enum):
-    """What moves a bus to another stage."""
+    """An event that moves a bus to another stage of its life cycle."""
 
     JOIN = auto()
     PUBLISH_REFUSED = auto()
@@ -45,11 +45,11 @@ _TRANSITIONS: Final = {
     (Stage.ENDED, Change.EVICTION): Stage.ENDED_WHILE_REJOINING,
     (Stage.ENDED_WHILE_REJOINING, Change.JOIN): Stage.ENDED,
 }
-"""Any other change leaves the stage as it is."""
+"""The next stage of a bus, for each stage and event. Any other combination leaves the stage unchanged."""
 
 
 class LifeCycle:
-    """The stage of one bus."""
+    """The state machine of a bus: new, joined, evicted, rejoining or ended."""
 
     def __init__(self) -> None:
         self.stage = Stage.NEW
@@ -71,7 +71,7 @@ class LifeCycle:
 
     @property
     def is_joined(self) -> bool:
-        """Whether the bus accepts publications."""
+        """Whether the bus is in its group, and so accepts messages to publish."""
         return self.stage is Stage.JOINED
 
     @property

@@ -1,4 +1,4 @@
-"""`PeerWatch` tells the `Fence` and the `Suspects` of a bus what hellos, suspicions and probes show of its peers."""
+"""`PeerWatch` passes the results of handshakes, suspicions and port probes to a bus's `Fence` and `Suspects`."""
 
 from __future__ import annotations
 
@@ -25,24 +25,24 @@ PRESUMED_MEMBERS: Final = 8
 
 
 class PeerWatch:
-    """The `ClockExchange` of one bus, across all its members."""
+    """Exchanges clock values in a bus's handshakes, and tracks its suspected peers. It outlives evictions."""
 
     def __init__(self, fence: Fence, table: TopicTable) -> None:
         self.first_peer_start = math.inf
-        """The `time.monotonic` since which some peer has run. It is minus infinity for a peer that is no bus."""
+        """The earliest monotonic time at which any peer started. It is minus infinity once a peer is not a bus."""
         self._fence = fence
         self._table = table
         self._suspects = Suspects()
         self._probing: set[asyncio.Task[None]] = set()
         self._verdicts: dict[str, asyncio.TimerHandle] = {}
-        """By the name of a successor, the timer after which `Suspects.is_lost` is asked."""
+        """For each restarted peer, the timer that decides whether its previous process's last messages may be lost."""
 
     def readings(self) -> BusClocks:
-        """Return the clocks for a hello."""
+        """Return this bus's clock values for a handshake."""
         return self._fence.readings()
 
     def learn(self, sender: ProcessId, readings: BusClocks | None) -> None:
-        """Take note of the hello of `sender`. A member that is no bus has no `readings`."""
+        """Process the clock values in the handshake of `sender`. `readings` is `None` if the sender is not a bus."""
         name = member_name(sender)
         if readings is None:
             self.first_peer_start = -math.inf
@@ -62,7 +62,7 @@ class PeerWatch:
             self._table.announce_gap("", reason)
 
     def note(self, event: MembershipChanged, host: BaseHost) -> None:
-        """Take note of an event of `host`."""
+        """Update the suspected peers from a membership event, and probe the ports of newly unreachable peers."""
         for identity in (*event.back, *event.left):
             self._suspects.acquit(member_name(identity))
         if not event.silent:
@@ -71,7 +71,7 @@ class PeerWatch:
         presumed = islice(host.membership.known_members(), PRESUMED_MEMBERS) if event.alone else ()
         for identity in dict.fromkeys((*event.silent, *presumed)):
             name = member_name(identity)
-            if name in reached or name == member_name(host.name):  # a successor can be heard before this event
+            if name in reached or name == member_name(host.name):  # a restarted process can connect before this event
                 continue
             address = host.membership.address_of(identity)
             machine = name if address is None else address.host

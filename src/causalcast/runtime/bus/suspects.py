@@ -1,8 +1,8 @@
 """`Suspects` notices that members have terminated behind a partition, so that their last messages never arrive.
 
-A suspected member may go on publishing. If it returns, its messages come with it, or it announces their loss. If a new
-process of its name comes instead, nobody may be left to do either. But a machine that has rebooted looks the same, and
-so does a killed container. So the successor causes a gap only if the silence had the marks of a partition:
+A suspected member may go on publishing. If it returns, it brings its messages or announces their loss. If a new process
+with its name (a successor) appears instead, nobody may be left to do either. But a rebooted machine or a killed
+container is indistinguishable from that. So the successor causes a gap only if the outage had the signs of a partition:
 
 1. Members on at least two hosts were suspected within `TOGETHER_S` of each other.
 2. None of these members was heard again, has left, or had a port that refused connections. When a partition heals, the
@@ -28,33 +28,33 @@ from causalcast.runtime.limits import HANDSHAKE_S, SESSIONS
 TOGETHER_S: Final = 15.0
 """The longest time between the suspicions of two members that fell silent together."""
 RESTART_S: Final = HANDSHAKE_S
-"""A successor that is heard so soon may have taken the port before a probe could see it refuse."""
+"""A restart within this time of a suspicion causes no gap: the new process may have bound the port before any probe."""
 RETURN_S: Final = 2 * HANDSHAKE_S
-"""The time from a successor's hello to the verdict. A dial that hung in the partition is repeated by then.
+"""The time from a restarted peer's handshake until the bus decides on a gap. A dial that hung is retried by then.
 
 No message that comes meanwhile depends on a lost one, since its sender would hold that message or announce its loss.
 """
 KNOWN_NAMES: Final = SESSIONS
-"""The most names whose process is remembered, and the most suspects. The latest ones are kept."""
+"""The most member names whose process id is remembered, and the most suspected members. The latest are kept."""
 
 
 class _Suspect(NamedTuple):
     since: float
     host: str
     partition_size: int
-    """How many members this bus still reached, itself included, once all had fallen silent that did so together."""
+    """How many members this bus still reached, itself included, after all concurrent suspicions."""
     is_presumed: bool
 
 
 class Suspects:
-    """The members that one bus has lost without evidence of their end, by name. Times are in seconds."""
+    """The members that a bus cannot reach and that are not known to have terminated, by name. Times are in seconds."""
 
     def __init__(self) -> None:
         self._processes: dict[str, int] = {}
-        """The id of the bus that has last sent a hello under each name."""
+        """For each member name, the id of the bus process that last sent a handshake under it."""
         self._suspects: dict[str, _Suspect] = {}
         self._replaced: dict[str, _Suspect] = {}
-        """The suspects that have a successor, and await their verdict."""
+        """The suspected members that a new process has replaced, until the bus decides whether to report a gap."""
 
     def suspect(self, name: str, host: str, partition_size: int, now: float, *, is_presumed: bool = False) -> None:
         """Note that a member on `host` has fallen silent, and that `partition_size` members remain."""
@@ -64,7 +64,7 @@ class Suspects:
             self._suspects[other] = each._replace(partition_size=min(each.partition_size, partition_size))
 
     def acquit(self, name: str) -> None:
-        """Note that a member was heard again or has left, or that its port has refused a connection."""
+        """Stop suspecting a member, because it has reconnected, has left, or its port has refused a connection."""
         self._suspects.pop(name, None)
 
     def acquit_all(self) -> None:
@@ -73,7 +73,7 @@ class Suspects:
         self._replaced.clear()
 
     def meet(self, name: str, process: int, started_at: float, now: float) -> bool:
-        """Note the hello of the bus `process`, and return whether `is_lost` must be asked after `RETURN_S`."""
+        """Record a handshake from the bus `process`, and return whether to call `is_lost` after `RETURN_S`."""
         known = self._processes.pop(name, None)
         self._processes[name] = process
         _trim(self._processes)
@@ -83,14 +83,14 @@ class Suspects:
         }
         if found is None or now - found.since <= RESTART_S:
             return False
-        if known == process or (known is None and started_at < found.since):  # it is no successor
+        if known == process or (known is None and started_at < found.since):  # the suspected process itself is back
             return False
         self._replaced.setdefault(name, found)
         _trim(self._replaced)
         return True
 
     def is_lost(self, name: str) -> bool:
-        """Return whether the subscriptions must get a gap for the predecessor of the process that has this name."""
+        """Return whether the previous process of this name may have lost messages, so that subscriptions get a gap."""
         if (found := self._replaced.pop(name, None)) is None:
             return False
         silent = _together_with(found.since, self._suspects)
@@ -98,7 +98,8 @@ class Suspects:
         together = (silent | replaced | {name: found}).values()
         if len({each.host for each in together}) == 1 or len(together) < found.partition_size:
             return False
-        for table, others in (self._suspects, silent), (self._replaced, replaced):  # one gap stands for them all
+        # One gap covers all members that were suspected together.
+        for table, others in (self._suspects, silent), (self._replaced, replaced):
             for other in others:
                 del table[other]
         return True

@@ -1,7 +1,8 @@
-"""The thread of a `SyncBus`, and what its subscriptions and services have in common.
+"""The background thread of a `SyncBus`, and the base class of its blocking subscriptions and services.
 
-A reader that finds its queue empty sleeps on a lock, and the bus's thread hands it what comes next. Asking that thread
-would cost a task and two further thread switches. So a reader asks only for a backlog, a gap, a timeout and the end.
+A reading thread that finds its queue empty sleeps on a lock, and the bus's thread passes it the next item. A call into
+the bus's thread would cost a task and two further thread switches. So a reading thread makes such a call only for a
+backlog, a gap, a timeout and the end of the iteration.
 """
 
 from __future__ import annotations
@@ -35,22 +36,22 @@ class BusThread(MemberThread):
         super().__init__(name, "SyncBus", status)
         self.outbox: Outbox | None = None
         self.readers: set[SyncReader[Any]] = set()
-        """The entered subscriptions and services. Only this thread uses the set."""
+        """The open subscriptions and services. Only the bus's thread uses this set."""
         self._watching: asyncio.Task[None] | None = None
 
     def serve(self, outbox: Outbox) -> None:
-        """Begin to serve publishers and readers. Call this in this thread, once the bus is entered."""
+        """Begin to serve publishers and subscribers. Call this in the bus's thread, once the bus is entered."""
         self.outbox = outbox
         self._watching = asyncio.create_task(self._wake_readers_at_end(), name="causalcast wakes the last readers")
 
     @property
     def hands_over(self) -> bool:
-        """Whether the calling thread may sleep until this thread wakes it."""
+        """Whether the calling thread may sleep until the bus's thread wakes it with the next item."""
         is_running = self._watching is not None and self.is_in_this_process and not self.is_current
         return is_running and not self.outbox  # a signal may have kept a publisher from waking the outbox
 
     async def _wake_readers_at_end(self) -> None:
-        """The event loop cancels its tasks when it ends, which it does also if closing the bus was interrupted."""
+        """Wake all blocked subscribers when the ending event loop cancels this task, even if `close` was cut short."""
         try:
             await asyncio.Event().wait()
         finally:
@@ -61,7 +62,7 @@ class BusThread(MemberThread):
     def wait_in_order[T](
         self, work: Callable[[], Awaitable[T]], timeout: float | None = None, spent_s: float = 0.0
     ) -> T:
-        """Do what `wait` does, behind all publications so far for which the bus has room."""
+        """Run `work` in the bus's thread and wait for it, after draining the outbox as far as backpressure allows."""
 
         async def in_order() -> T:
             if self.outbox is not None:
@@ -71,7 +72,7 @@ class BusThread(MemberThread):
         return self.wait(in_order, timeout, spent_s)
 
     def wait_behind_outbox[T](self, work: Callable[[], Awaitable[T]], timeout: float | None = None) -> T:
-        """Do what `wait` does, behind all publications so far. Raises as `Outbox.put` does."""
+        """Run `work` in the bus's thread and wait for it, after sending all queued messages. Raises their errors."""
 
         async def in_order() -> T:
             if self.outbox is not None:
@@ -82,7 +83,7 @@ class BusThread(MemberThread):
 
 
 class _Reader(Protocol):
-    """A `Subscription` or a `Service`."""
+    """The interface that `Subscription` and `Service` share, as their blocking wrappers use it."""
 
     async def __aenter__(self) -> object: ...
 
@@ -97,19 +98,19 @@ class SyncReader[T](ABC):
     """The base of `SyncSubscription` and `SyncService`."""
 
     def __init__(self, thread: BusThread, reader: _Reader, queue: Subscription, on_gap: OnGap | None) -> None:
-        """`queue` has the items of `reader`."""
+        """`reader` is the wrapped subscription or service, and `queue` is the subscription that buffers its items."""
         self._on_gap = checked_on_gap(on_gap)
         self._thread = thread
         self._reader = reader
         self._queue = queue
         self._was_entered = False
         self._taken: deque[T] = deque()
-        """The items on their way to `receive`."""
+        """The items that have left the subscription's queue, and that `receive` has not returned yet."""
         self._sleepers: deque[threading.Lock] = deque()
         """The lock of each thread that waits to be handed an item.
 
-        A reader appends and then looks at the queue, and the bus's thread fills the queue and then looks here. So no
-        reader sleeps beside an item.
+        A reading thread appends its lock and then checks the queue, and the bus's thread fills the queue and then
+        checks the locks. So no thread sleeps while an item is available.
         """
 
     @abstractmethod
@@ -118,7 +119,7 @@ class SyncReader[T](ABC):
 
     @abstractmethod
     def _take_ready(self) -> list[T]:
-        """Do what `_take` does, but return no items where that would wait or raise."""
+        """Return the next items without waiting, or an empty list if a read would block or raise."""
 
     def receive(self, timeout: float | None = None) -> T:
         """Return the next item. Raises `GapError`, `TimeoutError`, and `GroupClosedError` at the iteration's end."""
@@ -136,7 +137,7 @@ class SyncReader[T](ABC):
                 self._report(gap)
 
     def _sleep(self, seconds: float | None) -> bool:
-        """Sleep while the queue is empty, and return true. Return false if the caller must ask the bus's thread."""
+        """Sleep until the bus's thread signals an item, and return true. On false, the caller must use `_ask`."""
         if seconds is not None and not seconds > 0:
             return False
         lock = threading.Lock()
@@ -148,17 +149,17 @@ class SyncReader[T](ABC):
                 is_woken = lock.acquire(timeout=-1 if seconds is None else min(seconds, threading.TIMEOUT_MAX))
         finally:
             if not is_woken:
-                with suppress(ValueError):  # the bus's thread has just taken it
+                with suppress(ValueError):  # the bus's thread has just removed the lock
                     self._sleepers.remove(lock)
         return is_woken
 
     def _ask(self, timeout: float | None, spent_s: float) -> None:
-        """Have the bus's thread fill `_taken`. Raises as `receive` does."""
+        """Call into the bus's thread to fetch the next items into `_taken`. Raises as `receive` does."""
         self._thread.wait_in_order(self._fill, timeout, spent_s)
 
     async def _fill(self) -> None:
         try:
-            if not self._taken:  # an item may have been handed over since the caller looked
+            if not self._taken:  # an item may have arrived since the caller checked
                 self._taken.extend(await self._take())
         except StopAsyncIteration:
             raise GroupClosedError("the subscription has ended, or its bus is closed") from None
@@ -168,7 +169,10 @@ class SyncReader[T](ABC):
         self._hand_over()
 
     def _hand_over(self) -> None:
-        """Give each sleeping reader the next items. One that is woken without any asks for the gap or the end."""
+        """Wake each sleeping thread with the next items.
+
+        A thread woken without items then fetches the gap or the end.
+        """
         while self._sleepers and not self._queue._is_idle and (lock := self._next_sleeper()) is not None:
             self._taken.extend(self._take_ready())
             lock.release()
@@ -200,7 +204,10 @@ class SyncReader[T](ABC):
             self._thread.wait_in_order(remove)
 
     def stop(self) -> None:
-        """Stop as a `Subscription` or a `Service` does. Any thread or signal handler may call this."""
+        """Stop receiving, and end the iteration after the queued messages.
+
+        Any thread or signal handler may call this.
+        """
 
         async def stop() -> None:
             if self._thread.outbox is not None:

@@ -7,7 +7,7 @@
 | `caller` | knows the responders of one topic, and chooses one for each request |
 | `callers` | keeps the callers of a bus, and counts their requests |
 | `carrier` | takes a frame to its own process, over a direct link, or through the service's topic |
-| `direct` | uses the links of TCB for that |
+| `direct` | sends frames point to point over the links of TCB |
 | `sync` | has the blocking counterparts |
 
 All frames of a service belong to one reserved topic. A responder publishes an *offer* when it starts, after a gap, and

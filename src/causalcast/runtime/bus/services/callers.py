@@ -1,4 +1,4 @@
-"""`Callers` has a `Caller` for each topic to which a bus has lately sent a request, and counts the outcomes."""
+"""`Callers` keeps a client for each service that a bus has recently called, and counts the outcomes of requests."""
 
 from __future__ import annotations
 
@@ -13,11 +13,11 @@ if TYPE_CHECKING:
     from causalcast.runtime.bus.services.carrier import Carrier
 
 MOST_SERVICES: Final = 4096
-"""The most topics for which a bus has a caller. An idle one makes room for a further topic."""
+"""The most services for which a bus keeps a client. An idle client is dropped to make space for a further service."""
 
 
 class Callers:
-    """The callers of one bus. The bus itself raises the counters, which spares each request a coroutine."""
+    """The service clients of one bus. The bus increments their counters itself, which saves a coroutine per request."""
 
     def __init__(self, carrier: Carrier) -> None:
         self.requests = 0
@@ -27,7 +27,7 @@ class Callers:
         self._by_topic: dict[str, Caller] = {}
 
     def caller_for(self, topic: str, timeout: float) -> Caller:
-        """Check the arguments of a request, and return the caller of `topic`."""
+        """Validate the arguments of a request, and return the client for the service `topic`, creating it if needed."""
         if not (isinstance(timeout, (int, float)) and 0 < timeout < math.inf):
             raise ValueError(f"the timeout of a request is a positive and finite number of seconds, not {timeout!r}")
         caller = self._by_topic.get(topic) if isinstance(topic, str) else None

@@ -64,7 +64,8 @@ class SyncService[T: SyncRequest | Message = SyncRequest](SyncReader[T]):
         return cast("SyncService[SyncRequest | Message]", self)
 
     async def _take(self) -> list[T]:
-        # A request that was taken ahead would count as read, and `stop` could not hand it over.
+        # Take one request at a time: a prefetched request would count as read, and `stop` could not pass it to another
+        # responder.
         return [self._wrapped(await anext(self._service))]
 
     def _take_ready(self) -> list[T]:
