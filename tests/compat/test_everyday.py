@@ -140,7 +140,7 @@ def test_a_planted_change_of_a_default_is_a_break(old_player, tmp_path, limit, v
     [
         ("self._prepare_to_enter()", "await asyncio.sleep(1)", "buses:30", "waits to get in"),
         (
-            "self._make_fence()  # its floors are at the time of entering, and a forked process needs an id of its own",
+            "self._make_fence()  # the message filter must date from entering, and a forked process needs its own id",
             "self._ballast = [[] for _ in range(9999)]",
             "web:visitors_leave",
             "objects",
