@@ -4,19 +4,22 @@ Each member *reports* once, by an `EvictDot`: it accepts nothing more from the e
 of x. The carried dots count as received when the report arrives. The report itself counts when it is delivered, since
 then all that its sender knew, joins included, is known here. The eviction is *decided* when all have reported.
 
-All members decide the same. Whatever a member delivers of x, it either had when it reported or got by another report,
-and all those reports are delivered wherever x is decided. A member that is being evicted itself must report too,
-unless it is decided together with x. Its own dots are then carried like those of x, as far as anybody got them.
+All members decide on one set of x's dots. Whatever a member delivers of x, it either had when it reported or got by
+another report, and all those reports are delivered wherever x is decided. A member that is being evicted itself must
+report too, unless it is decided together with x. Its own dots are then carried like those of x, as far as anybody got
+them.
 
 A report leaves out what an earlier report has carried, but only if it follows the join of that report's sender. For
-example, x admits j during a split, and j evicts x. After the split, a gets j's report first, and reports in turn. If a
-left out the join, b would decide on x without ever learning of j, and would drop all that a has delivered.
+example, x admits j during a partition, and j evicts x. After the partition heals, a gets j's report first, and reports
+in turn. If a left out the join, b would decide on x without ever learning of j, and would drop all that a has
+delivered.
 
 Cost: evicting k members at once among n takes k * n reports, which every member keeps until they are stable. Two rules
 keep them small, as a restart of all members without journals needs:
 
-1. A report carries no report that is in its own past. Whoever lacks that one fetches it. Otherwise the reports of a
-   member that dies next would travel inside the reports on it, and their size would multiply with each death.
+1. A report carries no report that is in its own past. A member that lacks the earlier report fetches it. Otherwise the
+   reports of a member that dies next would travel inside the reports on it, and their size would multiply with each
+   death.
 2. While several evictions are open, a member answers graceful shutdowns and the reports of others only every
    `REPORT_NS`, one after another. Only the first of such a series has a context of up to n dots. A single eviction is
    answered at once.
@@ -56,10 +59,10 @@ if TYPE_CHECKING:
 
 REPORT_TIMER: Final = "tcb-dynamic.report"
 REPORT_NS: Final = 1_000_000_000
-"""While several evictions are open, a member answers leave notices and others' reports at most once in this time."""
+"""The least interval between reports in response to shutdowns or others' reports, while several evictions are open."""
 
 FINAL_COUNTS: Final = 1024
-"""How many evicted members' final counts are remembered."""
+"""The number of evicted members whose final message count is remembered."""
 
 
 class Evictions:
@@ -77,14 +80,14 @@ class Evictions:
         self._members = membership.members
         self._ledger = membership.ledger
         self._carried: set[RawDot] = set()
-        """The dots that a report here carries. This process's own reports leave them out."""
+        """The dots that a known eviction report already carries. This process's later reports omit them."""
         self._unreported: list[ProcessId] = []
-        """The evictions whose reports wait for `REPORT_TIMER`."""
+        """The members under eviction on which this process will broadcast its report when `REPORT_TIMER` fires."""
         self.began_while_leaving = False
         """Whether an eviction has begun here while this process was leaving."""
 
     def begin(self, name: ProcessId, *, may_wait: bool = False) -> None:
-        """Accept nothing more from `name`, and report what is here of it. A second call does nothing.
+        """Start to evict `name`: accept no more of its messages, and broadcast a report with its dots. Idempotent.
 
         `may_wait` says that the other members learn of this eviction anyway, from another report or from the leave
         notice of `name`. While several evictions are open, the own report then waits for `REPORT_TIMER`.
@@ -112,20 +115,20 @@ class Evictions:
             members.close(name)
 
     def report_all(self) -> None:
-        """Make the reports that wait. They must precede an own join, leave or decision."""
+        """Broadcast all delayed eviction reports. They must precede any join, leave or decision by this process."""
         if self._unreported:
             self._membership.port.cancel_timer(REPORT_TIMER)
         while self._unreported and not self._members.is_out:
             self._report(self._unreported.pop(0))
 
     def _worth_carrying(self, dots: tuple[Dotted, ...]) -> tuple[Dotted, ...]:
-        """Return those of the evicted members' `dots` that a report must carry."""
+        """Return the subset of the evicted members' `dots` that an eviction report must carry."""
         taken = self._ledger.taken
         _, are_too_many = batch_of(dots)
         if are_too_many:
-            # What is taken is in the past of the report, so a member that lacks it fetches it.
+            # Omit consumed dots: they are in the report's causal past, so a member that lacks them fetches them.
             return tuple(dot for dot in dots if dot.counter > taken.get(column_of(dot), 0))
-        # The same holds for every report, which may be large however few they are.
+        # Omit consumed eviction reports, since even a few can be large. A member that lacks them fetches them.
         return tuple(dot for dot in dots if type(dot) is not EvictDot or dot.counter > taken.get(column_of(dot), 0))
 
     def _report(self, name: ProcessId) -> None:
@@ -140,25 +143,25 @@ class Evictions:
         )
         leavers = [other for other in members.left_and_taken() if other != name]
         if leavers and node.message is not None:
-            # Leavers still deliver the dots before their farewells, which may depend on carried dots.
+            # Leaving members still deliver the dots that precede each `Farewell`, which may depend on carried dots.
             self._membership.port.send(leavers, node.message)
 
     def carry(self, names: Sequence[ProcessId]) -> None:
         """Send `names` the dots of members under eviction that precede this process's leave.
 
-        A leaver cannot report, but the others must be able to deliver its leave.
+        A leaving member cannot send eviction reports, but the other members must be able to deliver its leave.
         """
         ledger = self._ledger
         leave = ledger.graph.nodes.get(ledger.last_own_change)
         if leave is None:
-            return  # the leave is stable, so all have its past
+            return  # the leave is stable, so every member has its causal past
         known = ledger.graph.dots_of(self._members.evicting.keys(), ())
         dots = tuple(dot for dot in known if ledger.is_in(leave.past, (column_of(dot), dot.counter)))
         if dots:
             self._membership.port.send(names, Carried(dots))
 
     def hear(self, message: EvictDot) -> None:
-        """Handle a report on its arrival, which may be long before its delivery: join in, and enter what it carries."""
+        """Handle an eviction report on arrival, before its delivery: start the eviction and accept the carried dots."""
         members = self._members
         name = message.member
         if name == members.name:
@@ -168,14 +171,14 @@ class Evictions:
         if self._has_taken_join_of(message.origin):
             self._record_carried(message.carried)
         if not members.is_evicted(name):
-            # Before anything else: what is carried may let `message` itself be delivered.
+            # Start the eviction first, because accepting the carried dots may make `message` itself deliverable.
             self.begin(name, may_wait=True)
         for dot in message.carried:
             if dot.origin != members.name:
                 self._membership.ordering.accept(dot)
 
     def _has_taken_join_of(self, name: ProcessId) -> bool:
-        """Whether all that deliver this process's next report will know `name`, and so will wait for its report."""
+        """Whether every member that delivers the next local eviction report will know `name` and await its report."""
         untaken = (node.message for node in self._ledger.untaken_changes)
         return name in self._members.others and not any(type(dot) is JoinDot and dot.member == name for dot in untaken)
 
@@ -183,26 +186,27 @@ class Evictions:
         self._carried.update((column_of(dot), dot.counter) for dot in dots)
 
     def delivered(self, message: EvictDot) -> None:
-        """Count a delivered report: all that its sender knew when it reported is known here."""
+        """Count a delivered eviction report, which implies that all its sender knew at the time is known here."""
         eviction = self._members.evicting.get(message.member)
         if eviction is not None:
             eviction.reporters.add(message.origin)
 
     def joined(self, name: ProcessId, contact: ProcessId) -> None:
-        """Excuse the joiner `name` from the evictions on which `contact` had reported: it has what `contact` had."""
+        """Exempt the joiner `name` from the eviction reports that its `contact` had sent, since it has that state."""
         for eviction in self._members.evicting.values():
             if contact in eviction.reporters or contact in eviction.excused:
                 eviction.excused.add(name)
 
     def advance(self) -> None:
-        """Decide every eviction that can be decided."""
+        """Complete every eviction for which all required reports have been delivered."""
         while self._members.evicting and self._decide_next():
             pass
 
     def _decide_next(self) -> bool:
-        """Decide the first eviction that can be decided, with those that belong to it; return whether there was one.
+        """Complete the first decidable eviction and the evictions that it depends on. Return whether there was any.
 
-        Every report leads here, and a lost zone causes thousands. So the members that stay are looked at only once.
+        This runs for every report, and the loss of a zone causes thousands. So the surviving members are listed only
+        once.
         """
         evicting = self._members.evicting
         present = self._members.present()
@@ -214,7 +218,7 @@ class Evictions:
         return any(self._decide(self._together(name, going)) for name in self._unblocked(reported, set(going)))
 
     def _unblocked(self, reported: set[ProcessId], going: set[ProcessId]) -> list[ProcessId]:
-        """Return those of `reported` that await, directly or through others, only members of `reported`.
+        """Return the evictions in `reported` that await reports, even transitively, only from members in `reported`.
 
         `going` has the present members under eviction. `reported` has the evictions that await no other member.
         Each pair of evictions is compared at most once.
@@ -229,7 +233,7 @@ class Evictions:
         return candidates
 
     def _together(self, name: ProcessId, going: list[ProcessId]) -> list[ProcessId]:
-        """`name` and those of `going` that must be decided together with it; empty while a report is still awaited."""
+        """Return `name` and the members of `going` that must be evicted together; empty if a report is missing."""
         members = self._members
         found = [name]
         rest = [other for other in going if other != name]
@@ -238,7 +242,8 @@ class Evictions:
             further = [other for other in rest if other not in eviction.reporters and other not in eviction.excused]
             if not further:
                 continue
-            # If the join of `each` is not delivered here, only the reports of all show that the join is lost.
+            # If this member's join is not delivered here, only reports from all members can prove that the join is
+            # lost.
             if each not in members.others:
                 return []
             found += further
@@ -278,13 +283,13 @@ class Evictions:
             del final_counts[next(iter(final_counts))]
 
     def forget(self, names: Collection[ProcessId]) -> None:
-        """Drop the record of carried dots of `names`, which no context names any more."""
+        """Forget which dots of the former members `names` eviction reports carried, since no context names them now."""
         self._carried = {dot for dot in self._carried if member_of(dot[0]) not in names}
 
     # ------------------------------------------------------------------ joins and recovery
 
     def transfer(self) -> tuple[tuple[TransferredEviction, ...], tuple[RawDot, ...]]:
-        """The fields `evictions` and `carried` of a `Transfer`."""
+        """Return the open evictions and the dots that their reports carry, for the state transfer to a joiner."""
         evictions = tuple(
             TransferredEviction(name, tuple(sorted(each.reporters)), tuple(sorted(each.excused)))
             for name, each in self._members.evicting.items()
@@ -292,7 +297,7 @@ class Evictions:
         return evictions, tuple(sorted(self._carried))
 
     def install(self, state: Transfer) -> None:
-        """Take over the evictions of a contact."""
+        """Install the open evictions from the state that this joiner has received from its contact."""
         self._take_up(state.evictions, state.carried)
         self._members.final_counts = dict(state.final_counts)
 
@@ -303,12 +308,12 @@ class Evictions:
         self._carried = set(carried)
 
     def snapshot(self) -> EvictionsState:
-        """The state to write down."""
+        """Return the state of the evictions for a snapshot."""
         unreported = tuple(self._unreported)
         return EvictionsState(*self.transfer(), self.began_while_leaving, self._members.final_counts, unreported)
 
     def restore(self, state: EvictionsState) -> None:
-        """Continue from a snapshot."""
+        """Restore the state of the evictions from a snapshot."""
         self._take_up(state.evictions, state.carried)
         self.began_while_leaving = state.began_while_leaving
         self._members.final_counts = state.final_counts
@@ -317,5 +322,5 @@ class Evictions:
             self._membership.port.set_timer(REPORT_NS, REPORT_TIMER)
 
     def tables(self) -> dict[str, int]:
-        """See `Membership.tables`."""
+        """Return the sizes of the eviction tables; see `Membership.tables`."""
         return {"evictions": len(self._members.evicting), "carried": len(self._carried)}

@@ -43,7 +43,7 @@ if TYPE_CHECKING:
 
 
 class ColumnSummary(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """What a member has of one column: how many dots are delivered and stable, and the digests of the last ones."""
+    """A summary of one origin's sequence (column): the counts of delivered and stable dots, and their last digests."""
 
     count: int
     digest: int
@@ -51,66 +51,66 @@ class ColumnSummary(msgspec.Struct, frozen=True, array_like=True, gc=False):
     stable: int
     stable_digest: int
     runs: Runs
-    """For each remembered run of the column's member, the counter of the run's first dot and the run's number."""
+    """The counter of the first dot and the number of each remembered run (incarnation) of the column's member."""
     final: bool
-    """Whether the column's member has left or is evicted there, so that no more dots will be delivered."""
+    """Whether the summary's author has seen the origin leave or be evicted, so it delivers no more of these dots."""
     heard: int = 0
-    """How many dots of the column the reader of the summary has acknowledged."""
+    """The number of this origin's dots that the recipient of the summary has acknowledged."""
 
 
 class HistorySummary(msgspec.Struct, frozen=True):
-    """What a member shows another of its history. The names of the fields are sent."""
+    """The summary of its history that a member sends to another to detect a fork. Field names are on the wire."""
 
     name: str
     columns: dict[str, ColumnSummary]
     evicts: bool = False
-    """Whether the reader has gone, or is being evicted, at the author of the summary."""
+    """Whether the author of the summary regards its recipient as departed, or is evicting the recipient."""
     refused: tuple[tuple[str, int, int], ...] = ()
-    """Column, counter and digest of dots that took back their origin's word."""
+    """Column, counter and digest of rejected dots whose past lacked something that their origin had acknowledged."""
     decided: dict[str, int] = {}
-    """By column, a dot that is not stable yet, and that the author must not discard because it is evicted."""
+    """For each column, the counter of an unstable but committed dot that the author's eviction must not discard."""
 
 
 class Findings(msgspec.Struct, frozen=True):
-    """The evidence against one member, given the summary of another. The names of the fields are sent."""
+    """The evidence that a member's history is invalid, given another member's summary. Field names are on the wire."""
 
     evicted: bool = False
-    """The other member has evicted this one, or has begun to."""
+    """Whether the other member has evicted the examined member, or has begun to evict it."""
     lacks: tuple[str, ...] = ()
-    """The columns in which the other member has a stable dot that this one lacks."""
+    """The columns (per-origin sequences) in which the other member has a stable dot that the examined member lacks."""
     discarded: bool = False
-    """This member has a dot of an origin that has gone without that dot at the other member."""
+    """Whether this member has a dot that the other member discarded when the dot's origin left or was evicted."""
     newer: bool = False
-    """This member has the newer run where the histories part, or a dot that takes back its origin's word."""
+    """Whether this member has the later incarnation at the fork, or a dot that retracts an acknowledgement."""
     behind: bool = False
-    """This member has less than the other one knows it to have had."""
+    """Whether this member has fewer dots than the other member knows it to have had, which shows a rollback."""
     differs: bool = False
-    """The two have different dots under one number."""
+    """Whether the two compared members have different dots with the same origin and counter."""
     has_all_of: tuple[str, ...] = msgspec.field(default=(), name="holds")
-    """The origins of which this member has, for certain, every message that the other has."""
+    """The origins of which this member certainly has every message that the other member has."""
     covers: bool = True
-    """This member lacks no message of the other, as far as it can tell."""
+    """Whether this member, as far as it can tell, has every message that the other member has."""
     undoes: bool = False
-    """This member evicts the other, and lacks one of the other's decided dots."""
+    """Whether this member is evicting the other member while it lacks a dot that the other member has committed."""
 
     @property
     def is_forked(self) -> bool:
-        """Whether the findings show more than an eviction explains."""
+        """Whether the two histories have diverged in a way that an eviction alone does not explain."""
         return self.newer or self.behind or self.differs
 
 
 class ForkVerdict(Enum):
-    """What a member does after a comparison."""
+    """What a member must do after it has compared its history with another member's to detect a fork."""
 
     AGREE = "agree"
     GIVE_WAY = "give way"
     PREVAIL = "prevail"
     CONFLICT = "conflict"
-    """Both go on apart, until an operator decides."""
+    """Both members continue separately, each with its own history, until an operator resolves the fork."""
 
 
 def column_summary(members: MemberTable, ledger: DotLedger, column: str) -> ColumnSummary | None:
-    """What this process has or remembers of `column`; `None` if it knows nothing of it."""
+    """Summarise this process's dots of `column` (one origin's sequence); return `None` if the column is unknown."""
     count = ledger.delivered.get(column)
     if count is not None:
         stable = ledger.stable_count(column)
@@ -125,7 +125,7 @@ def column_summary(members: MemberTable, ledger: DotLedger, column: str) -> Colu
 
 
 def fate(members: MemberTable, ledger: DotLedger, column: str, counter: int, digest: int, run: int) -> Fate:
-    """Whether this process has delivered the dot that has `digest` and was made in `run`, each 0 if unknown."""
+    """Return whether a dot was delivered here or lost. Its `digest` and `run` (incarnation) are 0 if unknown."""
     if column in ledger.delivered:
         count = ledger.delivered[column]
         runs = ledger.history.runs.get(column, ())
@@ -151,7 +151,7 @@ def _evicts(members: MemberTable, ledger: DotLedger, name: ProcessId) -> bool:
 
 
 def summary(members: MemberTable, ledger: DotLedger, reader: ProcessId, also: Iterable[str] = ()) -> HistorySummary:
-    """The summary for `reader`: the columns of known and forgotten members, and the remembered ones of `also`."""
+    """Summarise this process's history for `reader`: all known and forgotten members, and any remembered of `also`."""
     heard = dict(zip(ledger.delivered, ledger.heard(reader), strict=False))
     found = (
         (name, column_summary(members, ledger, name))
@@ -167,7 +167,7 @@ def summary(members: MemberTable, ledger: DotLedger, reader: ProcessId, also: It
 
 
 def examine(members: MemberTable, ledger: DotLedger, other: HistorySummary) -> Findings:
-    """What the summary `other` shows against this process."""
+    """Compare another member's summary with the local history, and return the evidence against this process."""
     lacks = []
     has_all_of = []
     discarded = False
@@ -182,7 +182,8 @@ def examine(members: MemberTable, ledger: DotLedger, other: HistorySummary) -> F
         if mine is None:
             covers &= not (is_message and theirs.count)
             if is_stranger and theirs.stable and member_of(name) == other.name:
-                # Not a joiner whose join is on its way: its dots could not be stable without this process.
+                # The other member is not a joiner whose join is in flight, since a joiner's dots could not be stable
+                # without this process.
                 lacks.append(name)
             continue
         last, stable = (
@@ -210,13 +211,13 @@ def examine(members: MemberTable, ledger: DotLedger, other: HistorySummary) -> F
 
 
 def _failed_tests(findings: Findings) -> tuple[bool, bool, bool]:
-    """Return for each of the three tests whether the member with these findings fails it."""
+    """Return whether these findings fail each of the fork tests: eviction or loss, a newer run, and a rollback."""
     fails_first = bool(findings.evicted or findings.lacks or findings.discarded or findings.undoes)
     return fails_first, findings.newer, findings.behind
 
 
 def verdict(me: ProcessId, mine: Findings, other: ProcessId, theirs: Findings) -> ForkVerdict:
-    """What the member `me` does. The member `other` comes to the matching verdict from the same findings."""
+    """Decide whether `me` resyncs after a fork. The member `other` derives the matching verdict from the findings."""
     outcomes = zip(_failed_tests(mine), _failed_tests(theirs), strict=True)
     for test, (i_fail, other_fails) in enumerate(outcomes, 1):
         if i_fail != other_fails:
@@ -230,12 +231,12 @@ def verdict(me: ProcessId, mine: Findings, other: ProcessId, theirs: Findings) -
             return ForkVerdict.AGREE
     if not (mine.covers or theirs.covers):
         return ForkVerdict.CONFLICT
-    # The member that lacks messages yields. If neither lacks any, the one with the higher name does.
+    # The member that lacks messages resyncs. If neither lacks any, the member with the higher name resyncs.
     return ForkVerdict.GIVE_WAY if (mine.covers, other) < (theirs.covers, me) else ForkVerdict.PREVAIL
 
 
 def given_up(members: MemberTable, ledger: DotLedger, donor: tuple[HistorySummary, Findings] | None) -> tuple[Gap, ...]:
-    """The stable messages here that `donor` lacks or may lack, by its summary and findings; all, without a donor."""
+    """Return the stable messages that a resync from `donor` may lose, by its summary and findings; all if `None`."""
     gaps = []
     columns, lacks = ({}, ()) if donor is None else (donor[0].columns, donor[1].lacks)
     for name in (*ledger.delivered, *ledger.history.ends):

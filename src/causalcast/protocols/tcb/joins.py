@@ -2,7 +2,8 @@
 
 The contact broadcasts a `JoinDot` and sends the joiner its state as of that dot. Every other member that delivers the
 dot sends the joiner a `Welcome` with its own dots outside that state. None of these dots can have been dropped: a dot
-outside the join's past is not stable before the contact has spoken after the join, which delivers the join first.
+outside the join's past is not stable before the contact has sent a dot or phantom after the join, which delivers the
+join first.
 
 Source: Younes 2023, section 6.2.2. `protocols/tcb/README.md` is the specification.
 
@@ -14,13 +15,13 @@ Source: Younes 2023, section 6.2.2. `protocols/tcb/README.md` is the specificati
 | algorithm 13, lines 22 to 25, 54 and 55: the contact forwards | `welcome` and `welcomed`, at every member |
 | algorithm 12, lines 33 and 34: the joiner may send | `is_welcome`, `DotMembership.enter` |
 
-Departures from the print; `docs/research/errata.md` has the reasons:
+Departures from the thesis; `docs/research/errata.md` has the reasons:
 
 * Each member sends its own concurrent dots, so a crash of the contact leaves the joiner no holes.
 * The joiner begins with all that is delivered at the contact, so that none of its dots is concurrent with a message
   that is stable there. A contact with a state therefore admits only when its application has taken all that.
-* The joiner may send once more than half of the others have its join, not once the join is stable. So an absent member
-  stops no join.
+* The joiner may send once more than half of the others have its join, not once the join is stable. So an unreachable
+  member blocks no join.
 
 A contact without a state may admit *ahead* of its application. Say that c has delivered m1 to m9, and its application
 has taken m1. The join follows only m1, like any dot of c, so the tags of c stay exact. The joiner j gets m2 to m9 in
@@ -66,11 +67,11 @@ if TYPE_CHECKING:
     from causalcast.protocols.tcb.wire.messages import DotNode, Dotted
 
 PAGES_AT_ONCE: Final = 4
-"""Pages of the backlog in one message to a joiner."""
+"""The most backlog pages of unstable messages that one message to a joiner carries."""
 
 
 class Joins:
-    """Both sides of joins at one process.
+    """The join protocol of one process, both as a joiner and as the contact that admits other processes.
 
     Invariants: a process that waits to be admitted is in `_copying` or in `MemberTable.joiners`, never in both. A
     member is sent broadcasts only once it is known to have this process's join, so nobody gets dots of an unknown
@@ -103,37 +104,37 @@ class Joins:
         self._ledger = membership.ledger
         self._port = membership.port
         self.give_state: Callable[[], bytes | None] | None = None
-        """Returns the application's state after all that it has taken, or `None` if there is no state. It may raise
-        `StateTransferError`, which refuses the joiner.
+        """Returns the application's state after all consumed events, or `None` if the application is stateless. It may
+        raise `StateTransferError`, which refuses the joiner.
         """
         self.take_state: Callable[[bytes], None] | None = None
         """Hands the contact's state to the application of a joiner, before its first event."""
         self.is_delayed = False
-        """Set by the host while nobody may be admitted, because the application's state lags behind what it took."""
+        """Set by the host to block admissions while the application's state lags behind the events that it consumed."""
         self.admits_ahead = False
-        """Set by the host while joiners need not wait for the application, see the module."""
+        """Set by the host to admit joiners even though the application has not consumed all delivered messages."""
         self.most_at_once: int | None = None
-        """Set by the host during one step: how many joiners `admit` lets in. `None` stands for all."""
+        """The most joiners that `admit` admits, or `None` for no limit. The host sets it for one step."""
         self.directory: Directory | None = None
-        """The host's record of where members are reached."""
+        """The host's directory of the members' network addresses."""
         self.contact: ProcessId = ""
-        """The member through which this process joins; empty for a founder."""
+        """The member through which this process joins; empty for an initial member."""
         self._own_join: RawDot | None = None
-        """The dot by which this process has joined; `None` for a founder."""
+        """The dot by which this process has joined; `None` for an initial member."""
         self._early: list[tuple[ProcessId, WireMessage]] = []
         """The messages that arrived before the contact's state, each with its sender."""
         self.awaited: set[ProcessId] = set()
-        """The members whose welcome is missing."""
+        """The members that have not yet acknowledged this process's join with a `Welcome`."""
         self._copying: dict[ProcessId, str] = {}
-        """As `MemberTable.joiners`, for joiners that are still getting the pages of the backlog."""
+        """The address of each joiner that still receives backlog pages, and so is not in `MemberTable.joiners`."""
         self._copied: dict[ProcessId, int] = {}
-        """By joiner, the number of the last page that the joiner has stored."""
+        """The number of the last backlog page that each joiner has stored."""
         self.refusal = ""
         """The reason why this process was not admitted, if one was given."""
 
     @property
     def waiting(self) -> int:
-        """How many early messages and joiners wait here."""
+        """The number of waiting joiners, plus the messages that were buffered before this process got its state."""
         return len(self._early) + len(self._members.joiners) + len(self._copying)
 
     # ------------------------------------------------------------------ the joiner
@@ -144,17 +145,17 @@ class Joins:
         self._port.send([contact], JoinRequest(self._members.name))
 
     def keep(self, sender: ProcessId, message: WireMessage) -> None:
-        """Keep a message that has arrived before the contact's state."""
+        """Buffer a message that has arrived before this joiner has received its contact's state."""
         self._early.append((sender, message))
 
     def drop(self) -> None:
-        """Drop the early messages, because this process has abandoned its join."""
+        """Drop the messages that were buffered during the join, because this process has abandoned the join."""
         self._early.clear()
 
     def install(self, contact: ProcessId, state: Transfer) -> None:
-        """Take over the state of `contact`, and then handle the early messages.
+        """Install the state that `contact` has transferred, and then handle the messages that arrived before it.
 
-        Raises `ProtocolViolationError`, and takes over nothing, if no correct contact sends such a state.
+        Raises `ProtocolViolationError`, and installs nothing, if no correct contact sends such a state.
         """
         membership = self._membership
         ordering = membership.ordering
@@ -183,7 +184,7 @@ class Joins:
         ordering.finish_step()
 
     def _skip_untaken(self, state: TransferAhead) -> None:
-        """Take the dots that the contact's application had not taken, without giving them to this one."""
+        """Mark as consumed, without emitting events, the dots that the contact's application had not yet consumed."""
         contexts = self._ledger.contexts
         word = dict(zip(self._ledger.vectors.view.columns, state.word, strict=True))
         for dot in (node.message for node in state.nodes):
@@ -198,7 +199,7 @@ class Joins:
                 contexts.took_message(dot.origin, dot.counter, dot.seen, dot.context)
 
     def _install_members(self, contact: ProcessId, state: Transfer) -> None:
-        """Take over the contact's table of members. Broadcasts go to the contact alone until others send a welcome."""
+        """Install the contact's member table. Broadcasts go only to the contact until others send a `Welcome`."""
         membership = self._membership
         members = self._members
         self.contact = contact
@@ -226,7 +227,7 @@ class Joins:
         return not self.awaited or 2 * len(self.awaited) < len(self._members.present())
 
     def go_ahead(self) -> None:
-        """Complete the join without a majority. If all that have the join crash, this process is put out later."""
+        """Complete the join without a majority. If all members that know of it crash, this process is evicted later."""
         if self._members.state == INSTALLED:
             self._membership.enter()
             self._membership.ordering.finish_step()
@@ -237,18 +238,18 @@ class Joins:
         return bool(self.awaited) and self.awaited >= set(filter(self._members.listens_to, self._members.others))
 
     def introduce(self) -> None:
-        """Have the members that have not welcomed this one fetch from it: all whom they know may be gone by now."""
+        """Tell members that have not acknowledged the join to fetch from this process, as their peers may be gone."""
         if self._members.is_member and self.awaited:
             self._port.send(sorted(self.awaited), Parked())
 
     def introduce_to(self, name: ProcessId, address: str) -> None:
-        """Have `name` fetch from this process, of which it has not heard. It may be unknown here too."""
+        """Tell `name`, which does not know this process, to fetch dots from it. `name` may be unknown here too."""
         if self._members.is_member:
             self.learn_address(name, address)
             self._port.send([name], Parked())
 
     def send_own_join(self) -> None:
-        """Send this process's join to the awaited members, since the contact may have crashed before telling them."""
+        """Send this process's join to the members that have not acknowledged it, in case the contact crashed early."""
         join = None if self._own_join is None else self._ledger.graph.nodes.get(self._own_join)
         if join is not None and join.message is not None:
             self._port.send(sorted(self.awaited), Carried((join.message,)))
@@ -276,7 +277,7 @@ class Joins:
             self.copy(member, 0)
 
     def copy(self, member: ProcessId, stored: int) -> None:
-        """Send `member` the next pages after number `stored`. The last few go with the `Transfer` instead."""
+        """Send the joiner `member` the backlog pages after number `stored`. The last few go with the `Transfer`."""
         if member not in self._copying:
             return
         backlog = self._ledger.backlog
@@ -306,7 +307,7 @@ class Joins:
     def pass_on(self) -> None:
         """Hand the waiting joiners to another member, because this process leaves."""
         for member in list(self._copying):
-            # Pages that are on their way would be mistaken for those of the next contact.
+            # The joiner would mistake backlog pages in flight from this process for pages from its next contact.
             self.refuse(member, f"{self._members.name} is leaving: join through another member")
         self._copied.clear()
         joiners = dict(self._members.joiners)
@@ -315,7 +316,7 @@ class Joins:
             self.request(member, address)
 
     def admit(self) -> None:
-        """Admit the waiting joiners, if the application has taken all that is delivered or need not."""
+        """Admit the waiting joiners if the application has consumed all delivered messages or `admits_ahead` is set."""
         joiners = self._members.joiners
         if self.is_delayed:
             return
@@ -344,7 +345,7 @@ class Joins:
         membership.votes.repeat_to(member)
 
     def transfer(self, joiner: ProcessId, join: DotNode, state: bytes | None) -> Transfer:
-        """All that `joiner` takes over, with the application's `state`. This process has just made `join`."""
+        """Build the state transfer for `joiner`, with the application's `state`, just after broadcasting its `join`."""
         membership = self._membership
         ledger = self._ledger
         vectors = ledger.vectors
@@ -388,7 +389,7 @@ class Joins:
     # ------------------------------------------------------------------ every member
 
     def learn_address(self, name: ProcessId, address: str) -> None:
-        """Tell the host where `name` is reached, unless `address` is empty."""
+        """Give the host the network address of `name`, unless `address` is empty."""
         if address and self.directory is not None:
             self.directory.learn(name, address)
 
@@ -396,15 +397,15 @@ class Joins:
         return "" if self.directory is None else self.directory.where(name)
 
     def welcome(self, name: ProcessId, join: DotNode) -> None:
-        """Welcome `name`, which another member has admitted by the dot `join`."""
+        """Send a `Welcome` to the new member `name`, which another member has admitted by the dot `join`."""
         knows_this_process = self._own_join is None or self._ledger.is_in(join.past, self._own_join)
         if knows_this_process:
             self._open(name)
             if self._members.is_leaving:
                 self._membership.evictions.carry([name])
         else:
-            # The two joins are concurrent. A welcome of `name` that came before its join was dropped here, and this
-            # empty one makes `name` send another.
+            # The two joins are concurrent. A `Welcome` from `name` that arrived before its join was dropped here, and
+            # this empty `Welcome` makes `name` send another.
             self._port.send([name], Welcome())
 
     def _first_batch(self, lacking: Iterable[Dotted]) -> tuple[tuple[Dotted, ...], bool]:
@@ -412,7 +413,7 @@ class Joins:
         return batch_of(lacking)
 
     def _open(self, name: ProcessId) -> None:
-        """Send `name` the own dots that it lacks, and all broadcasts from now on. If it lacks many, it fetches them."""
+        """Send `name` the local dots that it lacks, and all future broadcasts. It must fetch a large remainder."""
         self._members.open(name)
         lacking = self._ledger.own_dots_lacked_by(name)
         dots, more = self._first_batch(lacking)
@@ -422,12 +423,12 @@ class Joins:
             self._membership.repair.park(name)
 
     def heard_from(self, name: ProcessId) -> None:
-        """Take a phantom of `name` for its welcome, which a link can skip after `name` went back in time."""
+        """Treat a phantom from `name` as its `Welcome`, which a link can skip after a rollback of `name`."""
         if self._members.is_member and not self._members.others[name].open:
             self.welcomed(name, Welcome())
 
     def welcomed(self, sender: ProcessId, welcome: Welcome) -> None:
-        """Handle a welcome: `sender` knows this process, and so can be sent its dots."""
+        """Handle a `Welcome`: `sender` has delivered this process's join, so this process can send it broadcasts."""
         members = self._members
         if not members.accepts(sender):
             return
@@ -435,7 +436,7 @@ class Joins:
         if not other.open and not other.left_taken:
             self._open(sender)
             if members.is_member:
-                # The sender has missed the phantoms so far.
+                # The sender of the `Welcome` has missed this process's earlier phantoms, so schedule a new phantom.
                 self._ledger.phantoms.acknowledge_soon()
         else:
             self._membership.repair.remind(sender)
@@ -448,14 +449,14 @@ class Joins:
     # ------------------------------------------------------------------ recovery
 
     def snapshot(self) -> JoinsState:
-        """The state to write down. The host sets its callbacks and `is_delayed` anew after a restart."""
+        """Return the join state for a snapshot. The host sets its callbacks and `is_delayed` again after a restart."""
         early = cast("tuple[tuple[ProcessId, AnyMessage], ...]", tuple(self._early))
         awaited = tuple(sorted(self.awaited))
         joiners = self._members.joiners
         return JoinsState(self.contact, self._own_join, early, awaited, joiners, self._copying, self._copied)
 
     def restore(self, state: JoinsState) -> None:
-        """Continue from a snapshot."""
+        """Restore the state of the join protocol from a snapshot."""
         self.contact = state.contact
         self._own_join = state.dot
         self._early = list(state.early)

@@ -1,10 +1,11 @@
-"""Membership by dots in the graph: leaves and forgettings, and the dispatch to `joins`, `evictions` and the rest.
+"""Dynamic membership through dots in the causal graph: leaves, removal of former members, and message dispatch.
 
 There is no agreement on views. A join, leave, eviction or forgetting is a *change*: a dot that is delivered in causal
-order and becomes stable like a message. `protocols/tcb/README.md` is the specification. What waits here is
-bounded by the links of its senders: requests to join, what arrives before a joiner has the state, and farewells.
+order and becomes stable like a message. `protocols/tcb/README.md` is the specification. This layer buffers join
+requests, messages that arrive before a joiner has the state, and acknowledgements of a leave (`Farewell`). The links of
+their senders bound these buffers.
 
-Source: Younes 2023, sections 6.1 and 6.2. `ordering` maps the handlers of messages, and `joins` those of a join.
+Source: Younes 2023, sections 6.1 and 6.2. `ordering` maps the handlers of messages, and `joins` the handlers of a join.
 
 | Printed | Here |
 |---|---|
@@ -15,7 +16,7 @@ Source: Younes 2023, sections 6.1 and 6.2. `ordering` maps the handlers of messa
 | algorithm 13, updatemembership for a join | `_joined`, `DotLedger.add_member` |
 | algorithm 13, updatemembership for a leave | `delivered`, and later `_forget` |
 
-Departures from the print; `docs/research/errata.md` has the reasons:
+Departures from the thesis; `docs/research/errata.md` has the reasons:
 
 * A leaver waits for a `Farewell` from each member, not for the stability of its leave. The others stop sending to the
   leaver, so that stability would never come.
@@ -89,10 +90,10 @@ if TYPE_CHECKING:
 class DotMembership(Membership):
     """The membership layer of one process: it keeps `members` in step with the changes that are delivered.
 
-    A founder begins as `MEMBER`, and a joiner passes through `JOINING` and `INSTALLED`. `LEAVING` leads to `OUT`, which
-    an eviction reaches from any state. Only `revive` leads out of `OUT`.
+    An initial member begins as `MEMBER`, and a joiner passes through `JOINING` and `INSTALLED`. `LEAVING` leads to
+    `OUT`, which an eviction reaches from any state. Only `revive` leads out of `OUT`.
 
-    Invariant: stability waits for exactly `members.present()`, so whoever changes that calls `recount`.
+    Invariant: stability waits for exactly `members.present()`, so any code that changes this set calls `recount`.
     """
 
     __slots__ = (
@@ -139,13 +140,13 @@ class DotMembership(Membership):
 
     ordering: TCBOrdering
     multicast: Multicast
-    """Both are set by the ordering, which a stack makes after the membership."""
+    """The ordering layer sets `ordering` and `multicast`, since it is constructed after the membership layer."""
 
     def __init__(self, port: Port, roster: Roster) -> None:
         self.port = port
         self.name = port.name
         self.roster = roster
-        """The founders; in a joiner, only the joiner itself."""
+        """The initial members of the group. In a joiner, the roster contains only the joiner itself."""
         self.members = MemberTable(port.name, roster.others(port.name))
         self.ledger = DotLedger(port, roster)
         self.outbox = EventOutbox(port)
@@ -154,19 +155,19 @@ class DotMembership(Membership):
         self.joins = Joins(self)
         self.evictions = Evictions(self)
         self.farewells: dict[ProcessId, Farewell] = {}
-        """While this process leaves, the farewell of each member that has sent one."""
+        """The acknowledgement (`Farewell`) of this process's leave from each member that has sent one."""
         self.forgettable: set[ProcessId] = set()
-        """Former members whose `ForgetDot` is stable, so that no new context can name them."""
+        """The former members whose removal (`ForgetDot`) is stable, so that no new causal context can name them."""
         self.epoch = 0
-        """The epoch of the latest forgetting that is delivered: see `View`."""
+        """The epoch of the latest delivered `ForgetDot`, which removes former members from vectors: see `View`."""
         self.taken_by_leavers = 0
-        """How many own messages some member had taken when it left. It is a lower bound, and in no snapshot."""
+        """A lower bound on how many of this process's messages some member had consumed when it left. Not persisted."""
         self.stable_epoch = 0
-        """The epoch of the latest forgetting that is stable."""
+        """The epoch of the latest stable `ForgetDot`, which removes former members from vectors."""
 
     @property
     def neighbours(self) -> Sequence[ProcessId]:
-        """The members that are sent what this process broadcasts."""
+        """The members to which this process sends its broadcasts."""
         return self.members.neighbours
 
     @property
@@ -175,7 +176,7 @@ class DotMembership(Membership):
         return self.members.state
 
     def stop_listening(self, name: ProcessId) -> None:
-        """Drop the vote and the fetches of `name`, which has left or is being evicted."""
+        """Drop the vote, the repair requests and the phantom settings of `name`, which has left or is being evicted."""
         self.ledger.phantoms.stop_sparing(name)
         self.repair.forget(name)
         self.votes.latest.pop(name, None)
@@ -191,13 +192,16 @@ class DotMembership(Membership):
     # ------------------------------------------------------------------ what the host asks
 
     def join(self, contact: ProcessId) -> None:
-        """See `Process.join`."""
+        """Ask the member `contact` to admit this process; see `Process.join`."""
         self.members.state = JOINING
         self.members.is_steady = False
         self.joins.ask(contact)
 
     def leave(self, absent: Sequence[ProcessId] = ()) -> None:
-        """See `Process.leave` and `LeaveDot.absent`. Raises `NotAMemberError` if this process leaves or is out."""
+        """Begin to leave the group; see `Process.leave` and `LeaveDot.absent`.
+
+        Raises `NotAMemberError` if this process is already leaving, has left or was evicted.
+        """
         members = self.members
         if members.state in {LEAVING, OUT}:
             raise NotAMemberError(f"{self.name!r} is {members.state}: it cannot leave once more")
@@ -215,7 +219,7 @@ class DotMembership(Membership):
         self.ordering.finish_step()
 
     def note_shutdown(self, peer: ProcessId) -> None:
-        """Begin to evict `peer`, which has closed for good without leaving, and has told that to all its links."""
+        """Begin to evict `peer`, which has shut down permanently without leaving, and has announced so on its links."""
         self.suspect(peer, may_wait=True)
 
     def suspect(self, peer: ProcessId, *, may_wait: bool = False) -> None:
@@ -239,12 +243,12 @@ class DotMembership(Membership):
             self.ordering.finish_step()
 
     def vote(self, against: Iterable[ProcessId]) -> None:
-        """Vote for the eviction of exactly the members `against`, and evict those that now have a majority."""
+        """Vote to evict exactly the members `against`, and begin to evict each member that a majority now opposes."""
         if self.votes.cast(against):
             self.ordering.finish_step()
 
     def timer(self, timer: Timer) -> None:
-        """See `Layer.timer`."""
+        """Handle the timer for delayed eviction reports or the repair timer; see `Layer.timer`."""
         if timer == REPORT_TIMER:
             self.evictions.report_all()
             self.ordering.finish_step()
@@ -263,12 +267,12 @@ class DotMembership(Membership):
             self.put_out()
 
     def put_out(self) -> None:
-        """End this process because the others evict it. If it was leaving anyway, it has left."""
+        """End this process's membership because it is being evicted. If it was already leaving, report a leave."""
         own = (self.name,)
         self._end(MembershipChanged(left=own) if self.members.is_leaving else MembershipChanged(evicted=own))
 
     def revive(self) -> None:
-        """Go on as the only member after `put_out`, because no other member has the group's state any more."""
+        """Continue as the only member after an eviction (`put_out`), because no other member has the group's state."""
         self.members.state = MEMBER
         for name in self.members.present():
             self.evictions.begin(name)
@@ -276,7 +280,7 @@ class DotMembership(Membership):
         self.ordering.finish_step()
 
     def _end(self, event: MembershipChanged) -> None:
-        """Become `OUT`, with `event` as the application's last one."""
+        """End this process's membership, and emit `event` as the application's last event."""
         self.members.state = OUT
         self.members.is_steady = False
         self.joins.drop()
@@ -339,7 +343,7 @@ class DotMembership(Membership):
                 self._receive_of_member(sender, message)
 
     def _is_refusable(self) -> bool:
-        """Whether the others may never get this process's join."""
+        """Whether the other members may never learn of this process's join, so that a `Refusal` must be obeyed."""
         if self.members.state == INSTALLED:
             return not self.members.accepts(self.joins.contact)
         return self.members.state == MEMBER and self.joins.is_orphaned
@@ -349,7 +353,7 @@ class DotMembership(Membership):
         self._end(MembershipChanged(evicted=(self.name,)))
 
     def _receive_of_member(self, sender: ProcessId, message: WireMessage) -> None:
-        # After an absence, a member that joined meanwhile may be the only one left to fetch from.
+        # Accept repair messages from unknown members: after a partition, a newer member may be the only source left.
         members = self.members
         is_repair = isinstance(message, Parked | Supply | Lacking)
         if not (members.listens_to(sender) or (is_repair and members.is_stranger(sender))):
@@ -366,10 +370,11 @@ class DotMembership(Membership):
             case Vote():
                 self.votes.receive(sender, message)
 
-    # ------------------------------------------------------------------ what the ordering reports of changes
+    # ------------------------------------------------------------------ membership changes that the ordering layer
+    # reports
 
     def delivered(self, message: Dotted, node: DotNode) -> None:
-        """Act on a change that is delivered here, be it this process's own or another's."""
+        """Apply a delivered membership change, whether this process or another member made it."""
         members = self.members
         match message:
             case JoinDot(member=member):
@@ -396,7 +401,7 @@ class DotMembership(Membership):
                         members.others[name].forgetting = True
 
     def taken(self, message: Dotted) -> None:
-        """Act on a change that is now in the past of this process's next dot: a leaver gets its farewell."""
+        """Handle a membership change that has entered this process's causal past. A leave gets a `Farewell`."""
         if isinstance(message, LeaveDot) and message.origin != self.name:
             leaver = message.origin
             self.members.others[leaver].left_taken = True
@@ -406,7 +411,7 @@ class DotMembership(Membership):
                 self.port.send([leaver], Farewell(*sent))
 
     def _joined(self, name: ProcessId, join: JoinDot, node: DotNode) -> None:
-        """Count `name` among the members, and welcome it unless this process is its contact."""
+        """Add `name` to the members, and send it a `Welcome` unless this process is the contact that admitted it."""
         members = self.members
         if name == self.name or name in members.others:
             return
@@ -422,17 +427,17 @@ class DotMembership(Membership):
             return
         join_follows_own_leave = members.is_leaving and self.ledger.is_in(node.past, self.ledger.last_own_change)
         if join_follows_own_leave:
-            # The joiner's state says that this process has left, so no farewell will come.
+            # The joiner's initial state already includes this process's leave, so the joiner will not acknowledge it.
             self.farewells[name] = Farewell(0, 0)
             return
         self.joins.welcome(name, node)
 
     def may_forget(self, forgetting: ForgetDot) -> None:
-        """Record that `forgetting` is stable: no dot that is delivered from now on names one of its members."""
+        """Record that a proposal to drop former members is stable: no dot delivered from now on names any of them."""
         self.forgettable.update(forgetting.members)
         self.stable_epoch = max(self.stable_epoch, forgetting.epoch)
 
-    # ------------------------------------------------------------------ what becomes possible
+    # ------------------------------------------------------------------ steps whose conditions are met
 
     def advance(self) -> None:
         """Take the steps whose conditions are now met: evict, complete a join or leave, forget, and admit joiners."""
@@ -459,7 +464,7 @@ class DotMembership(Membership):
                 self.evictions.begin(name)
 
     def enter(self) -> None:
-        """Complete the join of this process, and introduce it if the members that know of it may not be heard."""
+        """Complete this process's join, and contact further members if the ones that know of it may be gone."""
         members = self.members
         members.state = MEMBER
         self.port.announce(MembershipChanged(joined=(self.name,)))
@@ -472,7 +477,7 @@ class DotMembership(Membership):
     def _has_let_go(self, name: ProcessId) -> bool:
         """Whether this process, which leaves, need not wait for the member `name` any longer.
 
-        A leaver delivers all that came before a farewell, so that it welcomes every joiner that will wait for it.
+        A leaving member delivers all dots that precede a `Farewell`, so it welcomes every joiner that will await it.
         """
         if name in self.members.evicting:
             return True
@@ -480,21 +485,22 @@ class DotMembership(Membership):
         if farewell is None:
             return False
         if self.evictions.began_while_leaving or self.repair.fetches_from(name):
-            # The dots before the farewell may depend on dots that nobody sends to this process any more.
+            # The dots that precede the member's `Farewell` may depend on dots that nobody sends to this process any
+            # more.
             return True
         messages, changes = columns_of(name)
         delivered = self.ledger.delivered
         return delivered[messages] >= farewell.messages and delivered[changes] >= farewell.others
 
     def _forget(self) -> None:
-        """Propose to forget former members whose dots are all stable and taken, and forget the `forgettable` ones."""
+        """Propose to forget former members whose dots are stable and consumed, and forget the `forgettable` members."""
         members = self.members
         if not members.gone or self.ledger.backlog.pages or self.ledger.untaken_changes:
             return
         due = [name for name in sorted(members.gone) if not members.others[name].forgetting]
-        # The present member with the lowest name proposes.
+        # Only the current member with the lowest name proposes to forget former members.
         proposes = due and all(self.name < name for name in members.present() if members.accepts(name))
-        # `_has_no_dots` is asked last: to say yes it walks the graph, which must not happen for each message.
+        # `_has_no_dots` is checked last, because a true result needs a walk of the graph, too slow for every message.
         if proposes and (names := tuple(filter(self._has_no_dots, due))):
             self.ordering.emit(lambda counter, context: ForgetDot(self.name, counter, context, names, self.epoch + 1))
         forgotten = set(filter(self._has_no_dots, self.forgettable & members.gone))
@@ -513,7 +519,7 @@ class DotMembership(Membership):
     # ------------------------------------------------------------------ recovery
 
     def snapshot(self) -> MembershipState:
-        """The state to write down."""
+        """Return the state of the membership layer for a snapshot."""
         return MembershipState(
             self.members.state,
             self.members.others,
@@ -549,7 +555,7 @@ class DotMembership(Membership):
         members.route()
 
     def tables(self) -> dict[str, int]:
-        """See `Membership.tables`."""
+        """Return the sizes of the membership layer's tables; see `Membership.tables`."""
         return {
             "departed": len(self.members.gone),
             "joiners": self.joins.waiting,

@@ -1,1 +1,1 @@
-"""The parts that move dots on: spans in one step, pages, the repair of gaps, and events for the host."""
+"""Message delivery in TCB: batched fast paths, paging of old messages, repair of gaps, and events for the host."""

@@ -24,7 +24,7 @@ AnyEvent: TypeAlias = Delivered | Stable | MembershipChanged | Held | Dropped
 
 
 class Sink(Protocol):
-    """The part of `Port` that takes events."""
+    """The methods of `Port` through which a protocol emits events to its host."""
 
     def deliver(self, message: Message) -> None: ...
 
@@ -34,10 +34,10 @@ class Sink(Protocol):
 
 
 class EventOutbox:
-    """Passes events on to the host, or keeps them for later. Either way their order stays.
+    """Forwards events to the host, or buffers them for later, and preserves their order in both cases.
 
-    `deliver` and `stable` are attributes that name the host's own methods while nothing is kept, which saves a call for
-    each message.
+    `deliver` and `stable` are attributes that name the host's own methods while nothing is buffered, which saves a call
+    for each message.
     """
 
     __slots__ = ("_is_diverted", "_kept", "_port", "deliver", "enqueue", "stable")
@@ -47,12 +47,12 @@ class EventOutbox:
         self._kept: list[AnyEvent] | None = None
         """The deferred events; `None` while events are passed on at once."""
         self.enqueue: Callable[[Iterable[AnyEvent]], None] | None = None
-        """Set by a host that takes many events in one call, with the effect of `deliver` and `stable` for each."""
+        """An optional callback of the host that accepts many `Delivered` or `Stable` events in one call."""
         self._is_diverted = False
         self._pass_on()
 
     def deliver_span(self, messages: Iterable[Message]) -> None:
-        """`deliver` each of `messages`."""
+        """Emit a `Delivered` event for each of `messages`, in one call to the host if possible."""
         if self.enqueue is None or self._kept is not None or self._is_diverted:
             for message in messages:
                 self.deliver(message)
@@ -60,7 +60,7 @@ class EventOutbox:
             self.enqueue(map(Delivered, messages))
 
     def stable_span(self, tags: Iterable[Tag], topic: str) -> None:
-        """Call `stable` for each of `tags`."""
+        """Emit a `Stable` event for each of `tags`, in one call to the host if possible."""
         if self.enqueue is None or self._kept is not None or self._is_diverted:
             for tag in tags:
                 self.stable(tag, topic)
@@ -70,9 +70,9 @@ class EventOutbox:
     def _pass_on(self) -> None:
         self._kept = None
         self.deliver: Callable[[Message], None] = self._port.deliver
-        """Called with a message of another member."""
+        """The callback that delivers another member's message to the application."""
         self.stable: Callable[[Tag, str], None] = self._port.stable
-        """Called with the tag and topic of a message that is stable."""
+        """The callback that reports a message as causally stable, given its tag and topic."""
 
     def _keep(self, kept: list[AnyEvent]) -> None:
         self._kept = kept
@@ -95,11 +95,11 @@ class EventOutbox:
             self._pass_on()
 
     def defer(self) -> None:
-        """Keep all events from now on, until `release` or `drop`."""
+        """Buffer all further events until `release` or `drop` is called."""
         self._keep([])
 
     def release(self) -> None:
-        """Pass on the deferred events, and all further ones at once."""
+        """Forward the deferred events to the host, and stop deferring."""
         kept = self._kept
         self._pass_on()
         for event in kept or ():
@@ -112,18 +112,18 @@ class EventOutbox:
                     self._port.announce(event)
 
     def drop(self) -> None:
-        """Discard the deferred events, and pass all further ones on at once."""
+        """Discard the deferred events, and forward later events to the host immediately."""
         self._pass_on()
 
     def announce(self, event: MembershipChanged) -> None:
-        """Tell the application who has joined or gone."""
+        """Tell the application which members have joined, left or been evicted."""
         if self._kept is None:
             self._port.announce(event)
         else:
             self._kept.append(event)
 
     def snapshot(self) -> KeptEvents | None:
-        """The deferred events to write down."""
+        """Return the deferred events for a snapshot, or `None` if events are not being deferred."""
         return None if self._kept is None else tuple(map(kept_of, self._kept))
 
     def restore(self, state: KeptEvents | None, graph: DotGraph) -> None:
@@ -146,7 +146,7 @@ def kept_of(event: AnyEvent) -> KeptEvent:
 
 
 def event_of(kept: KeptEvent, graph: DotGraph) -> AnyEvent:
-    """The event that `kept_of` has stored; its message is in `graph`."""
+    """Rebuild an event from its stored form `kept`, looking up its message in `graph`."""
     if isinstance(kept, KeptHolding):
         return Held(kept.topic) if kept.begins else Dropped(kept.topic)
     if isinstance(kept, KeptMembership):

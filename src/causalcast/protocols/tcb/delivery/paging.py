@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 
 
 class Paging:
-    """Moves the dots of one process between its graph and its backlog.
+    """Moves old unstable messages from the causal graph to backlog pages, and restores them once they are stable.
 
     Invariant: while there are pages, no node in memory is reported stable, because its causes may be in a page and
     their events come first. The release of the last page reports the nodes that were delayed.
@@ -43,15 +43,15 @@ class Paging:
         repair: DotRepair,
         tell_stable: Callable[[list[DotNode | StablePart]], None],
     ) -> None:
-        """`tell_stable` reports nodes of the graph, and parts of its spans, as stable."""
+        """The callback `tell_stable` reports the given messages (graph nodes or parts of spans) as causally stable."""
         self._members = members
         self._ledger = ledger
         self._repair = repair
         self._tell_stable = tell_stable
 
     def mark(self) -> None:
-        """Record what is taken, and move the oldest unstable messages to pages if there are too many."""
-        # Two pages out for each one in, so that the backlog ends under any load.
+        """Checkpoint the consumed message counts, and page out the oldest unstable messages if there are too many."""
+        # Release up to two pages for each new page, so that the backlog drains under any load.
         self._release_page()
         self._release_page()
         ledger = self._ledger
@@ -61,7 +61,7 @@ class Paging:
             self._make_page(mark, stable)
 
     def _make_page(self, mark: dict[str, int], stable: Mapping[str, int]) -> None:
-        """Store the delivered dots between the last page, or the stable counts, and `mark`."""
+        """Write a backlog page with the delivered dots after the last page (or the stable counts), up to `mark`."""
         graph = self._ledger.graph
         backlog = self._ledger.backlog
         vectors = self._ledger.vectors
@@ -82,18 +82,18 @@ class Paging:
             elif dot := part.message:
                 contents.dots.append(dot)
                 contents.pasts.append(past)
-                # Changes are few, and the membership looks them up: they stay in the graph as well.
+                # Membership changes are rare and the membership layer looks them up, so they also stay in the graph.
                 if type(dot) is DottedMessage:
                     graph.leave(part)
         backlog.append(mark, contents)
 
     def release(self) -> None:
-        """Tell the application of the next stable page, if it has taken the events of the previous one."""
+        """Emit the `Stable` events of the next backlog page, once the application has consumed the previous page's."""
         while self._ledger.backlog.last_told is None and self._release_page():
             pass
 
     def _release_page(self) -> bool:
-        """Report and drop the oldest page if it is stable; return whether it was."""
+        """If the oldest backlog page is stable, report its messages and drop it. Return whether a page was dropped."""
         backlog = self._ledger.backlog
         if not backlog.pages or not self._members.is_member:
             return False
@@ -116,7 +116,7 @@ class Paging:
         return True
 
     def _restore_page(self, contents: PageContents, unseen: Mapping[str, int]) -> list[DotNode | StablePart]:
-        """Put the messages of a page back into the graph, except the `unseen` ones, and return them in order.
+        """Restore a backlog page's messages to the graph and return them in order, skipping any within `unseen`.
 
         No member is forgotten while there are pages, so the present view has every column of the page.
         """
@@ -150,7 +150,10 @@ class Paging:
     def _span_of(
         self, dots: list[Dotted], pasts: list[tuple[int, ...]], index: int, unseen: Mapping[str, int]
     ) -> SpanNode | None:
-        """The node for `dots`, a span of a page; `None` if one is `unseen`, or adds more than itself to its past."""
+        """Build one graph node for `dots`, which are consecutive messages of one origin from a backlog page.
+
+        Return `None` if any message is `unseen`, or adds more than itself to the causal past of its predecessor.
+        """
         vectors = self._ledger.vectors
         view = vectors.view
         first = dots[0]
@@ -158,7 +161,7 @@ class Paging:
         origin = first.origin
         unit = vectors.lanes.units[view.columns[origin]]
         past = vectors.lanes.pack(pasts[0])
-        # The pasts of one origin only grow, so the first and the last vouch for all.
+        # The causal pasts of one origin's messages only grow, so checking the first and the last covers all of them.
         if first.counter <= unseen[origin] or vectors.lanes.pack(pasts[-1]) != past + (len(dots) - 1) * unit:
             return None
         counters = range(first.counter, first.counter + len(dots))

@@ -1,4 +1,4 @@
-"""A relay is a second way for an origin's dots and phantoms to a member, through a third member that has them.
+"""Relays, which forward an origin's dots and phantoms to a member through a third member that has them.
 
 The third member keeps a `RelayCursor`, which only reads its ledger. The receiver treats each dot and phantom as if it
 had come from the origin's own link. That is safe because both are numbered and wait for their context, so neither the
@@ -25,11 +25,11 @@ if TYPE_CHECKING:
     from causalcast.protocols.tcb.state.ledger import DotLedger
 
 RELAYED_WEIGHT: Final = 256 * 1024
-"""Weight of the dots in one batch (see `DOT_WEIGHT`); the last dot may go beyond."""
+"""The size limit of one relayed batch, in estimated bytes (see `DOT_WEIGHT`). The last dot may exceed it."""
 
 
 class AlikePhantoms(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """Phantoms that have one context. In a quiet group all have."""
+    """Phantoms (acknowledgements without payload) that share a causal context, as all do in an idle group."""
 
     context: tuple[RawDot, ...]
     digest: int
@@ -37,7 +37,7 @@ class AlikePhantoms(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """The origin, the count of dots and the number of each phantom."""
 
     def unfolded(self) -> list[Spoken]:
-        """Return the phantoms."""
+        """Expand this group into its individual phantom messages."""
         return [Spoken(origin, dots, number, self.context, self.digest) for origin, dots, number in self.speakers]
 
 
@@ -51,32 +51,35 @@ def _grouped(phantoms: Iterable[Spoken]) -> tuple[AlikePhantoms, ...]:
 
 
 class RelayedBatch(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """The next dots of some origins, in causal order, and their latest phantoms. Journals store it."""
+    """A batch of relayed dots in causal order, with their origins' latest phantoms. Journals store this struct."""
 
     dots: tuple[Dotted, ...] = ()
     phantoms: tuple[AlikePhantoms, ...] = ()
 
 
 class RelayCursor:
-    """What one receiver has been given of `origins`. A batch costs O(members), and O(1) for each dot."""
+    """Tracks which dots and phantoms of `origins` have been relayed to one receiver.
+
+    A batch costs O(members), and O(1) for each dot.
+    """
 
     def __init__(self, ledger: DotLedger, origins: Collection[ProcessId], delivered: Mapping[str, int]) -> None:
-        """`delivered` has the receiver's counts by column. Without `origins` this is the cursor of a collector."""
+        """Start from `delivered`, the receiver's version vector. With no `origins`, relay all phantoms only."""
         self._ledger = ledger
         self._origins = frozenset(origins)
         self._given = {column: delivered.get(column, 0) for origin in origins for column in columns_of(origin)}
         self._spoken: dict[ProcessId, int] = {}
-        """By origin, the number of the last phantom that was given."""
+        """The sequence number of the last phantom that was relayed for each origin."""
 
     @property
     def has_news(self) -> bool:
-        """Whether `next` has something. This costs O(origins)."""
+        """Whether any dots or phantoms remain to be relayed. This costs O(origins)."""
         delivered = self._ledger.delivered
         has_dots = any(delivered.get(column, 0) > count for column, count in self._given.items())
         return has_dots or bool(self._new_phantoms())
 
     def next(self) -> RelayedBatch:
-        """Return the next batch. A phantom comes only behind all dots, since it would wait for them anyway."""
+        """Return the next batch to relay. Phantoms follow only after all dots, since they would wait for those dots."""
         delivered = self._ledger.delivered
         given = {column: count for column, count in self._given.items() if column in delivered}
         dots, more = batch_of(self._ledger.beyond(delivered | given, delivered) if given else (), RELAYED_WEIGHT)

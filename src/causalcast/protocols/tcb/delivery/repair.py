@@ -1,18 +1,20 @@
 """Repair in `tcb-dynamic`: a member fetches the dots that it lacks from any member that has them.
 
-Two things start a fetch. Either a dot or phantom has waited for `PATIENCE_NS` for a cause that does not come: its
-origin has that cause, and keeps the cause until everybody has it. Or a member says that it has *parked* this one: it
-stopped sending broadcasts, because nothing was read. Either way `Lacking` says what is delivered here, and `Supply`
-brings the next dots in causal order. The receiver sets the pace, so catching up takes bounded memory on both sides.
+Two conditions start a fetch. Either a dot or phantom has waited for `PATIENCE_NS` for a cause that does not come: its
+origin has that cause, and keeps the cause until everybody has it. Or a member says that it has *parked* this process:
+it has stopped sending broadcasts to this process, which was not reading them. Either way `Lacking` says what is
+delivered here, and `Supply` brings the next dots in causal order. The receiver sets the pace, so catching up takes
+bounded memory on both sides.
 
 A parked member may lack much, so its supplier reads ahead: the answer promises further supplies, which follow at once.
-The next request goes out while those are under way, and a long link stays full.
+The next request goes out while these supplies are in flight, and a long link stays full.
 
-A new member sends `Parked` also to the members that have not welcomed it, since all whom they know may have left.
-If both sides of a split were replaced, the two do not know each other, and the supplier then fetches too.
+A new member sends `Parked` also to the members that have not welcomed it, since all members that they know may have
+left. If the members of both partitions were replaced, supplier and receiver do not know each other, and the supplier
+then fetches too.
 
 One member is asked at a time, and another when no answer comes in time. Links are durable, so no request is repeated,
-and the timer stops when nobody is left to ask. A host that knows its links delays the timer while they bring something.
+and the timer stops when nobody is left to ask. A host that knows its links delays the timer while data arrives on them.
 Without faults nothing is sent. Source: ours.
 
 A `Supply` has up to about 4,000 dots or 4 MiB. A parked member gets broadcasts again with the last `Supply`. From a
@@ -49,26 +51,26 @@ if TYPE_CHECKING:
 REPAIR_TIMER: Final = "tcb-dynamic.repair"
 
 PATIENCE_NS: Final = 1_000_000_000
-"""How long a missing cause, or an answer, is waited for before another member is asked."""
+"""The timeout for a missing causal predecessor or a repair response, after which another member is asked."""
 
 SUPPLY_WEIGHT: Final = 4 * 2**20
-"""Weight of the dots in one message (see `DOT_WEIGHT`); the last dot may go beyond."""
+"""The size limit of one repair response, in estimated bytes (see `DOT_WEIGHT`). The last dot may exceed it."""
 
 READ_AHEAD_PARTS: Final = 8
-"""Supplies in the answer to a parked member, each of a quarter of `SUPPLY_WEIGHT`."""
+"""The most `Supply` messages that answer one request of a lagging member. Each has a quarter of `SUPPLY_WEIGHT`."""
 
 _ALL: Final = 2**62
-"""A count in `Lacking` that asks for nothing of a column."""
+"""A huge count by which a repair request (`Lacking`) asks for no dots of a column (one origin's sequence)."""
 
 
 def batch_of(dots: Iterable[Dotted], weight: int | None = None) -> tuple[tuple[Dotted, ...], bool]:
-    """As many of `dots` as one message carries, or as have this `weight`, and whether there are more."""
+    """Return the prefix of `dots` that fits in one message, or within the size `weight`, and whether dots remain."""
     batch, following = _split_off(dots, weight or SUPPLY_WEIGHT)
     return batch, following is not None
 
 
 def _parts_of(dots: Iterator[Dotted]) -> list[tuple[Dotted, ...]]:
-    """The first of `dots`, in at least one part and at most `READ_AHEAD_PARTS`. A single part has all of `dots`."""
+    """Split a prefix of `dots` into 1 to `READ_AHEAD_PARTS` batches. A result of one batch contains all of `dots`."""
     parts: list[tuple[Dotted, ...]] = []
     while len(parts) < READ_AHEAD_PARTS:
         part, following = _split_off(dots, SUPPLY_WEIGHT // 4)
@@ -80,7 +82,7 @@ def _parts_of(dots: Iterator[Dotted]) -> list[tuple[Dotted, ...]]:
 
 
 def _split_off(dots: Iterable[Dotted], room: int) -> tuple[tuple[Dotted, ...], Dotted | None]:
-    """The first of `dots` up to the weight `room`, which the last may exceed, and the next dot if there is one."""
+    """Return a prefix of `dots` up to the size `room`, which its last dot may exceed, and the next dot or `None`."""
     batch: list[Dotted] = []
     for dot in dots:
         if room <= 0:
@@ -91,7 +93,7 @@ def _split_off(dots: Iterable[Dotted], room: int) -> tuple[tuple[Dotted, ...], D
 
 
 class DotRepair:
-    """Both sides of fetching at one process. It writes `MemberTable.parked`.
+    """Requests missing dots from other members, and answers their requests. It writes `MemberTable.parked`.
 
     Invariants: at most one `Lacking` to each member is unanswered. `_current` is empty or one of `_asked`. The timer is
     set exactly while `delivered_at_timer` is not `None`.
@@ -115,28 +117,28 @@ class DotRepair:
         self._members = members
         self._ledger = ledger
         self._sources: list[ProcessId] = []
-        """The members that have more for this process, in the order in which they will be asked."""
+        """The members that have dots which this process lacks, in the order in which they will be asked."""
         self._asked: set[ProcessId] = set()
-        """The members whose answer has not come."""
+        """The members that have not yet answered this process's repair request."""
         self._current: ProcessId = ""
-        """The member whose answer is waited for before the next one is asked."""
+        """The member whose repair response this process awaits before it asks another member."""
         self._tried: dict[ProcessId, int] = {}
-        """By member, its `_progress` when it was last asked for a missing cause; the least recent first."""
+        """The `_progress` of each member when it was last asked for a missing dot, least recently asked first."""
         self.delivered_at_timer: dict[str, int] | None = None
-        """The delivered counts when the timer was set."""
+        """The version vector of delivered dots at the time when the repair timer was set; `None` if it is not set."""
         self.is_paced = False
-        """Set by a host that delays the timer while its links still bring dots. Then nothing is fetched twice.
+        """Whether the host delays the repair timer while dots still arrive on its links, so nothing is fetched twice.
 
-        The messages of a member that sends them itself are not asked for, unless a gap in them has stalled. A member's
-        `Parked` comes behind all that it has sent, so its link has brought those before they are asked for.
+        Messages that their origin still sends directly are then not requested, unless a gap in them has stalled. A
+        member's `Parked` follows all its earlier messages on the link, so these messages arrive before any request.
         """
         self._stalled: set[str] = set()
-        """While `is_paced`: the columns in which a gap has stalled, since the repair last had nothing to do."""
+        """The columns (per-origin sequences) with a stalled gap since repair was last idle. Used only if `is_paced`."""
 
     # ------------------------------------------------------------------ the member that has the dots
 
     def park(self, name: ProcessId) -> None:
-        """Stop sending broadcasts to `name`, which fetches what it lacks once it reads again."""
+        """Suspend broadcasts to the lagging member `name`, which will fetch what it lacks when it resumes reading."""
         members = self._members
         if name in members.neighbours and not members.is_out:
             members.parked.add(name)
@@ -144,15 +146,16 @@ class DotRepair:
             self._port.send([name], Parked())
 
     def remind(self, name: ProcessId) -> None:
-        """Tell `name` again that it is parked, if it is. Call this when `name` has come to know this process.
+        """If broadcasts to `name` are suspended (parked), notify it again. Call this once `name` knows this process.
 
-        A member stops asking an unknown member whose supply does not help, and would then stay parked for good.
+        A member stops asking an unknown member whose supply does not help, and would then stay parked permanently.
         """
-        if name in self._members.parked and self.is_paced:  # the replay of an earlier release must send nothing more
+        # Replaying a journal of an earlier release must not send additional messages.
+        if name in self._members.parked and self.is_paced:
             self._port.send([name], Parked())
 
     def answer(self, name: ProcessId, lacking: Lacking) -> None:
-        """Send `name` the next dots that it lacks. After the last of them, `name` gets broadcasts again."""
+        """Send `name` the next dots that it lacks, and resume broadcasts to it after the last missing dot."""
         members = self._members
         lacked = self._lacked_by(name, dict(lacking.delivered))
         if lacking.reads_ahead and name in members.parked:
@@ -172,55 +175,56 @@ class DotRepair:
             members.parked.remove(name)
             members.route()
             if members.is_member:
-                # A parked member has missed the phantoms too.
+                # While broadcasts to the member were suspended, it also missed this process's phantoms.
                 self._ledger.phantoms.acknowledge_soon()
         self._port.send([name], Supply(dots, more, name in members.parked))
         if not more and members.is_stranger(name):
             self.fetch(name)
 
     def _lacked_by(self, name: ProcessId, delivered: Mapping[str, int]) -> Iterator[Dotted]:
-        """The dots here beyond the counts that the member `name` has `delivered`, in causal order."""
+        """Return this process's dots beyond the version vector `delivered` of the member `name`, in causal order."""
         members = self._members
         ledger = self._ledger
-        # A wrong state from the contact may have no vector for a member. Every member has what is stable.
+        # A corrupt state transfer may lack a member's vector. Then use the stable counts, which every member has.
         heard = ledger.vectors.by_column(ledger.vectors.heard.get(name))
         have = {column: max(count, delivered.get(column, 0)) for column, count in heard.items()}
-        # Everybody has all dots of a member that is being forgotten, and may have dropped its columns already.
+        # Send no dots of a former member that is being removed: all members have them, and may have dropped its vector
+        # entries.
         being_forgotten = [each for each in members.gone if members.others[each].forgetting]
         for member in (name, *being_forgotten):
             have.update((column, ledger.delivered[column]) for column in columns_of(member) if column in have)
         if not members.is_leaving:
             return ledger.beyond(have, ledger.delivered)
-        # A leaver takes no part in evictions, so it must not spread what its leave does not follow.
+        # A leaving member takes no part in evictions, so it may supply only dots in the causal past of its leave.
         leave = ledger.graph.nodes.get(ledger.last_own_change)
         return iter(()) if leave is None else ledger.beyond(have, ledger.vectors.by_column(leave.past))
 
-    # ------------------------------------------------------------------ the member that lacks them
+    # ------------------------------------------------------------------ the member that lacks dots
 
     @property
     def is_fetching(self) -> bool:
-        """Whether an answer is due, or a member has more."""
+        """Whether a repair response is outstanding, or a member with missing dots has yet to be asked."""
         return bool(self._current or self._sources)
 
     def fetches_from(self, name: ProcessId) -> bool:
-        """Whether `name` may have dots that it does not send by itself."""
+        """Whether a repair request to `name` is outstanding or queued, so it may have dots that it does not push."""
         return name in self._asked or name in self._sources
 
     @property
     def answering(self) -> ProcessId:
-        """The member whose answer is waited for; empty if there is none."""
+        """The member whose repair response this process awaits, or the empty string."""
         return self._current
 
     def askable(self) -> list[ProcessId]:
-        """All members that the timer could ask now, the likeliest first. This costs O(members), and a sort.
+        """Return all members that the repair timer could ask for dots, most likely first. Costs O(members) and a sort.
 
-        Those that were asked in vain are among them, since the timer may `ask_again`.
+        Members that were already asked without success are included, since the timer may call `ask_again`.
         """
         sources = (name for name in self._sources if name not in self._asked)
         return list(dict.fromkeys((*sources, *self._candidates(), *sorted(self._askable_origins()))))
 
     def fetch(self, name: ProcessId) -> None:
-        """Ask `name` when its turn comes."""
+        """Queue a request to `name` for missing dots, and send it now unless another request is outstanding."""
         if name not in self._sources:
             self._sources.append(name)
         self._ask_next()
@@ -228,7 +232,7 @@ class DotRepair:
     def supplied(
         self, name: ProcessId, supply: Supply, catch_up: Callable[[ProcessId, Iterable[Dotted]], None]
     ) -> None:
-        """Hand the answer of `name` to `catch_up`, and ask on. Raises `ProtocolViolationError`."""
+        """Pass the dots from `name` to `catch_up`, and send the next request. Raises `ProtocolViolationError`."""
         members = self._members
         before = dict(self._ledger.delivered)
         causes = self.causes_from(name)
@@ -251,11 +255,12 @@ class DotRepair:
             again = members.listens_to(name) and still_needed
         awaits_other_links = self.is_paced and name in self._ledger.graph.pending and self._leaves_out_a_gap(name)
         if again and (awaits_other_links or not has_helped) and name not in self._sources:
-            # Asking at once could bring the same dots for ever, if they wait for one whose payload the supplier lacks.
-            # It would also bring those again that wait for another link. The timer asks.
+            # Leave the next request to the timer. An immediate request could fetch the same dots forever, if they wait
+            # for a dot whose payload the supplier lacks. It would also refetch dots whose causes are due on another
+            # link.
             self._sources.append(name)
         elif again and supply.promised and not self._current and name not in self._sources:
-            # Another supplier would send what this one has promised.
+            # Ask this supplier again, since any other member would duplicate the dots that this supplier has promised.
             self._ask(name, supply.promised)
             self.watch()
         elif again:
@@ -264,15 +269,15 @@ class DotRepair:
             self._ask_next()
 
     def _may_learn_of_joins(self) -> bool:
-        """Whether the report that an open eviction waits for may still bring the join of an unknown member."""
+        """Whether an eviction is under way, whose outstanding reports may still carry the join of an unknown member."""
         return bool(self._members.evicting)
 
     def causes_from(self, supplier: ProcessId) -> dict[str, int]:
-        """By column of a member under eviction, up to which count the unknown `supplier` may bring its dots.
+        """Return the highest counters of members under eviction that are accepted from `supplier`, an unknown member.
 
-        No eviction waits for the report of an unknown member, so what only that member has must stay out. But a member
-        that is still accepted has had the causes of its own dots, and could have supplied them itself. It may be dead,
-        and the join of its successor may depend on them.
+        The result is keyed by column. No eviction waits for the report of an unknown member, so dots that only such a
+        member has must be rejected. But a member that is still accepted has had the causes of its own dots, and could
+        have supplied them itself. It may be dead, and the join of its successor may depend on these causes.
         """
         members = self._members
         if not (members.evicting and members.is_stranger(supplier)):
@@ -281,7 +286,7 @@ class DotRepair:
         return {column: past.get(column, 0) for name in members.evicting for column in columns_of(name)}
 
     def watch(self) -> None:
-        """Keep the timer set while there is somebody to ask."""
+        """Keep the repair timer running while some member can be asked for missing dots."""
         ledger = self._ledger
         if not (self._sources or ledger.graph.pending or ledger.phantoms.waiting):
             self.stop()
@@ -292,17 +297,17 @@ class DotRepair:
             self._port.set_timer(PATIENCE_NS, REPAIR_TIMER)
 
     def ask_again(self) -> None:
-        """Allow every member to be asked again, because a refused dot, or a narrow question, has kept one out."""
+        """Allow new repair requests to all members, since a rejected dot or a partial request has left a gap."""
         self._tried.clear()
 
     def stop(self) -> None:
-        """Cancel the timer."""
+        """Cancel the timer that triggers requests for missing dots."""
         if self.delivered_at_timer is not None:
             self.delivered_at_timer = None
             self._port.cancel_timer(REPAIR_TIMER)
 
     def timer(self) -> None:
-        """Ask the next source. If there is none and a gap has made no progress, ask the origin of a waiting dot."""
+        """On a repair timeout, ask the next queued member or, if a gap has stalled, the origin of a blocked dot."""
         before = self.delivered_at_timer
         self.delivered_at_timer = None
         if before is None:
@@ -334,7 +339,7 @@ class DotRepair:
         self.watch()
 
     def _ask(self, name: ProcessId, promised: Iterable[RawDot] = ()) -> None:
-        """Ask `name` for what is neither delivered nor `promised`."""
+        """Send `name` a request for the dots that are neither delivered nor already `promised` by a supplier."""
         self._asked.add(name)
         self._current = name
         counts = dict(self._counts_for(name))
@@ -343,11 +348,11 @@ class DotRepair:
         self._port.send([name], Lacking(tuple(counts.items()), reads_ahead=self.is_paced))
 
     def _counts_for(self, supplier: ProcessId) -> dict[str, int]:
-        """By column, the count beyond which `supplier` is asked for dots."""
+        """Return the version vector for a repair request, which asks `supplier` for all dots beyond these counts."""
         members = self._members
         delivered = self._ledger.delivered
         if causes := self.causes_from(supplier):
-            # Dots that must stay out could fill every supply.
+            # Exclude the dots of members under eviction that would be rejected, since they could fill every response.
             return delivered | {column: _ALL for column, count in causes.items() if count <= delivered.get(column, 0)}
         if not (self.is_paced and members.is_steady and members.listens_to(supplier)):
             return delivered
@@ -355,7 +360,7 @@ class DotRepair:
         return delivered | {name: _ALL for name in sending if name not in self._stalled}
 
     def _leaves_out_a_gap(self, supplier: ProcessId) -> bool:
-        """Whether a missing cause is in a column that `supplier` would not be asked for, since a link brings it."""
+        """Whether a request to `supplier` would omit a missing cause, because that dot is expected on another link."""
         counts = self._counts_for(supplier)
         return any(gap != supplier and counts.get(gap) == _ALL for gap in self._ledger.gaps())
 
@@ -364,13 +369,13 @@ class DotRepair:
         return self._ledger.graph.pending.keys() | self._ledger.phantoms.waiting.keys()
 
     def _askable_origins(self) -> list[ProcessId]:
-        """The waiting origins that take requests, and owe no answer."""
+        """Return the origins of blocked dots and phantoms that accept repair requests and owe no response."""
         members = self._members
         names = self._waiting_origins() - self._asked
         return [name for name in names if members.listens_to(name) and members.others[name].open]
 
     def _candidates(self) -> list[ProcessId]:
-        """The waiting origins that have sent something since they were last asked, least recently asked first."""
+        """Return the origins of blocked dots that have made progress since last asked, least recently asked first."""
         names = {name for name in self._askable_origins() if self._tried.get(name) != self._progress(name)}
         return [*sorted(names - self._tried.keys()), *(name for name in self._tried if name in names)]
 
@@ -380,10 +385,10 @@ class DotRepair:
         delivered = sum(ledger.delivered[column] for column in columns_of(name))
         return delivered + ledger.graph.pending.get(name, 0) + ledger.phantoms.spoken.get(name, 0)
 
-    # ------------------------------------------------------------------ both
+    # ------------------------------------------------------------------ state of both roles
 
     def forget(self, name: ProcessId) -> None:
-        """Drop `name`, which has left or is being evicted."""
+        """Drop all repair state of the member `name`, which has left or is being evicted."""
         self._asked.discard(name)
         self._tried.pop(name, None)
         if name in self._sources:
@@ -395,14 +400,14 @@ class DotRepair:
             self._members.route()
 
     def snapshot(self) -> RepairState:
-        """The state to write down."""
+        """Return the state of the repair protocol for a snapshot."""
         parked = sorted(self._members.parked)
         asked = sorted(self._asked)
         stalled = sorted(self._stalled)
         return RepairState(parked, self._sources, asked, self._current, self._tried, self.delivered_at_timer, stalled)
 
     def restore(self, state: RepairState) -> None:
-        """Continue from a snapshot."""
+        """Restore the state of the repair protocol from a snapshot."""
         self._members.parked = set(state.parked)
         self._sources = state.sources
         self._asked = set(state.asked)

@@ -5,13 +5,13 @@ member. So repair, evictions, the backlog and joins carry no such payload, and t
 multicasts.
 
 The `layer` joins headers and payloads into events. It knows the `holders` of each topic, keeps `payloads` for others,
-asks for those that it lacks (`wants`), and records those that nobody has (`voids`).
-Source: ours. Nothing here is sent or stored before the group's first `Hold`.
+requests missing payloads (`wants`), and records the payloads that nobody has (`voids`). Source: ours. Nothing here is
+sent or stored before the group's first `Hold`.
 
-Sending: A multicast is a message whose topic begins with a zero byte and whose payload is a *header*: the CRC-32 of
-the real payload, a count of void messages, and the recipients if they are named. `Payload` takes the real one to
-those recipients that get the sender's broadcasts. A member that has sent or received a payload keeps it until its
-message is stable. The latest 32 MiB stay in memory, and older payloads go into pages that no joiner gets.
+Sending: A multicast is a message whose topic begins with a zero byte and whose payload is a *header*: the CRC-32 of the
+real payload, a count of void messages, and the recipients if they are named. `Payload` carries the real payload to the
+recipients that get the sender's broadcasts. A member that has sent or received a payload keeps it until its message is
+stable. The latest 32 MiB stay in memory, and older payloads go into pages that no joiner gets.
 
 Receiving: Events pass through one queue. A header at the head of the queue waits if this member is a recipient and
 lacks the payload. The header is then not taken, so it cannot become stable at any other member, and all members keep
@@ -40,14 +40,14 @@ members with any of the first three roles.
 1. A member that begins to hold a topic of which it has never heard announces *holding* at once. It fetches what
   concurrent first holders have sent.
 2. Otherwise the member announces *coming*, and copies the rows from a holder over an RPC. For the last round it
-  *pauses*: it passes on no message of the topic, and tells the giver what it has passed on.
+  *pauses*: it passes on no message of the topic, and tells that holder, the *giver*, what it has passed on.
 3. Once the giver has taken these messages, it sends the last rows and a *cut*. The cut has what the giver has taken,
   its void messages, and the topic's unstable payloads. Without these payloads, the new holder would deny a message
   that it has applied. A giver that has paused or lacks a payload refuses.
 4. When the whole cut is delivered, and the giver is still a holder that is not being evicted, the member says
   *holding*. The events of the cut move to the head of its queue, and `Held` follows them.
-5. If no holder is left, the coming member with the least name may begin anew once all changes of members and roles
-  are stable.
+5. If no holder is left, the coming member with the least name may start the topic with an empty state once all changes
+  of members and roles are stable.
 6. To drop or leave, a member says *going*. It completes the drop when a member that is *holding* has taken that dot.
   If there is no such member, it announces *holding* again.
 

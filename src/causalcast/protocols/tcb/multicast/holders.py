@@ -1,4 +1,4 @@
-"""Which member holds which topic, as the `HoldDot`s say that are delivered at one process.
+"""Which members hold (replicate) each topic, according to the `HoldDot`s that one process has delivered.
 
 Each member writes only its own *role* in a topic, so the table needs no agreement. A topic stays in the table when its
 last holder has gone: only a topic that nobody has ever held may be begun without asking anybody. Source: ours.
@@ -21,11 +21,11 @@ if TYPE_CHECKING:
     from causalcast.protocols.tcb.wire.messages import DotNode, MakeChange
 
 NONE, COMING, HOLDING, GOING = range(4)
-"""Payloads are sent to all roles but the first. The last two have the topic's state."""
+"""A member's roles in a topic. Payloads go to all roles but `NONE`. `HOLDING` and `GOING` have the topic's state."""
 
 
 class Holders:
-    """The roles of the present members, and the rules for changing this process's own. `NONE` is never stored."""
+    """Each member's role in replicating each topic, and the rules to change the local role. `NONE` is not stored."""
 
     __slots__ = ("_emit", "_ledger", "_members", "_said", "roles")
 
@@ -34,19 +34,19 @@ class Holders:
         self._ledger = ledger
         self._emit = emit
         self.roles: dict[str, dict[ProcessId, int]] = {}
-        """The role by topic and member. The empty topic has no holders, and says that the group multicasts."""
+        """Each member's role in each topic. The empty topic has no holders, and marks multicast as enabled."""
         self._said: dict[str, int] = {}
-        """By topic in which this process is `GOING`, the counter of the dot that says so."""
+        """For each topic that this process is releasing (`GOING`), the counter of the dot that announced so."""
 
     def check(self, topic: str) -> None:
-        """Raises `TopicError` unless `topic` can be held."""
+        """Raise `TopicError` unless `topic` is a valid name for a replicated topic, within the limit on topics."""
         if not topic.isprintable() or not 0 < len(topic.encode()) < MAX_TOPIC_BYTES:
             raise TopicError(f"{topic!r} cannot be held: use 1 to {MAX_TOPIC_BYTES - 1} bytes of printable UTF-8")
         if topic not in self.roles and len(self.roles) > TOPICS:
             raise TopicError(f"{topic!r} would be held topic number {TOPICS + 1:,}: a group has at most {TOPICS:,}")
 
     def say(self, topic: str, role: int) -> None:
-        """Tell the group that this process has `role` from now on."""
+        """Broadcast that this process has `role` in the replication of `topic` from now on."""
         name = self._members.name
         node = self._emit(lambda counter, context: HoldDot(name, counter, context, topic, role))
         self._said.pop(topic, None)
@@ -54,7 +54,7 @@ class Holders:
             self._said[topic] = node.counter
 
     def delivered(self, dot: HoldDot) -> None:
-        """Record the role that a member has announced."""
+        """Record the role in a topic's replication that a member has announced."""
         roles = self.roles.setdefault(dot.topic, {})
         roles.pop(dot.origin, None)
         if dot.role != NONE:
@@ -67,7 +67,7 @@ class Holders:
                 roles.pop(name, None)
 
     def role(self, topic: str, name: ProcessId = "") -> int:
-        """The role of `name`, by default of this process."""
+        """Return the role of the member `name`, by default this process, in the replication of `topic`."""
         return self.roles.get(topic, {}).get(name or self._members.name, NONE)
 
     def of(self, topic: str) -> list[ProcessId]:
@@ -80,7 +80,7 @@ class Holders:
         return [name for name, its in self.roles.get(topic, {}).items() if its == role and listens_to(name)]
 
     def is_handed_over(self, topic: str) -> bool:
-        """Whether another holder has taken the dot by which this process releases `topic`.
+        """Whether another holder (replica) has consumed the dot by which this process announced that it drops `topic`.
 
         That holder has all that this process had, and knows of the dot if it wants to release the topic itself.
         """
@@ -89,7 +89,7 @@ class Holders:
         return counter is not None and any(ledger.has_taken_change(name, counter) for name in self.heirs(topic))
 
     def is_orphaned(self, topic: str) -> bool:
-        """Whether all know that nobody has the state of `topic`, and this process has the least name of those who wait.
+        """Whether all members know that no replica of `topic` is left, and this process has the lowest waiting name.
 
         A member that has copied the state from the last holder says so before it learns that this holder has gone. So
         once all changes are stable, no such copy can be unknown here.
@@ -101,7 +101,7 @@ class Holders:
         return not members.evicting and not self._ledger.unstable_changes()
 
     def snapshot(self) -> tuple[dict[str, dict[ProcessId, int]], dict[str, int]]:
-        """The state to write down."""
+        """Return the roles and this process's pending releases for a snapshot."""
         return self.roles, self._said
 
     def restore(self, roles: dict[str, dict[ProcessId, int]], said: dict[str, int]) -> None:

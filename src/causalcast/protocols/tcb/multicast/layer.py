@@ -6,7 +6,7 @@ behind it wait. What is not taken is not acknowledged, so all members that have 
 header may carry its payload *sealed*. The application then opens it, and nobody is asked unless that fails.
 
 A new holder of a topic *pauses*: it passes on no message of that topic. An old holder, the *giver*, waits until it has
-taken all that the new one had passed on, and then sends a `TopicCut` with its state. Once the whole cut is delivered
+taken all that the new holder had passed on, and then sends a `TopicCut` with its state. Once the whole cut is delivered
 here, its events move to the head of the queue, which keeps causal order, and `Held` follows them.
 """
 
@@ -69,45 +69,45 @@ if TYPE_CHECKING:
     )
 
 MARK: Final = "\0"
-"""Begins the topic of a dot whose payload is a header. It also separates the parts of a stream's name."""
+"""The topic prefix of a dot whose payload is a multicast header. It also separates the parts of a stream name."""
 
 
 class MulticastHeader(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """What all members get of a multicast."""
+    """The header of a multicast, which goes to all members, whereas the payload goes only to the recipients."""
 
     check: int
-    """The CRC-32 of the payload, which thus counts in the digest."""
+    """The CRC-32 of the payload, which makes the digest of the header's dot cover the payload too."""
     voids: int | None
-    """How many messages of the stream were void for the sender; `None` if the sender is no recipient."""
+    """The sender's count of void messages (payload lost) in this stream; `None` if the sender is not a recipient."""
     to: tuple[str, ...] = ()
     """The recipients; empty if they are the holders of the topic."""
 
 
 class SealedHeader(MulticastHeader, frozen=True, array_like=True, gc=False):
-    """A header that may carry its payload."""
+    """A multicast header that may carry its own payload in encrypted form."""
 
     sealed: bytes = b""
     """The payload, which the application has encrypted for the recipients."""
 
 
 class MulticastTag(Tag, frozen=True, gc=False, eq=False):
-    """A tag that knows its stream, so that its recipients can be counted after its dot has left the graph."""
+    """A causal tag with the multicast's stream (topic and recipients), so recipients can be counted after stability."""
 
     stream: str
 
 
 class TopicCut(msgspec.Struct, frozen=True, array_like=True):
-    """What a new holder gets beside the application's state."""
+    """The protocol state that a new replica of a topic receives together with the application's state."""
 
     taken: dict[str, int]
-    """By column, the dots that the state has seen."""
+    """The version vector of the dots that the transferred application state reflects."""
     voids: Voids
     payloads: list[Copied]
-    """The topic's unstable payloads in the cut. Without them the new holder would deny what it has applied."""
+    """The topic's unstable payloads in the copied state. The new holder needs them to answer requests for payloads."""
 
 
 class MulticastState(msgspec.Struct, frozen=True, array_like=True):
-    """`Multicast` in a snapshot."""
+    """The state of the multicast layer, as a snapshot stores it."""
 
     holders: tuple[dict[str, dict[str, int]], dict[str, int]]
     payloads: PayloadsState
@@ -130,7 +130,7 @@ def _in_stream(tag: Tag, stream: str) -> MulticastTag:
 
 
 def header_of(payload: bytes, topic: str) -> SealedHeader | None:
-    """The header that a dot with this payload and topic carries; `None` if it is a broadcast."""
+    """Decode the multicast header of a dot with this payload and topic; return `None` for an ordinary broadcast."""
     try:
         return _decode(payload) if topic[:1] == MARK else None
     except UNDECODABLE:
@@ -138,7 +138,7 @@ def header_of(payload: bytes, topic: str) -> SealedHeader | None:
 
 
 def stream_of(topic: str, to: Collection[ProcessId]) -> str:
-    """The name of a stream; that of a held topic is the topic."""
+    """Return the name of the multicast stream for `topic` and the recipients `to`; without recipients, the topic."""
     return MARK.join((topic, *to)) if to else topic
 
 
@@ -163,34 +163,34 @@ class Multicast:
         broadcast: Callable[[bytes, str, bool], Tag],
         emit: Callable[[MakeChange], DotNode],
     ) -> None:
-        """`broadcast` and `emit` are the methods of `TCBOrdering` that make a message and a change."""
+        """`broadcast` and `emit` are the methods of `TCBOrdering` that send a message and a membership change."""
         self._port = port
         self._members = members
         self._ledger = ledger
         self._outbox = outbox
         self._broadcast = broadcast
         self.is_on = False
-        """Whether the group has begun to multicast. Until then no event comes here."""
+        """Whether the group has enabled multicast. Until then, events bypass this layer."""
         self.holders = Holders(members, ledger, emit)
         self.payloads = Payloads(ledger.backlog)
         self.wants = Wants(port, members, self.payloads, self._was_voided)
         self._voids: dict[str, Voids] = {}
-        """The void messages of each stream that has any."""
+        """The void messages, whose payloads are lost, of each multicast stream that has any."""
         self._queue: deque[AnyEvent] = deque()
-        """The events that are not passed on yet, in causal order."""
+        """The events that have not yet been forwarded to the host, in causal order."""
         self._passed: set[str] = set()
-        """The topics that this process holds after the events that are passed on."""
+        """The topics that this process holds (replicates), as of the last event that was forwarded to the host."""
         self.held: set[str] = set()
-        """The topics that this process holds after the events that the application has taken."""
+        """The topics that this process holds (replicates), as of the last event that the application has consumed."""
         self.paused = ""
-        """The topic whose messages wait for a cut."""
+        """The topic whose messages are held back until its state has been copied from another holder; empty if none."""
         self._sent: dict[str, int] = {}
-        """By stream, the counter of the last own message, while that is not stable; the oldest first."""
+        """The counter of this process's last message in each multicast stream, while it is unstable; oldest first."""
         self.awaits_unsealing = False
-        """Whether the host has to call `take_unsealed`."""
+        """Whether delivery is blocked until the host decrypts sealed payloads and passes them to `take_unsealed`."""
 
     def __getstate__(self) -> object:
-        # The explorer compares states by it, and a group that does not multicast shall cost it nothing.
+        # The state-space explorer compares states by this value, which must be cheap if the group does not multicast.
         return _encode(self.snapshot())
 
     def _turn_on(self) -> None:
@@ -200,7 +200,7 @@ class Multicast:
     # ------------------------------------------------------------------ sending
 
     def begin(self) -> None:
-        """Let the group multicast from now on. The host has made sure that all members can."""
+        """Enable multicast in the group. The host has checked that all members support it."""
         if not self.is_on:
             self.holders.say("", NONE)
 
@@ -255,15 +255,15 @@ class Multicast:
             raise TopicError(f"{members.name} is about to hold {topic!r}: send again after the event `Held`")
 
     def is_changing_hands(self, topic: str) -> bool:
-        """Whether an own message to `topic` would be neither in the cut nor applied."""
+        """Whether this process is acquiring `topic`, so that its replica would miss a message that it sent now."""
         return topic == self.paused or (topic not in self.held and self.holders.role(topic) >= HOLDING)
 
     def is_mine(self, topic: str, to: Collection[ProcessId]) -> bool:
-        """Whether this process is a recipient of what it now sends to `topic` and `to`."""
+        """Whether this process would itself receive a multicast that it sent now to `topic` or the recipients `to`."""
         return self._members.name in to if to else topic in self.held
 
     def recipients(self, stream: str) -> list[ProcessId]:
-        """The members that have a message of `stream` once they have taken its dot."""
+        """Return the recipients of a multicast stream: its named members, or else the holders of its topic."""
         return stream.split(MARK)[1:] or self.holders.of(stream)
 
     def acknowledged_by(self, tag: Tag) -> list[ProcessId]:
@@ -285,7 +285,7 @@ class Multicast:
         return None if payload is None else (payload, dot.topic[1:], header.to)
 
     def may_become_void(self, dot: DottedMessage, gone: Collection[ProcessId]) -> bool:
-        """Whether `dot` is an own multicast that some holder, or every named recipient but those `gone`, may lack."""
+        """Whether `dot` is a local multicast that a holder, or every named recipient not in `gone`, may lack."""
         if not self.is_on or (header := header_of(dot.payload, dot.topic)) is None:
             return False
         others = {*self.recipients(stream_of(dot.topic[1:], header.to))} - {dot.origin, *gone}
@@ -293,15 +293,15 @@ class Multicast:
         return have < len(others) and not (header.to and have)
 
     def is_void(self, dot: RawDot, topic: str) -> bool | None:
-        """Whether a message of `topic` whose header was passed on is void; `None` unless this process holds `topic`."""
+        """Whether a processed multicast of `topic` is void (lost). Return `None` unless this process holds `topic`."""
         return dot in self._voids.get(topic, ()) if topic in self.held else None
 
     def _was_voided(self, dot: RawDot) -> bool:
-        # A message for which some member still waits is not stable.
+        # Checking recent void messages suffices, since a message whose payload a member still awaits is not stable.
         return any(voids.is_recent(dot) for voids in self._voids.values())
 
     def unshared(self) -> list[ProcessId]:
-        """The other recipients of own messages that none of them is known to have taken."""
+        """Return the other recipients of this process's multicasts that no such recipient is known to have consumed."""
         members = self._members
         names = set[str]()
         for stream, counter in self._sent.items():
@@ -348,7 +348,7 @@ class Multicast:
             self.wants.came(key)
 
     def sealed_payloads(self) -> Iterator[Copied]:
-        """Yield origin, counter and sealed form of the next payloads that this process lacks, about a `Supply`."""
+        """Yield origin, counter and ciphertext of the next missing payloads, up to about `SUPPLY_WEIGHT` bytes."""
         room = SUPPLY_WEIGHT
         for (origin, counter, _), header in self._lacking_headers():
             if header.sealed:
@@ -358,19 +358,19 @@ class Multicast:
                 return
 
     def take_unsealed(self, payloads: Sequence[Copied]) -> None:
-        """Keep those of the `sealed_payloads` that could be opened. If the first is not among them, ask for it."""
+        """Store the `sealed_payloads` that the application has decrypted. Request the first from peers if it failed."""
         for origin, counter, payload in payloads:
             self._got(origin, counter, payload)
         self.awaits_unsealing = False
         self._pass_on(tried=self._queue[0] if self._queue else None)
 
     def delivered(self, dot: HoldDot) -> None:
-        """Record a member's role in a topic. The first role turns this layer on."""
+        """Record a member's role in replicating a topic. The first such announcement enables the multicast layer."""
         self._turn_on()
         self.holders.delivered(dot)
 
     def members_changed(self) -> None:
-        """React to a join, a leave or a decided eviction, which may make a payload void."""
+        """Handle a join, a leave or a completed eviction, which may prove that a missing payload is lost."""
         self.holders.drop_gone()
         self.wants.members_changed()
         self._pass_on()
@@ -378,21 +378,21 @@ class Multicast:
     # ------------------------------------------------------------------ the events, as `EventOutbox` hands them over
 
     def deliver(self, message: Message) -> None:
-        """See `Port`."""
+        """Queue the delivery of `message`, which may be a multicast header."""
         self.announce(Delivered(message))
 
     def stable(self, tag: Tag, topic: str = "") -> None:
-        """See `Port`."""
+        """Queue the notification that the message of `tag` is causally stable."""
         self.announce(Stable(tag, topic))
 
     def announce(self, event: AnyEvent) -> None:
-        """See `Port`."""
+        """Queue `event`, and forward it to the host unless an earlier event is blocked."""
         self._queue.append(event)
         if len(self._queue) == 1:
             self._pass_on()
 
     def _pass_on(self, tried: AnyEvent | None = None) -> None:
-        """Pass events on until one must wait. `tried` is a header that the application has been asked to open."""
+        """Forward events to the host until one is blocked. `tried` is a header whose decryption has been attempted."""
         queue = self._queue
         members = self._members
         while queue and not members.is_out:
@@ -411,7 +411,7 @@ class Multicast:
             self._port.announce(event)
 
     def _open(self, message: Message, header: SealedHeader, *, was_tried: bool) -> Event | None:
-        """The event for the header at the head of the queue; `None` while the header must wait."""
+        """Return the event for the multicast header at the head of the queue, or `None` while the header must wait."""
         tag = message.tag
         topic = message.topic[1:]
         key = (tag.origin, tag.counter, header.check)
@@ -439,12 +439,12 @@ class Multicast:
         return self._members.name in header.to if header.to else topic in self._passed
 
     def _inherits(self, tag: Tag, stream: str, header: MulticastHeader) -> bool:
-        """Whether the message of `tag` is void by its past: its sender counted other void messages there."""
+        """Whether a message must be discarded as void, because its sender counted other lost messages in its past."""
         voids = self._voids.get(stream)
         return header.voids is not None and header.voids != (0 if voids is None else voids.within(tag.saw))
 
     def _lacking(self) -> tuple[PayloadId, ...]:
-        """The next payloads that this process waits for."""
+        """Return the ids of the next multicast payloads that this process is missing."""
         return tuple(key for key, _ in self._lacking_headers())
 
     def awaited_message(self) -> tuple[ProcessId, tuple[ProcessId, ...]] | None:
@@ -474,9 +474,10 @@ class Multicast:
         self.sweep()
 
     def sweep(self) -> None:
-        """Drop what is kept of stable messages."""
+        """Drop the payloads of stable multicasts, and compact the records of void (lost) multicasts."""
         self.payloads.sweep(self._is_over)
-        # A message in the queue may be concurrent with a stable one.
+        # Compact the records of lost messages only if the queue is empty: a queued message may be concurrent with a
+        # stable message.
         for voids in () if self._queue else self._voids.values():
             if voids.recent:
                 voids.sweep(self._is_over)
@@ -492,7 +493,7 @@ class Multicast:
         floor = ledger.history.floors.get(origin)
         last = min(counter, ledger.delivered[origin]) if origin in self._members.gone else counter
         if last <= ledger.backlog.unseen.get(origin, 0):
-            # A joiner without state gets no `Stable` event for what preceded it.
+            # A stateless joiner gets no `Stable` events for the messages that preceded its join.
             return last <= ledger.stable_count(origin)
         return floor is not None and last <= floor.counter
 
@@ -504,7 +505,7 @@ class Multicast:
     # ------------------------------------------------------------------ holding and dropping
 
     def hold(self, topic: str) -> None:
-        """Begin to hold `topic`: at once if nobody ever has or `Holders.is_orphaned`, else with a `TopicCut`."""
+        """Begin to replicate `topic`: at once if it is new or `Holders.is_orphaned`, otherwise by a state transfer."""
         if topic not in self.holders.roles or self.holders.is_orphaned(topic):
             self.holders.say(topic, HOLDING)
             self._voids.pop(topic, None)
@@ -517,23 +518,23 @@ class Multicast:
         self.holders.say(topic, GOING)
 
     def stay(self, topic: str) -> None:
-        """Take back `go`, and keep holding `topic`."""
+        """Withdraw the announcement that this process will drop `topic`, and keep replicating the topic."""
         self.holders.say(topic, HOLDING)
 
     def drop(self, topic: str) -> None:
-        """Hold `topic` no longer, or stop fetching its state."""
+        """Stop replicating `topic`, or stop fetching its state."""
         had = self.holders.role(topic) >= HOLDING
         self.holders.say(topic, NONE)
         if had:
             self.announce(Dropped(topic))
 
     def pause(self, topic: str) -> None:
-        """Pass on no message of `topic` until `install`; the empty topic ends the pause."""
+        """Hold back the messages of `topic` until `install` is called. The empty topic ends the pause."""
         self.paused = topic
         self._pass_on()
 
     def passed_on(self) -> dict[str, int]:
-        """By column, what a cut for this process must cover: the messages passed on, and its own roles."""
+        """Return the version vector that a topic's state transfer must cover: forwarded messages and local roles."""
         ledger = self._ledger
         mine = self._members.name + CONTROL
         counts = {name: count for name, count in ledger.delivered.items() if name[-1] != CONTROL or name == mine}
@@ -548,15 +549,15 @@ class Multicast:
 
     @property
     def may_be_stuck(self) -> bool:
-        """Whether this process has paused, or its events wait for a payload."""
+        """Whether delivery is blocked by a topic's state transfer or by a missing multicast payload."""
         return bool(self.paused or self.wants.state.first)
 
     def has_taken(self, needed: Mapping[str, int]) -> bool:
-        """Whether the application has taken what a new holder had `passed_on`."""
+        """Whether the application has consumed all dots in `needed`, which a topic's new holder had `passed_on`."""
         return self._covers(self._ledger.taken, needed)
 
     def cut(self, topic: str) -> TopicCut:
-        """The cut of the application's present state of `topic`, which this process holds."""
+        """Return the protocol state that a new replica needs with the application's current state of `topic`."""
         ledger = self._ledger
         payloads = [
             (each.origin, each.counter, opened[0])
@@ -568,15 +569,18 @@ class Multicast:
         return TopicCut(dict(ledger.taken), self._voids.get(topic, Voids()).cut(self._is_taken), payloads)
 
     def may_copy_from(self, topic: str, giver: ProcessId) -> bool:
-        """Whether `giver` still holds `topic` and is not being evicted, so that nobody takes its state for lost."""
+        """Whether `giver` still holds `topic` and is not being evicted, so that no member regards the state as lost."""
         return self._members.listens_to(giver) and self.holders.role(topic, giver) >= HOLDING
 
     def has_delivered(self, cut: TopicCut) -> bool:
-        """Whether `install` can take `cut`."""
+        """Whether this process has delivered all dots that the transferred topic state `cut` reflects."""
         return self._covers(self._ledger.delivered, cut.taken)
 
     def install(self, cut: TopicCut) -> None:
-        """Hold the paused topic from `cut` on, which is delivered here, and whose giver still counts."""
+        """Become a holder of the paused topic from the transferred state `cut` on.
+
+        All dots of `cut` must be delivered here, and the member that sent it must still be a valid holder.
+        """
 
         def is_before(event: AnyEvent) -> bool:
             if type(event) is Delivered:
@@ -600,12 +604,12 @@ class Multicast:
         return TransferWithRoles(**asdict(state), roles=roles) if roles else state
 
     def install_roles(self, roles: dict[str, dict[ProcessId, int]]) -> None:
-        """Take over a contact's table of holders."""
+        """Install the table of topic holders that this joiner has received from its contact."""
         self.holders.restore(roles, {})
         self._turn_on()
 
     def snapshot(self) -> MulticastState | None:
-        """The state to write down; `None` if the group does not multicast and nothing has come early."""
+        """Return the state for a snapshot, or `None` if multicast is off and no payload or request came early."""
         if not (self.is_on or self.payloads.recent or self.wants.state.standing):
             return None
         return MulticastState(
@@ -636,7 +640,7 @@ class Multicast:
             self._turn_on()
 
     def tables(self) -> dict[str, int]:
-        """See `Process.tables`."""
+        """Return the sizes of the multicast layer's tables; see `Process.tables`."""
         return {
             "payloads": len(self.payloads.recent),
             "pages of payloads": len(self.payloads.pages),

@@ -1,9 +1,9 @@
-"""The void messages of each *stream*, which decide whether a later message of that stream is void too.
+"""The void messages (payload lost) of each *stream*, which decide whether its later messages are void too.
 
 A stream is a held topic, or a topic together with named recipients. A sender that is a recipient writes into each
 header how many messages of the stream were void for it. If a receiver counts another number in the message's past, the
-sender had applied one that is lost, and the effect must not come without its cause. A void message is remembered by
-its dot, so that its sender can be told. Once it is stable it is in the past of all that comes. Source: ours.
+sender had applied a message that is lost, and the effect must not come without its cause. A void message is remembered
+by its dot, so that its sender can be told. Once it is stable it is in the past of all later messages. Source: ours.
 """
 
 from __future__ import annotations
@@ -20,37 +20,40 @@ if TYPE_CHECKING:
 
 
 class Voids(msgspec.Struct, array_like=True):
-    """The void messages of one stream."""
+    """The void messages of one multicast stream: the messages that were discarded because a payload was lost."""
 
     total: int = 0
     recent: dict[str, list[int]] = {}
-    """By origin, the counters of the void messages that may not be stable, in order."""
+    """The sorted counters of each origin's void (lost) messages that are not yet known to be stable."""
     stable: dict[str, list[int]] = {}
-    """By origin, the counters of the void messages that are stable, in order."""
+    """The sorted counters of each origin's void (lost) messages that are stable."""
 
     def __contains__(self, dot: RawDot) -> bool:
         return _is_listed(dot, self.recent) or _is_listed(dot, self.stable)
 
     def is_recent(self, dot: RawDot) -> bool:
-        """Whether `dot` is void, and may not be stable."""
+        """Whether the message `dot` is void (lost) and not yet known to be stable."""
         return _is_listed(dot, self.recent)
 
     def add(self, origin: ProcessId, counter: int) -> None:
-        """Record one more void message."""
+        """Record that the multicast `counter` of `origin` is void: it is discarded because a payload was lost."""
         self.total += 1
         self.recent.setdefault(origin, []).append(counter)
 
     def within(self, is_in: Callable[[RawDot], bool]) -> int:
-        """How many void messages are in the past `is_in`, which has all stable ones. O(origins * log(voids))."""
+        """Count the void (lost) messages in a causal past, whose predicate `is_in` must accept all stable messages.
+
+        This costs O(origins * log(voids)).
+        """
         return self.total - sum(len(each) - _count_in(origin, each, is_in) for origin, each in self.recent.items())
 
     def cut(self, is_in: Callable[[RawDot], bool]) -> Voids:
-        """The void messages in the past `is_in`, which has all stable ones."""
+        """Return the void (lost) messages in a causal past, whose predicate `is_in` must accept all stable messages."""
         recent = {origin: each[: _count_in(origin, each, is_in)] for origin, each in self.recent.items()}
         return Voids(self.within(is_in), recent, dict(self.stable))
 
     def sweep(self, is_over: Callable[[ProcessId, int], bool]) -> None:
-        """Move the void messages of each origin from `recent` to `stable` once all of them are stable."""
+        """Move an origin's void (lost) messages from `recent` to `stable` once all of them are causally stable."""
         for origin, each in list(self.recent.items()):
             if not each or is_over(origin, each[-1]):
                 self.stable[origin] = self.stable.get(origin, []) + self.recent.pop(origin)
@@ -64,5 +67,5 @@ def _is_listed(dot: RawDot, by_origin: dict[str, list[int]]) -> bool:
 
 
 def _count_in(origin: ProcessId, counters: list[int], is_in: Callable[[RawDot], bool]) -> int:
-    """How many of the ordered `counters` of `origin` are in the past `is_in`."""
+    """Count the sorted `counters` of `origin` that are in the causal past described by the predicate `is_in`."""
     return bisect_left(counters, True, key=lambda counter: not is_in((origin, counter)))

@@ -1,7 +1,7 @@
 """A recipient that has a header without its payload asks the others for the payload, or learns that it is *void*.
 
 The recipient sends every member a `Want` with the payloads that it lacks. All members answer the first payload, and one
-member the rest too. A member keeps the latest `Want` of each other one, and answers again when that payload comes or
+member the rest too. A member keeps the latest `Want` of each other member, and answers again when that payload comes or
 the members change, so no timer is needed.
 
 A member *denies* a payload only once its origin has gone and no eviction is under way, and names the members that it
@@ -31,28 +31,28 @@ if TYPE_CHECKING:
     from causalcast.protocols.tcb.wire.messages import Copied
 
 WANTED_AT_ONCE: Final = 4096
-"""How many of the events that wait are looked at for one `Want`."""
+"""The most queued events that are scanned for missing payloads to build one request (`Want`)."""
 
 
 class WantsState(msgspec.Struct, array_like=True):
-    """The state of `Wants`, which a snapshot stores as it is."""
+    """The state of the requests for missing multicast payloads, which a snapshot stores unchanged."""
 
     standing: dict[str, Want] = {}
-    """By member, its latest `Want` whose first payload it was not sent."""
+    """Each member's latest request for payloads (`Want`), until that member has been sent the first payload in it."""
     number: int = 0
-    """The number of this process's latest `Want`."""
+    """The sequence number of this process's latest request for payloads (`Want`)."""
     first: PayloadId | None = None
     """The payload that this process waits for."""
     asked: list[str] = []
-    """The members that were told of `first`."""
+    """The members that have been asked for the payload that this process awaits (`first`)."""
     source: str = ""
-    """The member that has last ended a wait. It is asked for more than the first payload."""
+    """The member that last supplied an awaited payload. It is asked for all missing payloads, others only for one."""
     denials: dict[PayloadId, dict[str, list[tuple[str, ...]]]] = {}
-    """By payload and by member that has denied it, the members that the denier knew each time."""
+    """For each payload and each member that reported lacking it, the member lists that came with these reports."""
 
 
 class Wants:
-    """Both sides of asking for payloads, at one process."""
+    """Requests missing multicast payloads from other members, and answers their requests."""
 
     __slots__ = ("_members", "_payloads", "_port", "_was_voided", "state")
 
@@ -66,14 +66,14 @@ class Wants:
         self.state = WantsState()
 
     def _present(self) -> tuple[ProcessId, ...]:
-        """The members, this one included; none while an eviction is under way."""
+        """Return all members including this process, or an empty tuple while an eviction is under way."""
         members = self._members
         return () if members.evicting else tuple(sorted((members.name, *members.present())))
 
     # ------------------------------------------------------------------ the member that lacks a payload
 
     def ask(self, wanted: PayloadId, lacking: Callable[[], tuple[PayloadId, ...]]) -> None:
-        """Tell every member that has not been told that this one waits for `wanted`, the first of `lacking()`."""
+        """Request the payload `wanted`, the first of `lacking()`, from every member that has not been asked for it."""
         members = self._members
         state = self.state
         if state.first != wanted:
@@ -89,50 +89,50 @@ class Wants:
                 self._port.send([name], Want(state.number, missing, name == source))
 
     def denied(self, name: ProcessId, wanted: PayloadId, members: tuple[ProcessId, ...]) -> None:
-        """Record that `name` lacks `wanted`, and knows these `members`."""
+        """Record that `name` has reported lacking the payload `wanted`, while its membership view was `members`."""
         known = self.state.denials.setdefault(wanted, {}).setdefault(name, [])
         if members not in known:
             known.append(members)
 
     def is_void(self, wanted: PayloadId) -> bool:
-        """Whether no member has `wanted`, or can get it."""
+        """Whether the payload `wanted` is permanently lost: no member has it or can obtain it."""
         return not self._members.evicting and not any(self.yet_to_deny(wanted))
 
     def yet_to_deny(self, wanted: PayloadId) -> Iterator[ProcessId]:
-        """The other members that have not denied `wanted`; none while an eviction is under way."""
+        """Yield the other members that have not reported lacking the payload `wanted`; none during an eviction."""
         present = self._present()
         denials = self.state.denials.get(wanted, {})
         me = self._members.name
         return (name for name in present if name != me and present not in denials.get(name, ()))
 
     def forget(self, wanted: PayloadId) -> None:
-        """Stop waiting for `wanted`, which has come or is void."""
+        """Stop waiting for the payload `wanted`, which has arrived or is permanently lost."""
         self.state.denials.pop(wanted, None)
         if self.state.first == wanted:
             self.state.first = None
             self.state.asked = []
 
-    # ------------------------------------------------------------------ the members that may have it
+    # ------------------------------------------------------------------ the members that may have the payload
 
     def receive(self, name: ProcessId, want: Want) -> None:
-        """Keep and answer the `Want` of `name`, whose join may not be delivered here yet."""
+        """Store and answer the payload request of `name`, whose join may not be delivered here yet."""
         standing = self.state.standing
         if want.payloads and (name not in standing or standing[name].number < want.number):
             standing[name] = want
             self._answer(name, want)
 
     def came(self, wanted: PayloadId) -> None:
-        """Answer the members that wait for `wanted`, which has just arrived or been found void."""
+        """Answer the members that wait for the payload `wanted`, which has just arrived or been found to be lost."""
         for name, want in list(self.state.standing.items()):
             if want.payloads[0] == wanted:
                 self._answer(name, want)
 
     def voided(self, wanted: PayloadId) -> None:
-        """Answer the members that wait for `wanted`, which this process has just found void."""
+        """Answer the members that wait for the payload `wanted`, which this process has just found to be lost."""
         self.came(wanted)
 
     def members_changed(self) -> None:
-        """Answer every standing `Want` again, because a denial counts only for the members that it names."""
+        """Answer every open payload request again, because a negative answer is valid only for one membership view."""
         for name, want in list(self.state.standing.items()):
             if name in self._members.gone:
                 del self.state.standing[name]

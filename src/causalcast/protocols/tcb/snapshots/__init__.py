@@ -1,1 +1,1 @@
-"""The whole state of a process: written down for a restart, or installed at a joiner."""
+"""The complete state of a TCB process: its snapshot for a restart, and its transfer to a joiner."""

@@ -1,8 +1,7 @@
-"""The snapshot of a process of `tcb-dynamic`: its format, and how the ledger is written down and restored.
+"""The snapshot of a process of `tcb-dynamic`: its format, and how the ledger is saved and restored.
 
-A snapshot has the graph, the vectors, and each tag with the view of its time. What follows from these is computed anew:
-the counts of pending dots, and the minimum of the vectors. The order of fields must stay; a new field goes last and has
-a default.
+A snapshot has the graph, the vectors, and each tag with the view of its time. Derived state is recomputed: the counts
+of pending dots, and the minimum of the vectors. The order of fields must stay; a new field goes last and has a default.
 """
 
 from __future__ import annotations
@@ -37,15 +36,15 @@ if TYPE_CHECKING:
 
 
 class TagState(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """What a tag has beyond its message."""
+    """The stored parts of a causal tag that cannot be derived from its message."""
 
     counts: tuple[int, ...]
     version: int
-    """The version of the tag's view."""
+    """The version of the membership view that the tag's vector refers to."""
 
 
 class DotNodeState(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """A `DotNode` in a snapshot."""
+    """A node of the causal graph (`DotNode`), as a snapshot stores it."""
 
     column: str
     counter: int
@@ -53,7 +52,7 @@ class DotNodeState(msgspec.Struct, frozen=True, array_like=True, gc=False):
     waits: int
     index: int
     past: tuple[int, ...]
-    """Empty until the dot is delivered."""
+    """The version vector of the dot's causal past; empty until the dot is delivered."""
     tag: TagState | None
     message: Dotted | None
     succ: tuple[RawDot, ...] | None
@@ -61,26 +60,26 @@ class DotNodeState(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class VectorsState(msgspec.Struct, frozen=True, array_like=True, gc=False, omit_defaults=True):
-    """`Vectors` in a snapshot."""
+    """The membership views, the members' acknowledged vectors and the stable counts, as a snapshot stores them."""
 
     views: dict[int, tuple[str, ...]]
-    """Names by version: the present view, and those of tags."""
+    """The member names of the current view and of each view that a stored tag uses, by view version."""
     version: int
     width: int
     heard: dict[str, tuple[int, ...]]
     stable: tuple[int, ...]
     epochs: dict[int, tuple[int, dict[str, int]]] = {}
-    """By version, `epoch` and `born` of each view."""
+    """The `epoch` of each membership view and its members' join epochs (`born`), by view version."""
     suffixes: dict[int, dict[str, int]] = {}
-    """By version, `suffixes` of each view that has any."""
+    """The members' message id suffixes in each membership view that has any, by view version."""
 
 
 class TCBOrderingState(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """The whole snapshot: see `DotLedger`."""
+    """The complete snapshot of a `tcb-dynamic` process. `DotLedger` describes most fields."""
 
     context: tuple[RawDot, ...]
     seen: tuple[RawDot, ...] | None
-    """The context of the next tag; `None` if that equals `context`."""
+    """The immediate predecessors of the next message, counting only messages; `None` if equal to `context`."""
     taken: dict[str, int]
     delivered: dict[str, int]
     deliveries: int
@@ -96,7 +95,7 @@ class TCBOrderingState(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 def state_of(ledger: DotLedger, membership: MembershipState, multicast: MulticastState | None) -> TCBOrderingState:
-    """The state of a process. It shares containers with the process, so encode it before the process goes on."""
+    """Return a process's snapshot. It shares containers with the process, so encode it before the next input."""
     nodes = ledger.graph.read_nodes()
     lanes = ledger.vectors.lanes
     return TCBOrderingState(
@@ -118,7 +117,7 @@ def state_of(ledger: DotLedger, membership: MembershipState, multicast: Multicas
 
 
 def restore_ledger(ledger: DotLedger, state: TCBOrderingState) -> None:
-    """Fill a new `ledger` from `state`. The caller restores the phantoms, which sets a timer."""
+    """Restore a new `ledger` from the snapshot `state`, except its phantoms, whose restoration sets a timer."""
     vectors = ledger.vectors
     graph = ledger.graph
     ledger.contexts.restore(state.context, state.seen)
@@ -138,7 +137,7 @@ def restore_ledger(ledger: DotLedger, state: TCBOrderingState) -> None:
 
 
 def _vectors_state(vectors: Vectors, nodes: Iterable[DotNode]) -> VectorsState:
-    """The vectors, and the views of the tags of `nodes`."""
+    """Return the stored form of `vectors`, including the membership views that the tags of `nodes` use."""
     unpack = vectors.lanes.unpack
     views = {_view(node.tag).version: _view(node.tag) for node in nodes if node.tag is not None}
     views[vectors.view.version] = vectors.view
@@ -171,7 +170,7 @@ def _restore_vectors(vectors: Vectors, state: VectorsState) -> dict[int, View]:
 
 
 def _nodes_state(nodes: Iterable[DotNode], lanes: Lanes) -> list[DotNodeState]:
-    """The nodes, in the order in which they are kept."""
+    """Return the stored form of the graph's `nodes`, in their given order."""
     return [
         DotNodeState(
             node.column,
@@ -190,7 +189,7 @@ def _nodes_state(nodes: Iterable[DotNode], lanes: Lanes) -> list[DotNodeState]:
 
 
 def _restore_nodes(graph: DotGraph, states: Iterable[DotNodeState], lanes: Lanes, views: Mapping[int, View]) -> None:
-    """Put the nodes into `graph`, which is empty."""
+    """Rebuild the stored nodes and their edges in `graph`, which must be empty."""
     states = list(states)
     for state in states:
         node = DotNode(state.column, state.counter, state.stage, state.waits, state.index)
@@ -221,7 +220,7 @@ def _view(tag: Tag) -> View:
 
 
 def encode_state(state: TCBOrderingState) -> bytes:
-    """The bytes of a snapshot. Until a group multicasts they lack the last field, as in earlier releases."""
+    """Encode a snapshot. Unless the group multicasts, omit the last field, as earlier releases did."""
     return msgspec.msgpack.encode(state if state.multicast else astuple(state)[:-1])
 
 

@@ -36,11 +36,11 @@ if TYPE_CHECKING:
     from causalcast.protocols.tcb.wire.messages import Transfer
 
 MOST_DOTS: Final = 1 << 62
-"""More dots than any member makes, and no more than a lane of a vector can count."""
+"""An upper bound on valid dot counters: no member reaches it, and a field of a packed vector can hold it."""
 
 
 def ahead_of_application(state: Transfer, ledger: DotLedger) -> TransferAhead:
-    """Extend a contact's `state` by the dots that are delivered in its `ledger` and not taken. None is stable yet."""
+    """Extend a contact's `state` by the dots that it has delivered but not consumed, and mark them as unstable."""
     nodes = tuple(
         node if node.message.counter <= ledger.taken[column_of(node.message)] else replace(node, stable=False)
         for node in state.nodes
@@ -51,7 +51,7 @@ def ahead_of_application(state: Transfer, ledger: DotLedger) -> TransferAhead:
 
 
 def _word_of(state: Transfer) -> tuple[int, ...]:
-    """The counts that the contact's application has taken."""
+    """Return the version vector of the dots that the contact's application has consumed."""
     return state.word if isinstance(state, TransferAhead) else state.taken
 
 
@@ -60,7 +60,7 @@ def install_ledger(
 ) -> None:
     """Fill the ledger of a joiner from the checked `state` of `contact`. The backlog is installed already.
 
-    With `has_state` the application has the contact's state, and so is told when messages in that state become stable.
+    With `has_state` the application has the contact's state, and is told when messages in that state become stable.
     """
     vectors = ledger.vectors
     vectors.reset(View(state.names, "", 0, vectors.view.group, state.epochs[0], state.born))
@@ -151,7 +151,7 @@ def _check_names(state: Transfer, contact: ProcessId, joiner: ProcessId) -> None
 
 
 def _check_nodes(state: Transfer, taken: Mapping[str, int]) -> None:
-    """Check that each node is taken, is there once, and has itself in its past."""
+    """Check that each transferred node is counted in `taken`, occurs once, and is included in its own causal past."""
     positions = {column: position for position, column in enumerate(taken)}
     seen = set()
     for node in state.nodes:
@@ -165,7 +165,7 @@ def _check_nodes(state: Transfer, taken: Mapping[str, int]) -> None:
 
 
 def _check_context(context: Sequence[RawDot], taken: Mapping[str, int]) -> None:
-    """Check that `context` has only taken dots, one of a column. An unknown column is of a forgotten member."""
+    """Check that `context` names only dots in `taken`, one per column. An unknown column is a forgotten member's."""
     dots = dict(context)
     if len(dots) != len(context) or any(not 1 <= dots[column] <= taken.get(column, MOST_DOTS) for column in dots):
         raise ProtocolViolationError(f"no context can be {context}")

@@ -1,10 +1,10 @@
 """The backlog of `tcb-dynamic`: old unstable dots, moved out of memory in pages.
 
-Nothing becomes stable while a member is absent. Each time the application has taken or sent `PAGE_WEIGHT`, a *mark*
-records what is taken. When too many marks are unstable, the dots up to the oldest one become a *page* in a store that
-the host provides. Marks are causally closed and grow, so pages are in causal order and bisection finds a dot.
+Nothing becomes stable while a member is unreachable. Each time the application has taken or sent `PAGE_WEIGHT` bytes, a
+*mark* records what is taken. When too many marks are unstable, the dots up to the oldest one become a *page* in a store
+that the host provides. Marks are causally closed and grow, so pages are in causal order and bisection finds a dot.
 
-This one copy serves every absent member, the pasts of late messages that name old dots, and the `Stable` events.
+This one copy serves every unreachable member, the pasts of late messages that name old dots, and the `Stable` events.
 Memory per page: its mark. Source: ours.
 
 A page has about 1,900 small messages or 2 MiB. The latest 48 pages stay in the graph, or 4 while a member is parked.
@@ -31,23 +31,23 @@ if TYPE_CHECKING:
     from causalcast.model import RawDot
 
 DOT_WEIGHT: Final = 1024
-"""Bytes that a message is taken to need in memory, beyond its payload."""
+"""The estimated memory overhead of one unstable message beyond its payload, in bytes."""
 
 PAGE_WEIGHT: Final = 2 * 2**20
-"""Weight of the messages between two marks."""
+"""The estimated size in bytes of the messages between two backlog checkpoints (marks), which form one page."""
 
 MARKS: Final = 48
-"""Unstable marks that stay in memory: enough for the bursts of a healthy group."""
+"""How many pages' worth of unstable messages stay in memory: enough for the bursts of a healthy group."""
 
 MARKS_WHILE_ABSENT: Final = 4
-"""Unstable marks that stay in memory while a member is known to be far behind."""
+"""How many pages' worth of unstable messages stay in memory while a member is known to be far behind."""
 
 CACHED_PAGES: Final = 12
-"""Pages that are kept decoded: from being supplied to a member until it has taken them."""
+"""How many decoded backlog pages are cached: enough to last from supplying a page until it is acknowledged."""
 
 
 class PageContents(msgspec.Struct, array_like=True, dict=True):
-    """The dots of a page in order of delivery, and the past of each by `columns`."""
+    """The dots of a backlog page in delivery order, and the causal past of each as a vector indexed by `columns`."""
 
     columns: tuple[str, ...]
     dots: list[Dotted]
@@ -64,38 +64,38 @@ _decode: Final = msgspec.msgpack.Decoder(PageContents).decode
 
 
 def is_within(mark: Mapping[str, int], counts: Mapping[str, int]) -> bool:
-    """Whether `counts` cover `mark`. A column that `counts` lack is of a forgotten member, and is covered."""
+    """Whether the version vector `counts` dominates `mark`. A column missing from `counts` is forgotten and ignored."""
     return all(counts.get(column, count) >= count for column, count in mark.items())
 
 
 class DotBacklog:
-    """The marks and pages of one process. `paging` fills and empties them.
+    """The paged-out unstable messages of one process, and the checkpoints (marks) that delimit the pages.
 
-    Invariants: the marks of `pages`, followed by `marks`, never fall in any column. The numbers of pages are positive
-    and grow, and `size` is the sum of their sizes.
+    `paging` adds and removes both. Invariants: the marks of `pages`, followed by `marks`, never fall in any column. The
+    numbers of pages are positive and grow, and `size` is the sum of their sizes.
     """
 
     __slots__ = ("_cache", "_made", "last_told", "marks", "pages", "room", "size", "store", "unseen")
 
     def __init__(self) -> None:
         self.store: MutableMapping[int, bytes] = {}
-        """The pages by number. A dict goes into snapshots; a host that sets another store keeps it across restarts."""
+        """The encoded pages by number. A dict is saved in snapshots; a host must persist any other store itself."""
         self.room = PAGE_WEIGHT
-        """The weight left until the next mark."""
+        """The estimated bytes of messages that may still be sent or consumed before the next backlog checkpoint."""
         self.marks: list[dict[str, int]] = []
-        """The taken counts at each mark whose dots are still in memory, the oldest first."""
+        """The consumed version vector at each checkpoint (mark) whose dots are still in memory, oldest first."""
         self.pages: list[Page] = []
         self.size = 0
-        """Bytes of all pages."""
+        """The total size of all stored backlog pages, in bytes."""
         self.last_told: RawDot | None = None
         """The last dot of the page whose `Stable` events are queued. The next page waits until that event is taken."""
         self.unseen: dict[str, int] = {}
-        """In a joiner that got no state, the counts that preceded its join. Its application gets no events of those."""
+        """In a stateless joiner, the version vector at its join. Its application gets no events for these messages."""
         self._made = 0
         self._cache: dict[int, PageContents] = {}
 
     def mark(self, taken: Mapping[str, int], stable: Mapping[str, int], *, absence: bool) -> list[dict[str, int]]:
-        """Add a mark at `taken`. Return the marks that must become pages now: two at most, so no step takes long."""
+        """Add a checkpoint at the vector `taken`. Return the checkpoints to page out, at most two to bound latency."""
         self.room = PAGE_WEIGHT
         marks = self.marks
         marks.append(dict(taken))
@@ -106,7 +106,7 @@ class DotBacklog:
         return due
 
     def append(self, mark: dict[str, int], contents: PageContents) -> None:
-        """Store the dots between the last page and `mark`."""
+        """Store a new backlog page with the dots between the last page and the version vector `mark`."""
         self._made += 1
         data = _encode(contents)
         self.store[self._made] = data
@@ -114,7 +114,7 @@ class DotBacklog:
         self.size += len(data)
 
     def drop_oldest(self) -> None:
-        """Forget the first page."""
+        """Delete the oldest backlog page from the index, the cache and the store."""
         page = self.pages.pop(0)
         self.size -= page.size
         self._cache.pop(page.number, None)
@@ -149,7 +149,7 @@ class DotBacklog:
         return (contents, contents.positions[dot]) if dot in contents.positions else None
 
     def beyond(self, have: Mapping[str, int]) -> Iterator[list[Dotted]]:
-        """For each page, its dots that `have`, which names every column, does not cover; in causal order."""
+        """Yield each page's dots beyond the version vector `have`, which must name every column, in causal order."""
         for page in self.lacking(have):
             dots = self.read(page).dots
             yield [
@@ -157,7 +157,7 @@ class DotBacklog:
             ]
 
     def lacking(self, have: Mapping[str, int]) -> list[Page]:
-        """The pages that `have` does not cover."""
+        """Return the backlog pages that contain dots beyond the version vector `have`."""
         return self.pages[bisect_left(self.pages, 1, key=lambda page: not is_within(page.mark, have)) :]
 
     def numbers_after(self, number: int) -> list[int]:
@@ -165,7 +165,7 @@ class DotBacklog:
         return [page.number for page in self.pages if page.number > number]
 
     def receive(self, pages: Mapping[int, bytes]) -> None:
-        """Store pages of a contact. Raises `ProtocolViolationError`."""
+        """Validate and store backlog pages that this joiner's contact has sent. Raises `ProtocolViolationError`."""
         for number, data in pages.items():
             try:
                 contents = _decode(data)
@@ -176,12 +176,12 @@ class DotBacklog:
             self.store[number] = data
 
     def transfer(self, copied: int) -> BacklogState:
-        """The state for a joiner that has the pages up to number `copied`."""
+        """Return the backlog's state for a joiner that already has the pages up to number `copied`."""
         rest = {number: self.store[number] for number in self.numbers_after(copied)}
         return BacklogState(self.room, tuple(self.marks), tuple(self.pages), self._made, rest, None, {})
 
     def install(self, state: BacklogState) -> None:
-        """Take over a contact's backlog. Raises `ProtocolViolationError`."""
+        """Install the backlog that this joiner has received from its contact. Raises `ProtocolViolationError`."""
         self.receive(state.stored)
         needed = {page.number for page in state.pages}
         here = set(self.store)
@@ -192,14 +192,14 @@ class DotBacklog:
         self._take_up(state)
 
     def snapshot(self) -> BacklogState:
-        """The state to write down."""
+        """Return the state of the backlog for a snapshot."""
         stored = self.store if isinstance(self.store, dict) else {}
         marks = tuple(self.marks)
         pages = tuple(self.pages)
         return BacklogState(self.room, marks, pages, self._made, stored, self.last_told, self.unseen)
 
     def restore(self, state: BacklogState) -> None:
-        """Continue from a snapshot."""
+        """Restore the state of the backlog from a snapshot."""
         self.store.update(state.stored)
         self.last_told = state.last_told
         self.unseen = state.unseen

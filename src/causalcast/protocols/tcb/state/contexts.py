@@ -1,8 +1,8 @@
-"""The contexts of a process of `tcb-dynamic`: what its application has taken, in the form in which its next dot says
-so.
+"""The causal contexts of a `tcb-dynamic` process: the immediate predecessors that its next dot will name.
 
-The graph has dots of two kinds, messages and changes. A dot names its immediate predecessors of both kinds, and a tag
-names those among messages. The two contexts differ only where a change lies between; while they are equal, one is kept.
+The graph has dots of two kinds, messages and membership changes. A dot names its immediate predecessors of both kinds,
+and a tag names those among messages. The two contexts differ only where a change lies between; while they are equal,
+only one copy is stored.
 
 Source: the variable ctxt of Younes 2023, algorithm 12. `speak` is its line 16, and `took_message` its line 25.
 """
@@ -18,29 +18,29 @@ if TYPE_CHECKING:
 
 
 class Contexts:
-    """The taken dots that are in the past of no other taken dot. So each context has at most one dot of a column."""
+    """A process's causal frontier: the consumed dots that precede no other consumed dot, at most one per column."""
 
     __slots__ = ("dots", "seen")
 
     def __init__(self) -> None:
         self.dots: dict[str, int] = {}
-        """The context of the next dot, as a counter by column."""
+        """The immediate predecessors of this process's next dot, as a counter for each column."""
         self.seen: dict[str, int] | None = None
-        """The context of the next tag; `None` while that equals `dots`."""
+        """The immediate predecessors of the next message, counting only messages; `None` while equal to `dots`."""
 
     def of_dot(self) -> tuple[RawDot, ...]:
         """The immediate predecessors of a dot that is made now."""
         return tuple(self.dots.items())
 
     def of_tag(self) -> tuple[RawDot, ...] | None:
-        """The immediate predecessors among messages; `None` if they equal `of_dot`."""
+        """Return the next dot's immediate predecessors, counting only messages; `None` if they equal `of_dot`."""
         return None if self.seen is None else tuple(self.seen.items())
 
     def speak(self, column: str, counter: int) -> tuple[tuple[RawDot, ...], tuple[RawDot, ...] | None]:
-        """Return `of_dot` and `of_tag` for a new own message, which then becomes the whole of both contexts."""
+        """Return the contexts `of_dot` and `of_tag` for a new local message, and reset both to that message alone."""
         dots = self.dots
         if len(dots) == 1 and column in dots and self.seen is None:
-            # In a burst a message follows only the previous own one.
+            # In a burst, a message depends only on this process's previous message.
             last = dots[column]
             dots[column] = counter
             return ((column, last),), None
@@ -50,14 +50,17 @@ class Contexts:
         return before
 
     def emitted(self, column: str, counter: int) -> None:
-        """Make a new own change the whole context of the next dot. The context of the next tag stays."""
+        """Make a new local membership change the only predecessor of the next dot. The next tag's context stays."""
         self._keep_apart()
         self.dots = {column: counter}
 
     def took_message(
         self, origin: str, counter: int, of_tag: Iterable[RawDot], of_dot: Iterable[RawDot] | None
     ) -> None:
-        """Replace the predecessors of a taken message by the message. `of_dot` is `None` if it equals `of_tag`."""
+        """In both contexts, replace a consumed message's predecessors by that message.
+
+        `of_dot` is `None` if it equals `of_tag`.
+        """
         if of_dot is not None:
             self._keep_apart()
         dots = self.dots
@@ -71,17 +74,17 @@ class Contexts:
                 self.seen = None
 
     def took(self, column: str, counter: int, before: Iterable[RawDot]) -> None:
-        """Replace the predecessors `before` by a dot that counts as taken, but that the application has not got."""
+        """In the next dot's context, replace `before` by a dot that counts as consumed without an application event."""
         self._keep_apart()
         _move(self.dots, column, counter, before)
 
     def restore(self, of_dot: tuple[RawDot, ...], of_tag: tuple[RawDot, ...] | None) -> None:
-        """Continue with the contexts of a snapshot or of a contact."""
+        """Restore both causal contexts from a snapshot or from a contact's state transfer."""
         self.dots = dict(of_dot)
         self.seen = None if of_tag is None else dict(of_tag)
 
     def _keep_apart(self) -> None:
-        """Give the context of the tag its own copy, because only the context of the dot is about to change."""
+        """Copy the messages-only context, because the context that includes membership changes is about to diverge."""
         if self.seen is None:
             self.seen = dict(self.dots)
 

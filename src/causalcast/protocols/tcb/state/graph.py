@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from causalcast.protocols.tcb.wire.spans import SpanNode, StablePart
 
 RESTORED: Final = -(2**62)
-"""Added to the index of a node from a page or a contact, so that it precedes every node that stayed in memory."""
+"""An offset for the delivery index of a node from a page or state transfer, so it sorts before nodes in memory."""
 
 
 class DotGraph:
@@ -38,38 +38,41 @@ class DotGraph:
     undelivered nodes to the nodes that wait for them, and `waits` counts the edges into a node. `pending` counts the
     `RECEIVED` nodes, and has no entry 0.
 
-    A delivered message has a node among the `singles`, or is in one of the `spans`. Whoever reads `nodes` need not know
-    of spans, because that unfolds them. Unfolding changes nothing but speed, so it may happen at any time.
+    A delivered message has a node among the `singles`, or is in one of the `spans`. A reader of `nodes` need not know
+    of spans, because that property unfolds them. Unfolding changes nothing but speed, so it may happen at any time.
     """
 
     __slots__ = ("_witnesses", "growing", "payloadless", "pending", "singles", "spans")
 
     def __init__(self) -> None:
         self.singles: dict[RawDot, DotNode] = {}
-        """The nodes outside spans. All changes and all undelivered dots are among them."""
+        """The nodes that each represent a single dot. They include all membership changes and undelivered dots."""
         self.spans: dict[str, list[SpanNode]] = {}
-        """By column, its spans in order. No span and no list is empty."""
+        """Each column's spans (batches of consecutive messages), in order. No span and no list is empty."""
         self.growing: SpanNode | None = None
-        """The one of the `spans` that the next own message may extend."""
+        """The open span (batch of consecutive messages) that this process's next message may extend."""
         self._witnesses: dict[ProcessId, RawDot] = {}
-        """By member that `has_of` was asked about, one of its dots that was here then."""
+        """A cache for `has_of`: for each queried member, one of its dots that was in the graph at the last query."""
         self.pending: dict[ProcessId, int] = {}
-        """By member, how many of its dots have arrived and are not delivered."""
+        """The number of each member's dots that have arrived and are not yet delivered."""
         self.payloadless: dict[ProcessId, int] = {}
-        """By origin, the counter up to which messages may lack their payload: see `migration`."""
+        """For each origin, the counter up to which messages converted from `tcb` may lack their payload.
+
+        See `earlier.fixed_tcb`.
+        """
 
     def __getstate__(self) -> tuple[object, ...]:
-        # The explorer compares states by it: witnesses follow from what was asked, and say nothing of the process.
+        # The state-space explorer compares states by this value, so it omits `_witnesses`, which is only a cache.
         return (self.singles, self.pending, self.spans, self.growing) if self.spans else (self.singles, self.pending)
 
     @property
     def size(self) -> int:
-        """How many dots and slots are here."""
+        """The number of dots in the graph, including placeholders for dots that have not arrived."""
         return len(self.singles) + sum(len(span.tags) for spans in self.spans.values() for span in spans)
 
     @property
     def nodes(self) -> dict[RawDot, DotNode]:
-        """A node for every dot. This unfolds all spans."""
+        """The nodes of all dots. Reading this property expands all batches (spans) into single nodes."""
         if self.spans:
             for node in self._nodes_of_spans():
                 self.singles[node.column, node.counter] = node
@@ -78,7 +81,7 @@ class DotGraph:
         return self.singles
 
     def read_nodes(self) -> list[DotNode]:
-        """A node for every dot, for reading only. This unfolds nothing."""
+        """Return a read-only node for every dot, without expanding the graph's batches (spans) in place."""
         return [*self.singles.values(), *self._nodes_of_spans()]
 
     def _nodes_of_spans(self) -> list[DotNode]:
@@ -86,7 +89,7 @@ class DotGraph:
         return [span.node(counter) for span in spans for counter in range(span.first, span.last + 1)]
 
     def enter_span(self, span: SpanNode) -> None:
-        """Add `span`, none of whose messages is here."""
+        """Add the batch `span` to the graph, which must not contain any of its messages yet."""
         insort(self.spans.setdefault(span.column, []), span, key=_first_of)
 
     def cut_spans(self, column: str, after: int, last: int) -> list[SpanNode]:
@@ -111,7 +114,7 @@ class DotGraph:
         return cut
 
     def span_of(self, column: str, counter: int) -> SpanNode | None:
-        """The span that has this dot, if one has."""
+        """Return the span (batch of consecutive messages) that contains the given dot, or `None`."""
         spans = self.spans.get(column)
         if spans is None:
             return None
@@ -119,14 +122,17 @@ class DotGraph:
         return span if 0 <= counter - span.first < len(span.tags) else None
 
     def find(self, dot: RawDot) -> DotNode | None:
-        """The node of `dot`, for reading only. This unfolds nothing."""
+        """Return a read-only node for `dot`, or `None`, without expanding the graph's batches (spans) in place."""
         node = self.singles.get(dot)
         if node is None and self.spans and (span := self.span_of(*dot)) is not None:
             return span.node(dot[1])
         return node
 
     def leave_span(self, column: str, last: int, count: int) -> DotNode | None:
-        """Remove `count` stable messages up to `last`, if they begin the column's first span; return the floor."""
+        """Remove `count` stable messages up to `last` from the start of the column's first span (batch).
+
+        Return a node for the last removed message, or `None` if the first span does not begin with these messages.
+        """
         spans = self.spans.get(column)
         if spans is None or spans[0].first != last - count + 1 or len(spans[0].tags) < count:
             return None
@@ -141,7 +147,7 @@ class DotGraph:
         return floor
 
     def newly_stable(self, column: str, after: int, last: int) -> Iterator[DotNode | StablePart]:
-        """Yield what is here of the dots of `column` with `after < counter <= last`. Those in spans become `STABLE`."""
+        """Yield the graph's dots of `column` with `after < counter <= last`, marking any in spans as `STABLE`."""
         for span in self._spans_between(column, after, last):
             yield from self.singles_between(column, after, span.first - 1)
             yield span.stable_through(last)
@@ -149,7 +155,7 @@ class DotGraph:
         yield from self.singles_between(column, after, last)
 
     def unreported(self, stable: Mapping[str, int]) -> list[DotNode | StablePart]:
-        """What is within the counts `stable`, and lacks the stage `STABLE`. The messages in spans get that stage."""
+        """Return the dots within the vector `stable` that are not marked `STABLE`, and mark any that are in spans."""
         nodes = self.singles.values()
         spans = chain.from_iterable(self.spans.values())
         due = [span for span in spans if max(span.first - 1, span.stable) < min(span.last, stable[span.column])]
@@ -159,7 +165,7 @@ class DotGraph:
         ]
 
     def parts_between(self, column: str, after: int, last: int) -> Iterator[DotNode | SpanNode]:
-        """Yield what is here of the dots of `column` with `after < counter <= last`, for reading only."""
+        """Yield read-only nodes and spans for the graph's dots of `column` with `after < counter <= last`."""
         for span in self._spans_between(column, after, last):
             yield from self.singles_between(column, after, span.first - 1)
             part = span.part(max(span.first, after + 1), min(span.last, last))
@@ -173,16 +179,16 @@ class DotGraph:
         return [span for span in spans[begin : bisect_right(spans, last, key=_first_of)] if span.last > after]
 
     def enter(self, node: DotNode) -> DotNode:
-        """Add `node`, and return it."""
+        """Add `node` to the causal graph, and return it."""
         self.singles[node.column, node.counter] = node
         return node
 
     def leave(self, node: DotNode) -> None:
-        """Remove `node`."""
+        """Remove `node` from the causal graph."""
         del self.singles[node.column, node.counter]
 
     def receive(self, message: Dotted) -> DotNode | None:
-        """Enter a dot that has arrived, and return its node; `None` if a dot with this number arrived before."""
+        """Add a received dot to the graph and return its node, or `None` if a dot with this id arrived before."""
         dot = column_of(message), message.counter
         node = self.singles.get(dot)
         if node is None:
@@ -196,7 +202,10 @@ class DotGraph:
         return node
 
     def queue_up(self, message: DottedMessage) -> bool:
-        """`receive` and `wait` in one, if `message` is new and follows only a waiting one of its origin."""
+        """Add `message` as blocked if it is new and depends only on its origin's previous, blocked message.
+
+        Return whether it was added. This combines `receive` and `wait`.
+        """
         origin = message.origin
         counter = message.counter
         dot = origin, counter
@@ -223,7 +232,7 @@ class DotGraph:
             del self.pending[origin]
 
     def wait(self, node: DotNode, dot: RawDot) -> None:
-        """Make `node` wait for an undelivered `dot`, which gets a slot if it has not arrived."""
+        """Block `node` on the undelivered `dot`, and add a placeholder node for `dot` if it has not arrived."""
         before = self.singles.get(dot)
         if before is None:
             before = self.enter(DotNode(*dot, SLOT))
@@ -234,11 +243,11 @@ class DotGraph:
             before.succ.append(node)
 
     def of(self, dots: Iterable[RawDot]) -> list[DotNode]:
-        """The nodes of those of `dots` that are among the `singles`."""
+        """Return the nodes of `dots`, skipping any dot that is absent or stored in a batch (span)."""
         return list(filter(None, map(self.singles.get, dots)))
 
     def singles_between(self, column: str, after: int, last: int) -> Iterator[DotNode]:
-        """The nodes among the `singles` of the dots of `column` with `after < counter <= last`."""
+        """Iterate over the nodes of `column` with `after < counter <= last` that are not stored in a batch (span)."""
         return filter(None, map(self.singles.get, zip(repeat(column), range(after + 1, last + 1))))
 
     def in_order(self) -> list[DotNode]:
@@ -246,9 +255,9 @@ class DotGraph:
         return sorted(self.nodes.values(), key=index_of)
 
     def has_of(self, name: ProcessId) -> bool:
-        """Whether a dot of the member `name` is here.
+        """Whether the graph contains a dot of the member `name`.
 
-        This is asked again and again until none is. The dot that came last stays longest, so it is remembered as a
+        The caller polls until no such dot is left. The dot that came last stays longest, so it is remembered as a
         witness, and the graph is walked only when the witness has gone.
         """
         if name in self.spans or self._witnesses.get(name) in self.singles:
@@ -262,7 +271,7 @@ class DotGraph:
         return True
 
     def dots_of(self, names: Collection[ProcessId], without: Collection[RawDot]) -> tuple[Dotted, ...]:
-        """The dots of the members `names` that are here with their payload, except those in `without`."""
+        """Return the graph's dots of the members `names` that have their payload, except the dots in `without`."""
         columns = {column for name in names for column in columns_of(name)}
         dots = sorted(
             dot
@@ -272,7 +281,7 @@ class DotGraph:
         return tuple(filter(None, (self.singles[dot].message for dot in dots)))
 
     def refuse(self, node: DotNode) -> None:
-        """Drop the dot of `node` as if it had never arrived. A slot remains if other nodes wait for it."""
+        """Drop the dot of `node` as if it had never arrived. A placeholder remains if other nodes wait for it."""
         self.received_no_more(member_of(node.column))
         node.stage = SLOT
         node.kept = None
@@ -280,7 +289,7 @@ class DotGraph:
             self.leave(node)
 
     def withdraw(self, node: DotNode) -> None:
-        """`refuse` a node that waits, and remove the edges into it."""
+        """Drop a blocked node as if its dot had never arrived, and remove the edges from its missing causes."""
         assert node.message is not None
         for before in self.of({*node.message.context, (node.column, node.counter - 1)}):
             if before.succ:
@@ -291,18 +300,18 @@ class DotGraph:
         self.refuse(node)
 
     def undeliverable(self, names: Collection[ProcessId], undecided: Collection[ProcessId]) -> list[DotNode]:
-        """The nodes that can never be delivered once every report on the evicted `names` is.
+        """Return the nodes that can never be delivered, given that all eviction reports on `names` are delivered.
 
         These are the slots of `names`, and all that waits for them. They are also the dots of `names` that wait for a
-        slot of a member that stays, which is one that is not `undecided`. That member's report follows all its dots
-        that `names` have seen, so such a dot was made on another history.
+        slot of a surviving member, meaning a member not in `undecided`. That member's report follows all its dots that
+        `names` have seen, so such a dot was made on another history.
         """
         slots = [node for node in self.singles.values() if node.stage == SLOT]
         others = _with_successors([node for node in slots if member_of(node.column) not in undecided])
         return _with_successors([node for node in (*slots, *others) if member_of(node.column) in names])
 
     def past_of_waiting(self, names: Collection[ProcessId]) -> dict[str, int]:
-        """By column, the last dot that is known to precede a waiting dot of the members `names`. O(n log n)."""
+        """Return the version vector of the dots known to precede a blocked dot of the members `names`. O(n log n)."""
         unvisited: dict[str, list[Dotted]] = {}
         found = []
         for dot in sorted(self.received(), key=attrgetter("counter"), reverse=True):
@@ -338,7 +347,7 @@ class DotGraph:
         )
 
     def drop(self, nodes: Collection[DotNode]) -> None:
-        """Remove `nodes`, which will never be delivered, and the slots that only they waited for."""
+        """Remove `nodes`, which will never be delivered, and the placeholder nodes that only they waited for."""
         gone = set(map(id, nodes))
         for node in nodes:
             self.leave(node)
@@ -352,7 +361,7 @@ class DotGraph:
 
 
 def _with_successors(nodes: list[DotNode]) -> list[DotNode]:
-    """`nodes`, and every node that waits for one of them, directly or not."""
+    """Return `nodes` and every node that is directly or transitively blocked on any of them."""
     found = list({id(node): node for node in nodes}.values())
     seen = set(map(id, found))
     for node in found:

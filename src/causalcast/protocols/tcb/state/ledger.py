@@ -1,8 +1,8 @@
-"""The ledger of one process of `tcb-dynamic`: which dots it has, how far each has come, and what the others have.
+"""The ledger of one process of `tcb-dynamic`: which dots it has, the stage of each, and what other members have.
 
 Each member numbers its dots in two *columns*: its messages, and its *changes* (joins, leaves, evictions, forgettings
 and roles). A dot is *delivered* once its past is, *taken* once it is in the past of this process's next dot, and
-*stable* once it is in the past of what every counted member has said last.
+*stable* once it is in the past of the latest dot or phantom of every current member.
 
 `ordering` enters the dots. The other parts of the protocol ask the ledger, and so need not know the ordering.
 """
@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 
 
 class DotLedger:
-    """The dots of one process, and the counts that sum them up.
+    """The dots that one process knows, and the version vectors of its delivered, consumed and stable dots.
 
     Invariants:
 
@@ -64,20 +64,20 @@ class DotLedger:
     def __init__(self, port: Port, roster: Roster) -> None:
         self.name = port.name
         self.own_columns = columns_of(self.name)
-        """The column of this process's messages, and that of its changes."""
+        """The names of this process's two dot sequences (columns): one for messages, one for membership changes."""
         self.meter = Meter()
         self.vectors = Vectors(View(roster, roster.topic, 0, roster.group), self.meter)
         self.taken: dict[str, int] = dict.fromkeys(self.vectors.view.columns, 0)
-        """By column, how many dots are taken."""
+        """The version vector of the consumed dots, which are in the causal past of this process's next dot."""
         self.delivered = dict(self.taken)
-        """By column, how many dots are delivered."""
+        """The version vector of the delivered dots."""
         self.deliveries = 0
         """The position that the next delivered dot gets in the order of delivery."""
         self.contexts = Contexts()
         self.untaken_changes: list[DotNode] = []
-        """The delivered changes that have an untaken dot in their past, in order of delivery."""
+        """The delivered membership changes whose causal past has not been fully consumed, in delivery order."""
         self.dot_contexts: dict[RawDot, tuple[RawDot, ...]] = {}
-        """By message that is delivered and not taken, the context of its dot, if that is not the context of its tag."""
+        """The dot context of each delivered, unconsumed message whose tag has a different, messages-only context."""
         self.graph = DotGraph()
         self.backlog = DotBacklog()
         self.history = DigestHistory(self.name)
@@ -93,7 +93,10 @@ class DotLedger:
         self.delivered.update(delivered)
 
     def add_member(self, name: ProcessId, past: int, epoch: int) -> None:
-        """Add the columns of `name`, which begins with `past` and has joined in `epoch`. Stability waits for it."""
+        """Add vector entries for the member `name`, which joined in `epoch` with the causal past `past`.
+
+        Stability waits for the new member from now on.
+        """
         for column in columns_of(name):
             self.taken[column] = 0
             self.delivered[column] = 0
@@ -101,7 +104,7 @@ class DotLedger:
         self._change_view(self.vectors.view.with_member(name, epoch))
 
     def forget_members(self, names: Collection[ProcessId], epoch: int) -> None:
-        """Drop the columns of former members that no context can name any more."""
+        """Drop the vector entries (columns) of former members that no causal context can name any more."""
         for name in sorted(names):
             self.history.forget(name, self.delivered[name])
             self.graph.payloadless.pop(name, None)
@@ -116,12 +119,15 @@ class DotLedger:
         self.phantoms.idle.members(len(view))
 
     def learn_suffix(self, name: ProcessId) -> None:
-        """Enter the suffix of `name` into the view, if its first message has told one. Tag that message afterwards."""
+        """Add the message id suffix that the first message of `name` announced, if any, to the membership view.
+
+        Call this before tagging that message.
+        """
         if (suffix := suffix_of(self.history.runs.get(name, ()))) is not None:
             self.vectors.view.suffixes[name] = suffix
 
     def learn_suffixes(self) -> None:
-        """Enter the suffixes that the history has and the view lacks, as it does after an upgrade.
+        """Add the message id suffixes that the history has and the membership view lacks, as after an upgrade.
 
         They go into a new view, since a message keeps the id that an earlier release has given it.
         """
@@ -134,13 +140,13 @@ class DotLedger:
             self.learn_suffix(name)
 
     def nodes_with_vectors(self) -> Iterator[DotNode]:
-        """Every node whose packed past must be packed anew when the vectors change their shape."""
+        """Iterate over all nodes whose packed vector must be repacked when the layout of the vectors changes."""
         return chain(self.graph.nodes.values(), self.history.floors.values())
 
     # ------------------------------------------------------------------ single dots
 
     def node(self, dot: RawDot) -> DotNode | None:
-        """The node of a delivered dot, or a stand-in with its digest and past; `None` if those are not kept."""
+        """The node of a delivered dot, or a stand-in with its digest and past; `None` if neither is stored."""
         column, counter = dot
         node = self.graph.find(dot) or self.history.floors.get(column)
         if node is not None and node.counter >= counter:
@@ -180,14 +186,14 @@ class DotLedger:
 
     @property
     def last_own_change(self) -> RawDot:
-        """The dot of this process's latest change. While the process leaves, that change is its leave."""
+        """The dot of this process's latest membership change, which is its leave while the process is leaving."""
         column = self.own_columns[1]
         return column, self.taken[column]
 
     # ------------------------------------------------------------------ many dots
 
     def beyond(self, have: Mapping[str, int], last: Mapping[str, int]) -> Iterator[Dotted]:
-        """Iterate the dots above the counts `have`, in causal order: all in pages, and those in memory up to `last`."""
+        """Iterate causally over the dots beyond the vector `have`: all paged dots, and dots in memory up to `last`."""
         return chain.from_iterable(self._lists_beyond(have, last))
 
     def _lists_beyond(self, have: Mapping[str, int], last: Mapping[str, int]) -> Iterator[Sequence[Dotted]]:
@@ -203,7 +209,7 @@ class DotLedger:
                 yield (message,)
 
     def own_dots_lacked_by(self, name: ProcessId) -> Iterator[Dotted]:
-        """This process's dots that the member `name` was not heard to have, in causal order."""
+        """Iterate over this process's dots that the member `name` has not acknowledged, in causal order."""
         heard = self.vectors.by_column(self.vectors.heard.get(name))
         have = self.delivered | {column: heard[column] for column in self.own_columns}
         return self.beyond(have, self.delivered)
@@ -215,7 +221,7 @@ class DotLedger:
         return (dot for dot in self.beyond(have, self.delivered) if isinstance(dot, DottedMessage))
 
     def unstable_changes(self) -> list[Dotted]:
-        """The changes that are delivered and not stable."""
+        """Return the membership changes that are delivered and not yet causally stable."""
         view = self.vectors.view
         stable = self.vectors.by_column()
         change_columns = view.column_names[len(view) :]
@@ -225,16 +231,16 @@ class DotLedger:
         return [message for span in spans for node in span if (message := node.message)]
 
     def missing(self) -> dict[str, int]:
-        """By column, the last dot that a dot or a phantom here names, if that is not delivered."""
+        """Return the highest undelivered counter of each column that a received dot or phantom depends on."""
         named = [dot for phantom in self.phantoms.waiting.values() for dot in phantom.context]
         if self.graph.pending:
             named += [dot for dot, node in self.graph.singles.items() if node.stage == SLOT]
         return dict(sorted(dot for dot in named if self.delivered.get(dot[0], 0) < dot[1]))
 
     def gaps(self) -> dict[str, int]:
-        """The columns that a dot or a phantom here waits for, and whose next dot has not arrived.
+        """Return the columns (per-origin sequences) that block a dot or phantom, and whose next dot has not arrived.
 
-        Each has the highest counter that is waited for.
+        Each column maps to its highest awaited counter.
         """
         delivered = self.delivered
         missing = self.missing()
@@ -247,29 +253,29 @@ class DotLedger:
 
     @property
     def is_caught_up(self) -> bool:
-        """Whether the application has taken all that is delivered here."""
+        """Whether the application has consumed all messages that this process has delivered."""
         return self.taken == self.delivered
 
     def stable_count(self, column: str) -> int:
-        """How many dots of a known column are stable."""
+        """Return how many dots of `column`, a known member's sequence, are causally stable."""
         return self.vectors.stable[self.vectors.view.columns[column]]
 
     def heard(self, name: ProcessId) -> tuple[int, ...]:
-        """The counts that `name` was heard to have taken, by column; empty if stability does not wait for `name`."""
+        """Return the version vector that `name` has acknowledged; empty if stability does not wait for `name`."""
         past = self.vectors.heard.get(name)
         return () if past is None else self.vectors.lanes.unpack(past)
 
     def has_taken_change(self, name: ProcessId, counter: int) -> bool:
-        """Whether the member `name` is known to have taken this process's change number `counter`."""
+        """Whether the member `name` has acknowledged this process's membership change number `counter`."""
         return self.vectors.count(self.vectors.heard.get(name, 0), self.own_columns[1]) >= counter
 
     def lag(self, name: ProcessId) -> int:
-        """How many of this process's messages the member `name` is not known to have taken."""
+        """Return how many of this process's messages the member `name` has not acknowledged."""
         past = self.vectors.heard.get(name)
         return 0 if past is None else self.taken[self.name] - self.vectors.count(past, self.name)
 
     def lags(self) -> dict[ProcessId, int]:
-        """The `lag` of each member that has one."""
+        """Return, for each member that lags, how many of this process's messages it has not acknowledged."""
         sent = self.taken[self.name]
         lanes = self.vectors.lanes
         shift = lanes.shifts[self.vectors.view.columns[self.name]]
@@ -277,34 +283,34 @@ class DotLedger:
         return {name: lag for name, past in heard if (lag := sent - (past >> shift & lanes.mask))}
 
     def lacking(self, name: ProcessId) -> dict[ProcessId, tuple[int, int]]:
-        """By origin whose messages `name` may lack: the count that it is known to have, and that of this process."""
+        """Return the acknowledged and the local message count of each origin whose messages `name` may lack."""
         past = self.vectors.heard.get(name)
         counts = () if past is None else zip(self.vectors.view.names, self.vectors.messages(past), strict=True)
         taken = self.taken
         return {origin: (count, taken[origin]) for origin, count in counts if count < taken[origin] and origin != name}
 
     def unacknowledged_dots(self, name: ProcessId, without: Collection[ProcessId]) -> dict[str, int]:
-        """By column, the last dot taken here if `name` is not known to have it. The origins `without` are left out."""
+        """Return each column's last consumed dot that `name` has not acknowledged, omitting the origins `without`."""
         heard = self.vectors.by_column(self.vectors.heard.get(name))
         columns = (column for column in heard if member_of(column) not in without)
         return {column: self.taken[column] for column in columns if heard[column] < self.taken[column]}
 
     def progress(self, name: ProcessId) -> int:
-        """How many messages of other members the member `name` is known to have taken."""
+        """Return how many messages from members other than itself the member `name` has acknowledged."""
         past = self.vectors.heard.get(name)
         return 0 if past is None else sum(self.vectors.messages(past)) - self.vectors.count(past, name)
 
     def backlog_sizes(self) -> dict[ProcessId, int]:
-        """By other member, the bytes of the pages that the member lacks."""
+        """Return the size in bytes of the backlog pages that each other member has not acknowledged."""
         return {name: self.backlog_size(name) for name in self.vectors.heard} if self.backlog.pages else {}
 
     def backlog_size(self, name: ProcessId) -> int:
-        """The bytes of the pages that `name` lacks; 0 if stability does not wait for `name`."""
+        """Return the bytes of the backlog pages that `name` lacks; 0 if stability does not wait for `name`."""
         past = self.vectors.heard.get(name)
         return 0 if past is None else sum(page.size for page in self.backlog.lacking(self.vectors.by_column(past)))
 
     def acknowledged_by(self, dot: RawDot, among: Collection[ProcessId] | None = None) -> list[ProcessId]:
-        """The members, this one included, that are known to have taken the message `dot` (k-stability).
+        """Return the members, including this process, that are known to have consumed the message `dot` (k-stability).
 
         A joiner counts only once it has sent something: before, it may lack the state that its join promises. Every
         member has taken every message of a forgotten member. Source: Younes 2023, future work, "K-stability".
@@ -315,7 +321,10 @@ class DotLedger:
         return names if among is None else [name for name in names if name in among]
 
     def acknowledged_counts(self, origin: ProcessId) -> dict[ProcessId, int]:
-        """For each member that counts in `acknowledged_by`, how many messages of `origin` it has; 0 if forgotten."""
+        """Return how many messages of `origin` each member has acknowledged; all 0 if `origin` is forgotten.
+
+        As in `acknowledged_by`, a member that has sent nothing yet is omitted.
+        """
         vectors = self.vectors
         is_known = origin in self.taken
         shift = vectors.lanes.shifts[vectors.view.columns[origin]] if is_known else 0

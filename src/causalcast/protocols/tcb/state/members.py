@@ -25,9 +25,9 @@ JOINING: Final = "joining"
 INSTALLED: Final = "installed"
 """This process has its contact's state and takes part, but its application gets no events yet."""
 MEMBER: Final = "member"
-"""The application may broadcast."""
+"""The state of a full member, whose application may broadcast."""
 LEAVING: Final = "leaving"
-"""This process has made its last dot, and waits for farewells."""
+"""This process has broadcast its leave, and waits for the other members to acknowledge it."""
 OUT: Final = "out"
 """This process has left, or was evicted or refused."""
 
@@ -37,27 +37,30 @@ class Other(msgspec.Struct, eq=False):
 
     status: int = PRESENT
     by: str = ""
-    """The contact through which the member joined; empty for a founder, and for the own contact."""
+    """The contact that admitted the member; empty for an initial member and for this process's own contact."""
     open: bool = False
-    """Whether the member is sent broadcasts: it knows this process, and is neither being evicted nor `left_taken`."""
+    """Whether the member gets broadcasts: it knows this process, and has neither left nor begun to be evicted.
+
+    A leave counts from the moment at which `left_taken` is set.
+    """
     left_taken: bool = False
-    """Whether this process has taken the member's leave."""
+    """Whether this process has consumed the member's leave, so that its next dot causally follows the leave."""
     forgetting: bool = False
-    """Whether a `ForgetDot` that names the member is delivered."""
+    """Whether a proposal to drop all state of this former member (`ForgetDot`) has been delivered."""
     absent: tuple[str, ...] | None = None
-    """The `LeaveDot.absent` of a member whose leave this process has delivered. A joiner is not told it."""
+    """The peers that this member could not reach when it left (`LeaveDot.absent`). Joiners are not sent this field."""
 
 
 class OpenEviction(msgspec.Struct, eq=False):
     """An eviction that has begun at this process and is not decided."""
 
     reporters: set[str]
-    """The members whose `EvictDot` is delivered."""
+    """The members whose report on this eviction (`EvictDot`) has been delivered."""
     excused: set[str]
-    """The members that need not report: each joined through a member that had reported already, or was excused."""
+    """The members that owe no eviction report, because their contact had already reported or was itself exempt."""
 
     def awaits_none_of(self, names: set[str]) -> bool:
-        """Whether each of `names` has reported or is excused. This costs O(1) while too few have."""
+        """Whether each of `names` has sent its eviction report or is exempt. This costs O(1) while too few have."""
         if not self.excused:
             return names <= self.reporters
         return len(self.reporters) + len(self.excused) >= len(names) and names - self.reporters <= self.excused
@@ -67,7 +70,7 @@ class MemberTable:
     """Who is in the group, as one process sees it.
 
     Invariants: `gone` has exactly the `others` whose status is not `PRESENT`. `neighbours` has the `others` that are
-    open and not `parked`, so whoever changes either calls `route`.
+    open and not `parked`, so any code that changes either calls `route`.
     """
 
     __slots__ = (
@@ -84,30 +87,30 @@ class MemberTable:
     )
 
     def __init__(self, name: ProcessId, founders: Iterable[ProcessId]) -> None:
-        """`founders` are the other members with which the group starts."""
+        """Create the table of the process `name`. `founders` are the other initial members of the group."""
         self.name = name
         self.state = MEMBER
         self.others = {founder: Other(open=True) for founder in founders}
-        """The other members, and the former ones that are not forgotten yet."""
+        """The other members, including former members whose state has not been dropped yet."""
         self.gone: set[ProcessId] = set()
-        """Those of the `others` that have left or are evicted."""
+        """The members that have left or were evicted, and still have an entry in `others`."""
         self.evicting: dict[ProcessId, OpenEviction] = {}
         """The undecided evictions; `evictions` writes them. A name may be here before its join is delivered."""
         self.final_counts: dict[ProcessId, int] = {}
-        """By evicted member, how many of its messages the group has delivered. Its later messages are lost."""
+        """The final number of messages that the group has delivered from each evicted member. Later ones are lost."""
         self.joiners: dict[ProcessId, str] = {}
         """The processes that wait to be admitted, each with its address if another member passed the request on."""
         self.parked: set[ProcessId] = set()
         """The members that get no broadcasts until they have fetched what they lack; `repair` writes them."""
         self.is_steady = True
-        """If set, only messages give this process work: it is a `MEMBER`, and `gone`, `evicting` and `joiners` are
+        """If set, no membership work is pending: this process is a `MEMBER`, and `gone`, `evicting` and `joiners` are
         empty. The quick paths of a delivery rely on this. Code that ends one of the conditions clears the flag, and
         only `DotMembership.advance` sets it.
         """
         self.route()
 
     def route(self) -> None:
-        """Compute `neighbours` anew. Each call makes a new tuple, by which a host notices the change."""
+        """Recompute the recipients of broadcasts. Each call makes a new tuple, by which a host notices the change."""
         reached = {name for name, other in self.others.items() if other.open}
         self.neighbours: Sequence[ProcessId] = tuple(sorted(reached - self.parked))
 
@@ -131,12 +134,12 @@ class MemberTable:
 
     @property
     def is_member(self) -> bool:
-        """Whether this process may broadcast, and sends phantoms while it does not."""
+        """Whether this process is a full member, which may broadcast and sends phantoms while it is idle."""
         return self.state == MEMBER
 
     @property
     def is_leaving(self) -> bool:
-        """Whether this process has made its last dot, and waits for farewells."""
+        """Whether this process has broadcast its leave, and waits for the other members to acknowledge it."""
         return self.state == LEAVING
 
     @property
@@ -156,19 +159,19 @@ class MemberTable:
         return [name for name in self.others if name not in self.gone] if self.gone else list(self.others)
 
     def accepts(self, sender: ProcessId) -> bool:
-        """Whether messages from `sender` itself count: it is known, and neither evicted nor being evicted."""
+        """Whether messages from `sender` are accepted: it is known, and neither evicted nor being evicted."""
         return sender in self.others and self.others[sender].status != EVICTED and sender not in self.evicting
 
     def listens_to(self, name: ProcessId) -> bool:
-        """Whether `name` is present, and not being evicted."""
+        """Whether `name` is a current member that is not being evicted."""
         return name in self.others and name not in self.gone and name not in self.evicting
 
     def listened(self) -> list[ProcessId]:
-        """The members that this process `listens_to`."""
+        """Return the other current members that are not being evicted."""
         return list(filter(self.listens_to, self.others) if self.gone or self.evicting else self.others)
 
     def is_stranger(self, name: ProcessId) -> bool:
-        """Whether `name` may be a member whose join is not delivered here."""
+        """Whether `name` is unknown, and so may be a member whose join this process has not delivered yet."""
         return name not in self.others and name not in self.evicting and name not in self.final_counts
 
     def is_evicted(self, name: ProcessId) -> bool:
@@ -186,5 +189,5 @@ class MemberTable:
         return {name for name, other in self.others.items() if other.status == EVICTED and not other.forgetting}
 
     def left_and_taken(self) -> list[ProcessId]:
-        """The members whose leave this process has taken. They get no more broadcasts, but may still be running."""
+        """Return the members whose leave this process has consumed. They get no broadcasts, but may still run."""
         return [name for name, other in self.others.items() if other.left_taken]

@@ -68,7 +68,7 @@ AnyMessage: TypeAlias = (
 
 
 class KeptMessage(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=1):
-    """A `Delivered` or `Stable` event that waits. The message itself is in the graph."""
+    """The stored form of a deferred `Delivered` or `Stable` event. The message itself is in the causal graph."""
 
     dot: RawDot
     stable: bool
@@ -76,7 +76,7 @@ class KeptMessage(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=1)
 
 
 class KeptMembership(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=2):
-    """A `MembershipChanged` event that waits."""
+    """The stored form of a deferred `MembershipChanged` event."""
 
     joined: tuple[str, ...]
     left: tuple[str, ...]
@@ -84,7 +84,7 @@ class KeptMembership(msgspec.Struct, frozen=True, array_like=True, gc=False, tag
 
 
 class KeptHolding(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=3):
-    """A `Held` event that waits if `begins` is set, and otherwise a `Dropped` event."""
+    """The stored form of a deferred event on a topic's replication: `Held` if `begins` is set, otherwise `Dropped`."""
 
     topic: str
     begins: bool
@@ -95,7 +95,7 @@ KeptEvents: TypeAlias = tuple[KeptEvent, ...]
 
 
 class JoinsState(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """`Joins` in a snapshot."""
+    """The state of the join protocol (`Joins`), as a snapshot stores it."""
 
     contact: str
     dot: RawDot | None
@@ -107,7 +107,7 @@ class JoinsState(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class EvictionsState(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """`Evictions` in a snapshot."""
+    """The state of the evictions under way (`Evictions`), as a snapshot stores it."""
 
     evictions: tuple[TransferredEviction, ...]
     carried: tuple[RawDot, ...]
@@ -117,7 +117,7 @@ class EvictionsState(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class RepairState(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """`DotRepair` in a snapshot."""
+    """The state of the requests for missing dots (`DotRepair`), as a snapshot stores it."""
 
     parked: list[str]
     sources: list[str]
@@ -129,7 +129,7 @@ class RepairState(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class MembershipState(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """`DotMembership` in a snapshot."""
+    """The state of the membership layer (`DotMembership`), as a snapshot stores it."""
 
     state: str
     others: dict[str, Other]

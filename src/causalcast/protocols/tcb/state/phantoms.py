@@ -1,10 +1,11 @@
 """The phantoms of `tcb-dynamic`: acknowledgements without content, by which stability advances while members are idle.
 
-Source: Younes 2023, section 5.4. Unlike in the print, a phantom waits until its whole context is delivered.
+Source: Younes 2023, section 5.4. Unlike in the thesis, a phantom waits until its whole context is delivered.
 
-In a large group a collector relays all phantoms (see `delivery.relay`). A member that is served so asks each origin to
-*spare* it the direct ones. When it takes that back, the origin sends its latest phantom again. So the receiver alone
-chooses the way, and no change of the way loses the last word of an origin. Source: ours.
+In a large group a collector relays all phantoms (see `delivery.relay`). A member that gets phantoms from a collector
+asks each origin to *spare* it the direct copies. When the member withdraws the request, the origin sends its latest
+phantom again. So the receiver alone chooses the route, and no change of route loses an origin's latest acknowledgement.
+Source: ours.
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ PHANTOM_TIMER: Final = "tcb-dynamic.phantom"
 
 
 class PhantomsState(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """`Phantoms` in a snapshot."""
+    """The state of the sent and received phantoms (idle acknowledgements), as a snapshot stores it."""
 
     idle: bool
     sent: int
@@ -39,7 +40,7 @@ class PhantomsState(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class Phantoms:
-    """The phantoms that one process sends, and those that it has received. At most one of each member waits."""
+    """The phantoms (idle acknowledgements) that a process sends and receives. At most one per member is queued."""
 
     __slots__ = (
         "_name", "_port", "_sent", "awaited", "idle", "latest", "on_news", "spared", "sparing", "spoken", "waiting",
@@ -51,30 +52,30 @@ class Phantoms:
         self.idle = Idle(port, PHANTOM_TIMER, members)
         self._sent = 0
         self.waiting: dict[ProcessId, Spoken] = {}
-        """By member, its latest phantom, until that is used or overtaken."""
+        """Each member's latest phantom, until it is applied or a later dot of that member supersedes it."""
         self.awaited: dict[str, int] = {}
-        """By column, the lowest delivered count at which a waiting phantom may become usable, or be overtaken."""
+        """For each column, the lowest delivered count at which a queued phantom may become applicable or obsolete."""
         self.spoken: dict[ProcessId, int] = {}
-        """By member, the number of its latest phantom that has arrived."""
+        """The sequence number of the latest phantom that has arrived from each member."""
         self.latest: dict[ProcessId, Spoken] = {}
-        """By member, that phantom itself, for a relay. This process's own latest is here too."""
+        """The latest phantom of each member, including this process, kept for relaying."""
         self.on_news: Callable[[], None] | None = None
-        """Set by the host of a collector. It is called when `latest` has changed, and must not touch the process."""
+        """A callback for a host that relays phantoms. It runs when `latest` changes, and must not call the process."""
         self.spared: set[ProcessId] = set()
         """The members that have asked not to be sent the phantoms of this process."""
         self.sparing: set[ProcessId] = set()
-        """The members that this process has asked so."""
+        """The members that this process has asked not to send it their phantoms directly."""
 
     def acknowledge_soon(self) -> None:
-        """Have a phantom sent, unless an own dot acknowledges what is taken before the timer is due."""
+        """Schedule a phantom, which is cancelled if this process first sends a dot that acknowledges its messages."""
         self.idle.took()
 
     def stop_acknowledging(self) -> None:
-        """Cancel the phantom that is due, because this process leaves or is out."""
+        """Cancel the scheduled phantom, because this process is leaving or is no longer a member."""
         self.idle.spoke()
 
     def unspared(self, names: Sequence[ProcessId]) -> Sequence[ProcessId]:
-        """Return those of `names` that get the phantoms of this process directly."""
+        """Return the members among `names` that get this process's phantoms directly, and not through a relay."""
         return [name for name in names if name not in self.spared] if self.spared else names
 
     def speak(
@@ -88,7 +89,7 @@ class Phantoms:
         self._port.send(receivers, phantom)
 
     def receive(self, phantom: Spoken) -> None:
-        """Let `phantom` wait, unless a newer one of its origin has arrived."""
+        """Queue `phantom` until its context is delivered, unless a newer phantom of its origin has arrived."""
         if phantom.number > self.spoken.get(phantom.origin, 0):
             self.spoken[phantom.origin] = phantom.number
             self.waiting[phantom.origin] = phantom
@@ -100,7 +101,7 @@ class Phantoms:
             self.on_news()
 
     def ask_to_be_spared(self, origins: Collection[ProcessId]) -> None:
-        """Have exactly the members `origins` send this process no phantoms."""
+        """Ask exactly the members `origins` not to send this process phantoms directly, and all others to resume."""
         wanted = set(origins)
         for names, on in ((wanted - self.sparing, True), (self.sparing - wanted, False)):
             if names:
@@ -108,7 +109,10 @@ class Phantoms:
         self.sparing = wanted
 
     def spare(self, name: ProcessId, *, on: bool, is_neighbour: bool) -> None:
-        """Handle a `SpareRequest` of `name`. A member that is no neighbour gets a new phantom when it becomes one."""
+        """Handle the request of `name` to stop or resume direct phantoms. On resuming, resend the latest phantom.
+
+        A member that is not a neighbour gets a new phantom when it becomes a neighbour.
+        """
         if on:
             self.spared.add(name)
         elif name in self.spared:
@@ -118,12 +122,12 @@ class Phantoms:
         self.idle.is_collected = bool(self.spared)
 
     def stop_sparing(self, name: ProcessId) -> None:
-        """Drop both requests between this process and `name`, which has left or is being evicted."""
+        """Drop the requests to suppress phantoms to and from `name`, which has left or is being evicted."""
         self.sparing.discard(name)
         self.spare(name, on=False, is_neighbour=False)
 
     def due(self, delivered: Mapping[str, int], counted: Mapping[ProcessId, object]) -> Iterator[Spoken]:
-        """Yield and drop the phantoms whose context is delivered. Drop those that a later dot has overtaken."""
+        """Yield and remove the phantoms whose context is delivered. Discard any that a later dot has superseded."""
         self.awaited = {column: 0 for origin in self.waiting for column in columns_of(origin)}
         context: tuple[RawDot, ...] = ()
         missing: list[RawDot] = []
@@ -141,19 +145,19 @@ class Phantoms:
             del self.waiting[origin]
 
     def forget(self, name: ProcessId) -> None:
-        """Drop what is kept of the former member `name`."""
+        """Drop the stored phantoms of the former member `name`."""
         self.spoken.pop(name, None)
         self.waiting.pop(name, None)
         self.latest.pop(name, None)
 
     def snapshot(self) -> PhantomsState:
-        """The state to write down."""
+        """Return the state of the phantoms for a snapshot."""
         latest = tuple(self.latest[name] for name in sorted(self.latest))
         requests = tuple(sorted(self.spared)), tuple(sorted(self.sparing))
         return PhantomsState(self.idle.news, self._sent, tuple(self.waiting.values()), self.spoken, latest, *requests)
 
     def restore(self, state: PhantomsState, members: int) -> None:
-        """Continue from a snapshot, in a group of so many `members`."""
+        """Restore the state from a snapshot. `members` is the size of the group."""
         self.idle.members(members)
         self.spared = set(state.spared)
         self.sparing = set(state.sparing)
@@ -165,13 +169,13 @@ class Phantoms:
         self.latest = {phantom.origin: phantom for phantom in state.latest}
 
     def install(self, state: Transfer) -> None:
-        """Take over the phantoms of a contact."""
+        """Install the phantoms in the state that this joiner has received from its contact."""
         self.idle.members(len(state.names))
         self.spoken = {each.name: each.spoken for each in state.members if each.spoken}
         self._wait(state.phantoms)
 
     def _wait(self, phantoms: Iterable[Spoken]) -> None:
-        """Let `phantoms` wait, and have any delivery that may concern them look at them."""
+        """Queue `phantoms`, and make every delivery that could affect them trigger a new check."""
         self.waiting = {phantom.origin: phantom for phantom in phantoms}
         dots = (dot for phantom in self.waiting.values() for dot in phantom.context)
         self.awaited = {column: 0 for column, _ in dots}

@@ -1,7 +1,7 @@
-"""The vectors of a process of `tcb-dynamic`: what each other member was heard to have, and what is stable.
+"""The vectors of a process of `tcb-dynamic`: what each other member has acknowledged, and what is stable.
 
 A vector has two columns per known member (see `View`), and is packed into one integer (see `lanes`). When a member
-joins or is forgotten, all vectors are packed anew, which costs one pass over them.
+joins or is forgotten, all vectors are repacked, which costs one pass over them.
 """
 
 from __future__ import annotations
@@ -24,10 +24,10 @@ DotSpan: TypeAlias = tuple[str, int, int]
 
 
 class Vectors:
-    """What the *counted* members have: the other members for which stability waits.
+    """The acknowledged version vectors of the *counted* members: the other members for which stability waits.
 
     Invariants: every vector, also the past of every node, has the shape of `view` and `lanes`, and all its counts are
-    below `lanes.limit`. Whoever changes the keys of `heard` calls `recount`.
+    below `lanes.limit`. Any code that changes the keys of `heard` calls `recount`.
     """
 
     def __init__(self, view: View, meter: Meter) -> None:
@@ -35,20 +35,20 @@ class Vectors:
         self.reset(view)
 
     def reset(self, view: View) -> None:
-        """Begin anew with the columns of `view`: nothing is stable, and no member is counted."""
+        """Reset all vectors to the columns of `view`: nothing is stable, and stability waits for no member."""
         self.view = view
         self.lanes = Lanes(2 * len(self.view))
         self.heard: dict[ProcessId, int] = {}
-        """By counted member, the past of its latest dot or phantom that counts here."""
+        """The version vector that each other member has acknowledged by its latest accepted dot or phantom."""
         self._stable = 0
         self.positions: dict[ProcessId, int] = {}
-        """By counted member, its position in `all_have`."""
+        """The index of each other member's vector in the minimum tracker `all_have`."""
         self.all_have: Minima | None = None
-        """The minimum of `heard`. `None` if no other member is counted: then all that is delivered is stable."""
+        """The minimum of the members' acknowledged vectors. `None` without other members: all delivered is stable."""
 
     @property
     def stable(self) -> tuple[int, ...]:
-        """By column, how many dots are stable."""
+        """The version vector of the causally stable dots."""
         return self.lanes.unpack(self._stable)
 
     @stable.setter
@@ -56,11 +56,11 @@ class Vectors:
         self._stable = self.lanes.pack(counts)
 
     def by_column(self, past: int | None = None) -> dict[str, int]:
-        """The counts of a packed vector by column; by default, the stable counts."""
+        """Unpack the version vector `past`, by default the stable counts, into a dict keyed by column."""
         return dict(zip(self.view.columns, self.lanes.unpack(self._stable if past is None else past), strict=True))
 
     def packed(self, counts: Mapping[str, int]) -> int:
-        """The packed vector of `counts`; a column that is not given is 0."""
+        """Pack the version vector `counts` into one integer. A missing column counts as 0."""
         return self.lanes.pack([counts.get(column, 0) for column in self.view.columns])
 
     def one_more_stable(self, slot: int) -> None:
@@ -78,12 +78,12 @@ class Vectors:
         return past >> lanes.shifts[self.view.columns[column]] & lanes.mask
 
     def least_of_others(self, origin: ProcessId) -> int:
-        """How many messages of `origin` all counted members but `origin` were heard to have."""
+        """Return how many messages of `origin` all other members, apart from `origin` itself, have acknowledged."""
         counts = (self.count(past, origin) for name, past in self.heard.items() if name != origin)
         return min(counts, default=self.lanes.limit)
 
     def hear(self, member: ProcessId, past: int, delivered: Mapping[str, int]) -> list[DotSpan]:
-        """Record that `member` has all of `past`, and return the dots that this makes stable."""
+        """Record that `member` has acknowledged the vector `past`, and return the dots that become stable."""
         if member in self.heard:
             self.heard[member] = past
             assert self.all_have is not None
@@ -104,7 +104,7 @@ class Vectors:
         mask = lanes.mask
         names = self.view.column_names
         risen = []
-        # Visit only the lanes that differ, from the highest bit down.
+        # Visit only the fields of the packed vector that have changed, from the highest bit down.
         changed = before ^ now
         while changed:
             lane = (changed.bit_length() - 1) // width
@@ -114,22 +114,22 @@ class Vectors:
         return risen
 
     def recount(self) -> None:
-        """Build `positions` and `all_have` anew from `heard`."""
+        """Rebuild the minimum of the members' acknowledged vectors (`all_have`) and its index (`positions`)."""
         self.positions = {member: position for position, member in enumerate(self.heard)}
         vectors = dict(enumerate(self.heard.values()))
         self.all_have = Minima(self.lanes, vectors, self._meter, len(vectors)) if vectors else None
 
     def widen(self, nodes: Iterable[DotNode]) -> None:
-        """Double the width of the lanes, also in the pasts of `nodes`."""
+        """Double the number of bits per count in all packed vectors, including the causal pasts of `nodes`."""
         self._reshape(self.view, self.lanes.wider(), nodes)
 
     def fit(self, largest: int) -> None:
-        """Widen the lanes until they fit counts up to `largest`. There must be no nodes yet."""
+        """Widen the fields of the packed vectors until they fit counts up to `largest`. The graph must be empty."""
         while largest >= self.lanes.limit:
             self.widen(())
 
     def change_view(self, view: View, nodes: Iterable[DotNode]) -> None:
-        """Give all vectors, also the pasts of `nodes`, the columns of `view`."""
+        """Repack all version vectors, including the causal pasts of `nodes`, for the members of the new `view`."""
         self._reshape(view, Lanes(2 * len(view), self.lanes.width), nodes)
 
     def _reshape(self, view: View, lanes: Lanes, nodes: Iterable[DotNode]) -> None:

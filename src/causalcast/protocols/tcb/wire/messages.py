@@ -15,7 +15,7 @@ from causalcast.model import InvalidNameError, ProcessId, RawDot, Roster, Tag
 from causalcast.protocols.port import BroadcastMessage, CarriedMessage, WireMessage
 
 CONTROL: Final = "/"
-"""Ends the name of a member's second column, which numbers its changes. No name of a process contains it."""
+"""The name suffix of a member's second dot sequence, which numbers its membership changes. No process name has it."""
 
 
 class DottedMessage(BroadcastMessage, frozen=True, array_like=True, gc=False, tag=150):
@@ -23,48 +23,48 @@ class DottedMessage(BroadcastMessage, frozen=True, array_like=True, gc=False, ta
 
     counter: int
     context: tuple[RawDot, ...]
-    """The dots of the immediate predecessors, be they messages or changes."""
+    """The dots of the immediate predecessors, whether messages or membership changes."""
     payload: bytes
     seen: tuple[RawDot, ...] | None = None
-    """The context of the tag: the immediate predecessors among messages. `None` if that equals `context`."""
+    """The message's immediate predecessors if membership changes are ignored; `None` if they equal `context`."""
     topic: str = ""
-    """A label: all topics share one order."""
+    """The message's topic, which is only a label: all topics share one causal order."""
     digest: int = 0
-    """Stands for the content and the whole past of the dot: see `digests`. 0 from a release without digests."""
+    """A checksum of the dot's content and whole causal past: see `digests`. It is 0 from a release without digests."""
     run: int = 0
-    """In the first dot of a column after each start of its origin, the number of that run; otherwise 0."""
+    """The origin's incarnation number in the first dot of a column after each start; otherwise 0."""
 
     def carries(self, roster: Roster) -> list[CarriedMessage]:
         return [CarriedMessage(self.origin, self.counter, len(self.payload), self.topic)]
 
 
 class JoinDot(BroadcastMessage, frozen=True, array_like=True, gc=False, tag=151):
-    """The change by which the origin admits `member`. `digest` and `run` of changes are as in `DottedMessage`."""
+    """The membership change by which the origin admits `member`. `DottedMessage` describes `digest` and `run`."""
 
     counter: int
     context: tuple[RawDot, ...]
     member: str
     address: str = ""
-    """Where `member` is reached, as its contact's host writes it; see `Directory` in `protocols.layers`."""
+    """The network address of `member`, in the format of its contact's host; see `Directory` in `protocols.layers`."""
     epoch: int = 0
-    """The epoch in which `member` is born: see `View`."""
+    """The membership epoch in which `member` joins: see `View`."""
     digest: int = 0
     run: int = 0
 
 
 class LeaveDot(BroadcastMessage, frozen=True, array_like=True, gc=False, tag=152):
-    """The change by which the origin leaves. It is the origin's last dot."""
+    """The membership change by which the origin leaves the group. It is the origin's last dot."""
 
     counter: int
     context: tuple[RawDot, ...]
     absent: tuple[str, ...] = ()
-    """The members that the origin could not reach. They count as its last vote: see `votes`."""
+    """The members that the origin could not reach, which count as its final eviction vote: see `votes`."""
     digest: int = 0
     run: int = 0
 
 
 class EvictDot(BroadcastMessage, frozen=True, array_like=True, gc=False, tag=153):
-    """The origin's report on `member`: it accepts nothing more from `member`, and passes on the `carried` dots."""
+    """An eviction report: the origin accepts nothing more from `member`, and forwards the `carried` dots."""
 
     counter: int
     context: tuple[RawDot, ...]
@@ -75,19 +75,19 @@ class EvictDot(BroadcastMessage, frozen=True, array_like=True, gc=False, tag=153
 
 
 class ForgetDot(BroadcastMessage, frozen=True, array_like=True, gc=False, tag=154):
-    """A proposal to forget the former `members`. All their dots are in the past of this one."""
+    """A proposal to drop all state of the former `members`. All their dots causally precede this proposal."""
 
     counter: int
     context: tuple[RawDot, ...]
     members: tuple[str, ...]
     epoch: int = 0
-    """Above the epoch of every forgetting in this dot's past: see `View`."""
+    """The new membership epoch, higher than that of every `ForgetDot` in this dot's causal past: see `View`."""
     digest: int = 0
     run: int = 0
 
 
 class HoldDot(BroadcastMessage, frozen=True, array_like=True, gc=False, tag=168):
-    """The origin has this role in `topic` from now on: see `multicast.holders`."""
+    """The announcement of the origin's new `role` in the replication of `topic`: see `multicast.holders`."""
 
     counter: int
     context: tuple[RawDot, ...]
@@ -98,47 +98,47 @@ class HoldDot(BroadcastMessage, frozen=True, array_like=True, gc=False, tag=168)
 
 
 Dotted: TypeAlias = DottedMessage | JoinDot | LeaveDot | EvictDot | ForgetDot | HoldDot
-"""Whatever has a dot: a message of the application, or a change."""
+"""Any message with a dot (origin and counter): an application message or a membership change."""
 
 MakeChange: TypeAlias = Callable[[int, tuple[RawDot, ...]], Dotted]
-"""Makes an own change from its counter and its context."""
+"""A factory that builds a local membership change from its counter and its causal context."""
 
 
 class Spoken(BroadcastMessage, frozen=True, array_like=True, gc=False, tag=155):
-    """A phantom: an idle member says, by `context`, what it has taken. A phantom is no dot, and nothing follows it."""
+    """A phantom: an idle member's acknowledgement of all messages up to `context`. No message depends on a phantom."""
 
     dots: int
-    """How many dots the origin had made, in both columns."""
+    """How many dots the origin had created before this phantom, counting messages and membership changes."""
     number: int
-    """Counts the phantoms of the origin, so that an older one cannot undo a newer one."""
+    """The phantom's sequence number at its origin, so that an older phantom cannot replace a newer one."""
     context: tuple[RawDot, ...]
     digest: int = 0
-    """Computed like the digest of a dot without content."""
+    """The checksum of the phantom's causal past, computed like the digest of a dot with empty content."""
 
 
 class JoinRequest(WireMessage, frozen=True, array_like=True, gc=False, tag=156):
-    """`member` wants to join."""
+    """A request to admit the process `member` to the group."""
 
     member: str
     address: str = ""
-    """As in `JoinDot`. It is set only when another member passes the request on."""
+    """The joiner's network address, as in `JoinDot`. It is set only when another member forwards the request."""
 
 
 class Welcome(WireMessage, frozen=True, array_like=True, gc=False, tag=157):
-    """The sender counts the receiver among the members; `dots` are its own that the receiver may lack."""
+    """The acknowledgement of the receiver's join. `dots` are the sender's own dots that the joiner may lack."""
 
     dots: tuple[Dotted, ...] = ()
 
 
 class Farewell(WireMessage, frozen=True, array_like=True, gc=False, tag=158):
-    """The sender has taken the receiver's leave. Before, it had sent so many `messages` and changes (`others`)."""
+    """The acknowledgement of the receiver's leave, with the sender's counts of `messages` and changes (`others`)."""
 
     messages: int
     others: int
 
 
 class Carried(WireMessage, frozen=True, array_like=True, gc=False, tag=159):
-    """Dots that travel outside their origin's link: a joiner's own join, or what a leaver has of the evicted."""
+    """Dots forwarded for their origin: a joiner's own join, or a leaving member's copies of evicted members' dots."""
 
     dots: tuple[Dotted, ...]
 
@@ -154,20 +154,20 @@ class Lacking(WireMessage, frozen=True, array_like=True, gc=False, tag=162):
 
     delivered: tuple[RawDot, ...]
     reads_ahead: bool = False
-    """Whether the sender understands `Supply.promised`."""
+    """Whether the requester accepts several responses to one request, announced by `Supply.promised`."""
 
 
 class Supply(WireMessage, frozen=True, array_like=True, gc=False, tag=163):
-    """The answer to `Lacking`: the next dots, of any origin, in causal order."""
+    """The response to a repair request (`Lacking`): the next missing dots, of any origin, in causal order."""
 
     dots: tuple[Dotted, ...]
     more: bool
     parked: bool
-    """Whether the sender still sends the receiver no broadcasts."""
+    """Whether the sender's broadcasts to the receiver are still suspended, so that the receiver must keep fetching."""
     promised: tuple[RawDot, ...] = ()
-    """By column, the last dot of the further supplies that follow this answer at once."""
+    """The last dot of each column in the additional `Supply` messages that immediately follow this response."""
     is_answer: bool = True
-    """False in those further supplies."""
+    """False in the additional `Supply` messages that follow the first response to a request."""
 
 
 class Parked(WireMessage, frozen=True, array_like=True, gc=False, tag=164):
@@ -175,7 +175,7 @@ class Parked(WireMessage, frozen=True, array_like=True, gc=False, tag=164):
 
 
 class SpareRequest(WireMessage, frozen=True, array_like=True, gc=False, tag=173):
-    """Whether the receiver may spare the sender its phantoms, which a collector passes on. 0.2 cannot read this."""
+    """A request to stop (`on`) or resume sending phantoms that a relay also brings. Release 0.2 cannot read it."""
 
     on: bool
 
@@ -194,13 +194,13 @@ class Pages(WireMessage, frozen=True, array_like=True, gc=False, tag=166):
 
 
 class PagesStored(WireMessage, frozen=True, array_like=True, gc=False, tag=167):
-    """The joiner has the pages up to `number`."""
+    """A joiner's acknowledgement that it has stored its contact's backlog pages up to `number`."""
 
     number: int
 
 
 class Payload(WireMessage, frozen=True, array_like=True, gc=False, tag=169):
-    """The payload of the sender's multicast with this counter. Recipients get it just before the header."""
+    """The payload of the sender's multicast number `counter`. Recipients get it just before its header."""
 
     counter: int
     payload: bytes
@@ -211,12 +211,12 @@ PayloadId: TypeAlias = tuple[str, int, int]
 
 
 class Want(WireMessage, frozen=True, array_like=True, gc=False, tag=170):
-    """The sender lacks these payloads, and waits for the first. It replaces the sender's `Want` of lower number."""
+    """A request for missing multicast payloads, of which the first blocks the sender. It replaces earlier requests."""
 
     number: int
     payloads: tuple[PayloadId, ...]
     all: bool
-    """Whether the receiver is to send more than the first."""
+    """Whether the receiver should send all requested payloads, and not only the first."""
 
 
 Copied: TypeAlias = tuple[str, int, bytes]
@@ -224,40 +224,40 @@ Copied: TypeAlias = tuple[str, int, bytes]
 
 
 class Have(WireMessage, frozen=True, array_like=True, gc=False, tag=171):
-    """The answer to `Want`."""
+    """The response to a request for multicast payloads (`Want`): the payloads found and the payloads missing."""
 
     found: tuple[Copied, ...]
     denied: tuple[PayloadId, ...]
-    """Payloads that the sender lacks, and accepts from nobody but `members`."""
+    """The requested payloads that the sender lacks, and will accept only from the processes in `members`."""
     members: tuple[str, ...]
     void: tuple[PayloadId, ...] = ()
-    """Those of `denied` that the sender has found void. A journal of release 0.5.0 has them too."""
+    """The `denied` payloads that the sender has found to be permanently lost. Journals of release 0.5.0 have it too."""
 
 
 class Page(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """What stays in memory of a page of the backlog."""
+    """The in-memory index entry of a backlog page, which stores old unstable messages."""
 
     number: int
     mark: dict[str, int]
-    """By column, the last dot in this page or before it."""
+    """The version vector of all dots in this backlog page and in earlier pages."""
     size: int
 
 
 class BacklogState(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """A `DotBacklog`, in a snapshot or a `Transfer`."""
+    """The state of the backlog of paged-out messages (`DotBacklog`), in a snapshot or a state transfer."""
 
     room: int
     marks: tuple[dict[str, int], ...]
     pages: tuple[Page, ...]
     made: int
     stored: dict[int, bytes]
-    """The pages that the reader does not have otherwise."""
+    """The encoded backlog pages that are neither in the host's own store nor already copied to the joiner."""
     last_told: RawDot | None
     unseen: dict[str, int]
 
 
 Runs: TypeAlias = tuple[tuple[int, int], ...]
-"""For each run of one column, in order: the counter of its first dot, and its number, or 0 if that is unknown."""
+"""The incarnations (runs) of one origin in order: each one's first dot counter and its number, or 0 if unknown."""
 
 
 class HistoryEnd(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -269,10 +269,10 @@ class HistoryEnd(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class HistoryState(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """A `DigestHistory`, in a snapshot or a `Transfer`."""
+    """The data for detecting forks (`DigestHistory`), in a snapshot or a state transfer."""
 
     floors: dict[str, tuple[int, tuple[int, ...]]]
-    """By column, the digest and the past of the last dot that has left the graph."""
+    """The digest and the causal past of the last dot of each column that was pruned from the causal graph."""
     runs: dict[str, Runs]
     ends: dict[str, HistoryEnd]
     due: dict[str, int] = {}
@@ -288,7 +288,7 @@ class TransferredNode(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class TransferredMember(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """What the contact knows of a member: see `Other`."""
+    """A contact's record of another member, in the state transfer to a joiner: see `Other`."""
 
     name: str
     status: int
@@ -297,11 +297,11 @@ class TransferredMember(msgspec.Struct, frozen=True, array_like=True, gc=False):
     forgetting: bool
     forgettable: bool
     heard: tuple[int, ...]
-    """The counts that the member was heard to have; empty if stability does not wait for it."""
+    """The version vector that the member has acknowledged; empty if stability does not wait for the member."""
     spoken: int
     """The number of the member's latest phantom."""
     address: str = ""
-    """As in `JoinDot`."""
+    """The member's network address, as in `JoinDot`."""
 
 
 class TransferredEviction(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -313,7 +313,7 @@ class TransferredEviction(msgspec.Struct, frozen=True, array_like=True, gc=False
 
 
 class Transfer(WireMessage, frozen=True, array_like=True, gc=False, tag=161):
-    """All that a joiner takes over. Counts are in the order of `names`: first all messages, then all changes."""
+    """The state that a contact sends a joiner. Vectors list messages, then membership changes, in `names` order."""
 
     join: RawDot
     names: tuple[str, ...]
@@ -322,44 +322,44 @@ class Transfer(WireMessage, frozen=True, array_like=True, gc=False, tag=161):
     taken: tuple[int, ...]
     stable: tuple[int, ...]
     nodes: tuple[TransferredNode, ...]
-    """In order of delivery."""
+    """The delivered dots that are still in the contact's causal graph, in delivery order."""
     context: tuple[RawDot, ...]
     seen: tuple[RawDot, ...] | None
-    """The context of the next tag; `None` if that equals `context`."""
+    """The immediate predecessors of the next message, counting only messages; `None` if equal to `context`."""
     evictions: tuple[TransferredEviction, ...]
     carried: tuple[RawDot, ...]
     waiting: tuple[Dotted, ...]
     """The dots that have arrived and are not delivered."""
     phantoms: tuple[Spoken, ...]
     state: bytes | None
-    """The application's state; `None` if there is none, and empty if it travels beside the protocol."""
+    """The application's state; `None` if it has no state, and empty if the host transfers the state out of band."""
     epochs: tuple[int, int, int] = (0, 0, 0)
-    """The epochs of the latest forgettings that have taken effect, are stable, and are delivered."""
+    """The membership epochs of the latest applied, the latest stable and the latest delivered `ForgetDot`."""
     born: dict[str, int] = msgspec.field(default_factory=dict)
     backlog: BacklogState | None = None
     final_counts: tuple[RawDot, ...] = ()
-    """See `MemberTable.final_counts`."""
+    """The final message count of each evicted member; see `MemberTable.final_counts`."""
     payloadless: tuple[RawDot, ...] = ()
-    """See `DotGraph.payloadless`."""
+    """For each origin, the counter up to which payloads may be missing; see `DotGraph.payloadless`."""
     history: HistoryState | None = None
 
 
 class TransferWithRoles(Transfer, frozen=True, array_like=True, gc=False, tag=172):
-    """The `Transfer` of a group that multicasts."""
+    """The state transfer to a joiner in a group that multicasts, which adds the members' roles in each topic."""
 
     roles: dict[str, dict[str, int]] = msgspec.field(default_factory=dict)
-    """See `Holders.roles`."""
+    """Each member's role in the replication of each topic; see `Holders.roles`."""
 
 
 class TransferAhead(TransferWithRoles, frozen=True, array_like=True, gc=False, tag=174):
-    """The `Transfer` of a contact whose application is behind, see `joins`.
+    """The state transfer from a contact whose application has not consumed all delivered messages; see `joins`.
 
-    `taken` counts all that is delivered at the contact, which is what the joiner counts as taken. The contexts are
-    those of the contact's `word`.
+    `taken` counts all that is delivered at the contact, which is what the joiner counts as taken. The contexts describe
+    only what the contact's application has consumed (`word`).
     """
 
     word: tuple[int, ...] = ()
-    """The counts that the contact's application has taken: the past of the join."""
+    """The version vector that the contact's application has consumed, which is the causal past of the join."""
 
 
 class DotNode(msgspec.Struct, eq=False, gc=False):
@@ -370,7 +370,7 @@ class DotNode(msgspec.Struct, eq=False, gc=False):
     stage: int
     """`SLOT` (awaited, but not arrived), `RECEIVED`, `DELIVERED` or `STABLE`."""
     waits: int = 0
-    """How many of its predecessors are not delivered."""
+    """The number of this dot's immediate predecessors that are not delivered yet."""
     index: int = 0
     """The position in the order of delivery at this process."""
     past: int = 0
@@ -378,18 +378,18 @@ class DotNode(msgspec.Struct, eq=False, gc=False):
     tag: Tag | None = None
     """Once delivered: the tag, if the dot is a message that the application gets."""
     kept: Dotted | bytes | None = None
-    """The dot as it arrived, for members that lack it; only its payload if `tag` says all the rest; `None` in a slot.
+    """The received dot, kept for members that lack it; only the payload if `tag` has the rest; `None` until it arrives.
     """
     digest: int = 0
-    """Once delivered: the digest of the dot. Before, 0."""
+    """The checksum of the dot's content and causal past once it is delivered; 0 until then."""
     succ: list[DotNode] | None = None
     """Until the dot is delivered: the nodes that wait for it."""
     taken: bool = False
-    """For a node without a tag: whether the dot is in the past of this process's next dot."""
+    """For a node without an application event: whether the dot is in the causal past of this process's next dot."""
 
     @property
     def message(self) -> Dotted | None:
-        """The dot as it arrived; `None` if it has not."""
+        """The message or membership change as it was received; `None` if it has not arrived."""
         kept = self.kept
         if not isinstance(kept, bytes):
             return kept
@@ -403,18 +403,18 @@ class DotNode(msgspec.Struct, eq=False, gc=False):
         return kept.topic if type(kept) is DottedMessage else ""
 
     def tagged(self, message: DottedMessage, tag: Tag) -> None:
-        """Give the delivered node its `tag`, and keep only as much of `message` as the tag does not say."""
+        """Give the delivered node its `tag`, and store only the payload of `message` if the tag implies the rest."""
         self.tag = tag
         self.kept = message.payload if message.seen is None and not (message.topic or message.run) else message
 
 
 def column_of(message: Dotted) -> str:
-    """The column that the dot of `message` is counted in."""
+    """Return the name of the sequence (column) that numbers `message`: its origin's messages or membership changes."""
     return message.origin if isinstance(message, DottedMessage) else message.origin + CONTROL
 
 
 def columns_of(name: ProcessId) -> tuple[str, str]:
-    """The column of a member's messages, and the column of its changes."""
+    """Return the names of a member's two dot sequences (columns): for messages and for membership changes."""
     return name, name + CONTROL
 
 
@@ -428,5 +428,5 @@ def is_process_name(name: str) -> bool:
 
 
 def member_of(column: str) -> ProcessId:
-    """The member that numbers its dots in `column`."""
+    """Return the member that owns the dot sequence `column`."""
     return column.removesuffix(CONTROL)
