@@ -3,7 +3,7 @@
 A *stack* combines three layers: membership, dissemination and ordering. `registry.py` has all stacks by name, with
 their guarantees and costs.
 
-The five systems are in four packages, which have the same names as their hosts in `runtime/hosts`: `tcb`, `overlay`
+The five protocols are in four packages, which have the same names as their hosts in `runtime/hosts`: `tcb`, `overlay`
 (PC-broadcast and CPTCast), `vcube` and `locamu`. None imports another. The packages `membership`, `dissemination` and
 `ordering` have the layers for a fixed group, from which users also build their own stacks. `tree` has the algorithms
 that the laboratory compares with LoCaMu.

@@ -1,6 +1,6 @@
-"""What an application can ask of a stack on sockets. `Stack.capabilities` says which of these a stack has.
+"""The features that an application can use on a real network. `Stack.capabilities` lists a stack's features.
 
-Refusals, `causalcast stacks` and the manual's table are all made from this list and that property.
+Error messages, `causalcast stacks` and the manual's table are all made from this list and that property.
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ CAPABILITIES: Final[dict[Capability, str]] = {
     "calls": "calls between members",
     "multicast": "multicast: `multicast`, `hold`",
 }
-"""Each capability, in words that follow "it has no"."""
+"""The description of each capability, worded to follow "the stack has no" in an error message."""
 
 INSTEAD: Final[dict[Capability, tuple[Capability, str]]] = {
     "join": ("peers", "list the members in `peers`"),
@@ -59,4 +59,4 @@ INSTEAD: Final[dict[Capability, tuple[Capability, str]]] = {
     "replicated": ("stability", "wait for `Stable`"),
     "multicast": ("subscribers", "publish to a topic"),
 }
-"""For a capability that a stack lacks: another that may serve in its place, and how."""
+"""For each capability that a stack may lack: a substitute capability, and advice on how to use it instead."""

@@ -1,16 +1,16 @@
-"""The rule that decides which process bootstraps a group, for TCB, the overlays and trees.
+"""The rule that decides which process bootstraps a group, for TCB, the overlays and LoCaMu.
 
 A process without a state asks every address of its `join` list. If a member answers, it joins there. Otherwise it
 bootstraps the group if all of this holds:
 
 1. It is on its own list.
-2. Every address of the list has answered. A majority is not enough: the silent address may be the last member.
+2. Every address of the list has answered. A majority is not enough: the unreachable address may be the last member.
 3. It ranks first among the processes that can bootstrap the group. The smallest name is first.
 4. No other process claims the role.
 
-A process *claims* the role while 1 and 3 hold, and before its first round of questions. It says so in its answers.
-Rule 4 matters if two lists differ, as they do for a moment when they are one DNS name. A founder has made its claim
-before it asks. So of two processes that ask each other, at least one receives the other's claim.
+A process *claims* the role while 1 and 3 hold, and before its first round of questions. It says so in its answers. Rule
+4 matters if two lists differ, as they do for a moment when they are one DNS name. A bootstrapping process has made its
+claim before it asks. So of two processes that ask each other, at least one receives the other's claim.
 
 For example, `hq` lists itself and its child `alpha`, and `alpha` lists only `hq`. After its first round, `alpha` says
 that it cannot bootstrap the group, by rule 1. So `hq` bootstraps it, although `alpha` is the smaller name. If both list
@@ -18,7 +18,7 @@ both, `alpha` bootstraps it, and `hq` joins.
 
 A bus drops rule 2, since it must start while another machine is down. A second group then costs it only a gap.
 
-Members of an overlay tell no claims, and need none: two overlays merge when they meet.
+Members of an overlay send no claims, and need none: two overlays merge when they meet.
 """
 
 from __future__ import annotations
@@ -30,36 +30,36 @@ if TYPE_CHECKING:
 
 
 class Seeker(NamedTuple):
-    """The answer of a process that is in no group."""
+    """The reply to a discovery request from a process that has neither joined nor bootstrapped a group yet."""
 
     name: str
     is_me: bool
-    """Whether the process that asks has reached itself."""
+    """Whether the reply comes from the asking process itself, which has dialled its own address."""
     claims: bool = False
-    """Whether it says that it is going to bootstrap the group."""
+    """Whether the replying process announces that it is going to bootstrap the group."""
     can_found: bool = True
-    """False if it is known not to bootstrap the group, whatever its rank."""
+    """False if the replying process is known never to bootstrap the group, whatever its rank."""
     send_only: bool = False
-    """Such a process ranks last, since it would have no state to give to the others."""
+    """Whether the process only sends. It then ranks last for bootstrap, since it has no state to give to joiners."""
     incarnation: int = 0
-    """Ranks two processes of one name."""
+    """The incarnation number, which breaks the tie between two bootstrap candidates with one name."""
 
 
 class Founding(NamedTuple):
-    """What a process concludes from one round of answers."""
+    """A process's decision on who bootstraps the group, after one round of replies from its seed addresses."""
 
     founder: str
-    """The name that ranks first. It is empty if none of those that have answered can bootstrap the group."""
+    """The name of the best candidate to bootstrap the group; empty if no process that replied can bootstrap it."""
     claims: bool
-    """Whether the process claims the role in its answers from now on."""
+    """Whether this process announces in its replies from now on that it will bootstrap the group."""
     founds: bool
-    """Whether it bootstraps the group now."""
+    """Whether this process bootstraps the group now."""
 
 
 def who_founds(seekers: Collection[Seeker], *, all_have_answered: bool) -> Founding:
-    """Apply the module's rule to one round of answers, of which none came from a member.
+    """Decide who bootstraps the group, from one round of replies in which no existing member has answered.
 
-    `all_have_answered` says whether `seekers` covers the whole list.
+    `all_have_answered` says whether `seekers` has a reply from every address of the `join` list.
     """
     able = [each for each in seekers if each.can_found]
     first = min(able, key=lambda each: (each.send_only, each.name, each.incarnation), default=None)

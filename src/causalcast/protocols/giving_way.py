@@ -1,4 +1,4 @@
-"""The rule for two groups of one deployment that meet, on TCB and on trees. They never merge, but one may yield.
+"""Split-brain resolution for TCB and LoCaMu: two groups of one deployment never merge, but one may yield.
 
 A second group arises when a process starts without its state, reaches nobody, and bootstraps a group while other
 members run on. Such a process first listens for a call from them, but a short silence proves nothing. So the mistake
@@ -6,20 +6,21 @@ must not be final. A group that *yields* discards its history: its members end a
 start joins the other group.
 
 1. A group that *must stay* never yields.
-2. A *lone founder*, which has never had another member, yields to any other group, and no such group to it.
-3. Otherwise a group yields to one that must stay, and else to a larger one. The rank breaks a tie.
+2. A *lone initial member*, which has bootstrapped a group that never had another member, yields to any group of another
+   kind, and no such group yields to it.
+3. Otherwise a group yields to a group that must stay, and else to a larger group. The rank breaks a tie.
 
-If neither yields, an operator decides. A group must stay if a restart would cost it data: some member has a journal
-or a state. On TCB, so must one with a member that has no `join` list, which could not find the other group. A lone
-founder must stay only on TCB, and only if its journal or state has a write of its own. On a tree it can lose nothing
-but messages that nobody has got.
+If neither yields, an operator decides. A group must stay if a restart would cost it data: some member has a journal or
+a state. On TCB, so must a group with a member that has no `join` list, which could not find the other group. A lone
+initial member must stay only on TCB, and only if its journal or state has a write of its own. On LoCaMu it can lose
+nothing but messages that nobody has got.
 
 For example, s1 to s3 are the seeds of a group with w1 and w2. They restart without journals while w1 and w2 are
 partitioned, and bootstrap a group of three. When the network heals, w1 and w2 yield. If w1 had a journal, s1 to s3
 would. Had only s1 been a seed, it would yield even with a new journal, and even to w1 alone.
 
-A group that yields only shrinks from then on, so the verdict stands. At most one of two groups yields, as long
-as both judge by the same values. Source: ours.
+A group that yields only shrinks from then on, so the verdict stands. At most one of two groups yields, as long as both
+judge by identical values. Source: ours.
 """
 
 from __future__ import annotations
@@ -27,25 +28,25 @@ from __future__ import annotations
 from typing import Final, NamedTuple
 
 RIVAL_S: Final = 20.0
-"""In a split brain, a bus waits so long for the other group on its list to rejoin. Then it rejoins that group itself.
+"""How long a bus in a split brain waits for the other group on its list to rejoin, before it rejoins that group.
 
-The other group may be unable to dial this one, as with NAT, while this direction is known to work.
+The other group may be unable to dial this group, as with NAT, while this direction is known to work.
 """
 
 
 class Claimant(NamedTuple):
-    """What is known of one of the two groups."""
+    """The facts about one of the two groups in a split brain that decide which group survives."""
 
     is_lone_founder: bool
     must_stay: bool
     size: int
-    """How many running members the speaker knows of, itself included."""
+    """The number of running members that the reporting member knows of, including itself."""
     rank: str
-    """It differs between the two groups."""
+    """A tie-breaker that differs between the two groups of a split brain."""
 
 
 def gives_way(own: Claimant, other: Claimant) -> bool:
-    """Return whether the group `own` yields to the group `other`."""
+    """Return whether the group `own` loses the split brain, and so must discard its history and join `other`."""
     if own.must_stay:
         return False
     if own.is_lone_founder != other.is_lone_founder:

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 LAYERS: Final = ("membership", "dissemination", "ordering")
 _WORD: Final = re.compile(r"""(["']).*?(?<!\\)\1|=\s*(?P<word>[^\W\d][\w-]*)(?=\s*[,)])""")
-"""A value that is a bare word, such as `push-pull` or `global`; or a quoted text, which is passed over."""
+"""Matches a parameter value that is a bare word, such as `push-pull`, or a quoted string, which is left unchanged."""
 _CONSTANTS: Final = {"true": True, "True": True, "false": False, "False": False, "None": None}
 
 
@@ -45,7 +45,7 @@ def _quoted(found: re.Match[str]) -> str:
 
 
 def configured(stack: Stack, values: Mapping[str, Any]) -> Stack:
-    """`stack` with each value given to the layers that take it. Raises `LoadError` for one that none takes."""
+    """Return `stack` with `values` bound to the layers that accept them. Raises `LoadError` for an unknown name."""
     taken = {layer: _defaults(getattr(stack, layer)) for layer in LAYERS}
     defaults = {name: default for each in taken.values() for name, default in each.items()}
     for name, value in values.items():
@@ -80,7 +80,7 @@ def written(stack: Stack, base: Stack) -> str:
 
 
 def deployed(stack: Stack, *, is_sparse: bool = False) -> Stack:
-    """Return `stack` with the parameters that it has on sockets. One that was given explicitly keeps its value.
+    """Return `stack` with its production defaults for real networks. Explicitly given parameters keep their values.
 
     A layer's defaults are the printed algorithm. Its class attribute `DEPLOYED` has the values that hosts use instead,
     and `DEPLOYED_SPARSE` further ones for a hypercube that `is_sparse`: too large for links between all members.
@@ -91,7 +91,7 @@ def deployed(stack: Stack, *, is_sparse: bool = False) -> Stack:
         kind = layer.func if isinstance(layer, partial) else layer
         given = layer.keywords if isinstance(layer, partial) else {}
         declared = getattr(kind, "DEPLOYED", {}) | (getattr(kind, "DEPLOYED_SPARSE", {}) if is_sparse else {})
-        # A user's subclass inherits the declaration, but its own `__init__` may take none of these.
+        # A user's subclass inherits `DEPLOYED`, but its own `__init__` may not accept these parameters.
         values |= {name: value for name, value in declared.items() if name not in given and name in _defaults(layer)}
     return configured(stack, values) if values else stack
 

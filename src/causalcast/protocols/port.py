@@ -1,4 +1,4 @@
-"""The port: all that a protocol and its host may say to each other.
+"""The port: the complete interface between a protocol's state machine and the host that runs it.
 
 Theory of operation. A *process* is a state machine without clock, socket, thread or randomness of its own. Its host
 feeds it (`Process`: start, broadcast, receive, timer, take) and it acts only by calling its host back (`Port`: send,
@@ -7,7 +7,7 @@ virtual time, drive the same objects. So the explorer and the simulator check th
 check what the hosts on sockets add, such as bootstrap, failure detection and graceful shutdown, which have wire
 messages of their own. `causalcast.testing` and the fault plans of `tools/chaos` run those hosts.
 
-Three rules make that work:
+Three rules make this design work:
 
 * The host calls a process one call at a time, never from inside one of the port's methods.
 * `deliver` and `stable` put an event in the application's queue. When the application *receives* an event the host
@@ -16,10 +16,10 @@ Three rules make that work:
 * Timers are data: a value set again replaces its earlier setting, and comes back through `timer` when it is due. A
   timer is a string, or a tuple that begins with one; that string says to which layer it belongs.
 
-Links come in two kinds, and a stack says which it is made for. *Durable* links stand between all members: a message
-sent to a member arrives once, however often the connection breaks meanwhile, and whichever of the two restarts with
-its journal; nobody is told of a broken one. *Session* links are what overlays are made of: a process says `connect` to
-those it wants to hear of, messages arrive in the order sent while the link lasts, and `link_down` is its end.
+Links come in two kinds, and a stack declares which kind it needs. *Durable* links connect all members. A message sent
+to a member arrives once, however often the connection breaks, and even if either end restarts with its journal. A
+broken connection is not reported. Overlays use *session* links. A process calls `connect` for each peer whose failure
+it wants reported, messages arrive in order while the link lasts, and `link_down` reports its end.
 """
 
 from __future__ import annotations
@@ -54,7 +54,7 @@ class WireMessage(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """Base of every message between processes: typed, immutable, shared by all who receive it."""
 
     def carries(self, roster: Roster) -> list[CarriedMessage]:
-        """Return the application's messages of which this frame is a copy. Link rows and probes count by it.
+        """Return the application messages that this frame carries, for trace rows and traffic measurements.
 
         A class with a payload of its own overrides this. Any other frame carries what the frames within it carry,
         in whichever structs and collections they lie. `roster` names the places of version vectors. Costs O(fields),
@@ -81,7 +81,7 @@ def _may_contain_frames(kind: type) -> bool:
     """Return whether any field of the struct `kind` is declared as more than scalars and collections of scalars."""
     try:
         hints = [field.type for field in msgspec.structs.fields(kind)]
-    except NameError, AttributeError, TypeError:  # an annotation that only a type checker can resolve
+    except NameError, AttributeError, TypeError:  # the annotation names a type that is not importable at run time
         return True
     for hint in hints:
         if get_origin(hint) in _COMPOSITES and get_args(hint):
@@ -95,13 +95,13 @@ class BroadcastMessage(WireMessage, frozen=True, array_like=True, gc=False):
     """A message that a dissemination layer brings to every member."""
 
     origin: str
-    """Who broadcast it; for what is disseminated directly, also who sent it."""
+    """The member that broadcast the message. With direct dissemination it is also the sender on the link."""
 
     def carries(self, roster: Roster) -> list[CarriedMessage]:
         """Return the messages in this frame. A class with a payload overrides this.
 
-        Protocols that were written before 0.5 cannot have done so. For them the contract of those releases holds:
-        the fields `counter` and `payload`, with an optional `topic`, declare one message.
+        Protocols that were written before 0.5 have no such override. For them the earlier contract holds: the fields
+        `counter` and `payload`, with an optional `topic`, declare one message.
         """
         found = super().carries(roster)
         own: Any = self
@@ -123,7 +123,7 @@ class Random(Protocol):
 
 
 class Port(Protocol):
-    """What a host offers to the process it runs."""
+    """The services that a host offers to the protocol process that it runs: network, timers and event queue."""
 
     @property
     def name(self) -> ProcessId:
@@ -131,10 +131,10 @@ class Port(Protocol):
 
     @property
     def random(self) -> Random:
-        """Randomness; the same seed gives the same run."""
+        """The source of randomness. Equal seeds give identical executions."""
 
     def now_ns(self) -> int:
-        """The host's time in nanoseconds; never goes back. For delays, never for order."""
+        """Return the host's monotonic time in nanoseconds. Use it for delays, never to order messages."""
 
     def send(self, destinations: Sequence[ProcessId], message: WireMessage) -> None:
         """Send one message to several processes; each link delivers it at most once, or it fails with the link.
@@ -146,67 +146,69 @@ class Port(Protocol):
         """Queue a message for the application. A protocol delivers either none of its own messages or all of them."""
 
     def stable(self, tag: Tag, topic: str = "") -> None:
-        """Queue the news that a message is causally stable here."""
+        """Queue the notification that a message is causally stable at this process."""
 
     def announce(self, event: Event) -> None:
-        """Queue any other news for the application: who came and went, which subscriptions are complete."""
+        """Queue any other event for the application, such as a membership change or a completed subscription."""
 
     def connect(self, peer: ProcessId) -> None:
-        """Keep a session link to `peer`; what is sent before it stands waits for it.
+        """Open and keep a session link to `peer`. Messages that are sent before it is established are queued.
 
-        `Process.link_down(peer)` is called once if it cannot be made or when it breaks; then it is forgotten. To send
-        to a process without having said `connect` uses a link for that once: it arrives, or nobody is told.
+        `Process.link_down(peer)` is called once if the link cannot be opened or breaks, and the host then forgets the
+        link. A send without `connect` uses a temporary link, whose failure is not reported.
         """
 
     def disconnect(self, peer: ProcessId) -> None:
-        """Close the session link to `peer` behind what was sent on it. The other side is told, this one is not."""
+        """Close the session link to `peer` after flushing it. The peer is notified, but this process is not."""
 
     def retire(self) -> None:
-        """This process has left: once what it sent and queued is through, its host stops it."""
+        """Tell the host that this process has left. The host stops it once its messages and events are flushed."""
 
     def set_timer(self, delay_ns: int, timer: Timer) -> None:
-        """Call `Process.timer(timer)` after `delay_ns`; replaces an earlier setting of the same value."""
+        """Call `Process.timer(timer)` after `delay_ns`; replaces an earlier setting of an equal `timer`."""
 
     def cancel_timer(self, timer: Timer) -> None:
-        """Forget a timer; nothing happens if it is not set."""
+        """Cancel `timer`. Nothing happens if it is not set."""
 
 
 class Process(Protocol):
-    """What a host drives: one process of a stack. See the module for the rules of the two sides."""
+    """The interface through which a host drives one process of a stack. The module's docstring has the rules."""
 
     def start(self) -> None:
-        """Called once, before anything else."""
+        """Start the process. The host calls this once, before any other method."""
 
     def broadcast(self, payload: bytes, topic: str = "") -> Tag:
-        """The application broadcasts now; the tag is made now, from what it has taken so far.
+        """Broadcast `payload`, tagged with the causal past that the application has consumed so far.
 
         Raises `UnsupportedByStackError` for a topic where the stack has none, `NotAMemberError` before its join is
         complete and after it has left.
         """
 
     def receive(self, sender: ProcessId, message: WireMessage) -> None:
-        """A message arrived over the link from `sender`.
+        """Handle a message that has arrived over the link from `sender`.
 
         Raises `ProtocolViolationError` if no correct process sends it; the state is then as it was before.
         """
 
     def timer(self, timer: Timer) -> None:
-        """A timer is due."""
+        """Handle the expiry of `timer`."""
 
     def take(self, event: Event) -> None:
-        """The application is about to receive this event; called in the order in which events were queued."""
+        """Record that the application is about to consume `event`. The host calls this in the order of queueing."""
 
     def pending(self, origin: ProcessId) -> int:
-        """How many messages of `origin` are here and not delivered yet. A host stops reading a link at a bound:
-        the first missing cause of anything pending is never behind a message of the same origin, so reading of its
-        own link goes on and the bound cannot block for ever (direct dissemination over FIFO links).
+        """Return how many messages of `origin` have arrived and are not delivered yet.
+
+        A host stops reading a link when this count reaches a bound. With direct dissemination over FIFO links that
+        cannot deadlock: the first missing cause of a pending message is never behind a pending message of its own
+        origin, so the host keeps reading that origin's link.
         """
 
     @property
     def unstable(self) -> int:
-        """How many of its own messages are not stable here yet; 0 where the stack has no stability."""
+        """The number of this process's messages that are not causally stable yet; 0 if the stack has no stability."""
 
-    # What only some stacks can do; the others raise `UnsupportedByStackError`.
+    # The methods below are optional. A stack that lacks a capability raises `UnsupportedByStackError`.
 
     def join(self, contact: ProcessId) -> None:
         """Become a member through `contact`; called after `start` at a process that knows nobody else.
@@ -218,42 +220,42 @@ class Process(Protocol):
         """Stop being a member. Complete when `MembershipChanged` names this process among the left."""
 
     def suspect(self, peer: ProcessId) -> None:
-        """A failure detector, or the operator, takes `peer` for crashed. It may be wrong."""
+        """Handle the suspicion, by a failure detector or an operator, that `peer` has crashed. It may be wrong."""
 
     def trust(self, peer: ProcessId) -> None:
-        """What was said with `suspect` was wrong: `peer` is there. Nothing happens if it is not suspected."""
+        """Withdraw the suspicion that `peer` has crashed. Nothing happens if it is not suspected."""
 
     def link_down(self, peer: ProcessId) -> None:
-        """The session link to `peer`, for which this process had said `connect`, is gone, with what was on it."""
+        """Handle the failure of the session link that `connect` opened to `peer`. Messages in flight are lost."""
 
     def subscribe(self, topic: str) -> None:
-        """Ask for all that is published to `topic`; complete with the event `Subscribed`."""
+        """Subscribe to `topic`. The event `Subscribed` signals completion."""
 
     def unsubscribe(self, topic: str) -> None:
-        """Ask for no more of `topic`; complete with the event `Unsubscribed`."""
+        """Unsubscribe from `topic`. The event `Unsubscribed` signals completion."""
 
     def preset(self, topic: str, subscribers: Sequence[ProcessId]) -> None:
-        """These subscribe to `topic` from the start, and everybody knows: told to every process, before any message.
+        """Declare the initial `subscribers` of `topic`. The host calls this on every process, before any message.
 
-        At a subscriber it is complete with `Subscribed`, as if it had asked.
+        Each subscriber gets the event `Subscribed`, as if it had called `subscribe`.
         """
 
     def snapshot(self) -> bytes:
-        """All that the process must not forget when it crashes: `Stack.recover` makes a process of it again."""
+        """Serialise all state that must survive a crash. `Stack.recover` rebuilds the process from the result."""
 
     def tables(self) -> dict[str, int]:
-        """By name, how much each table contains. Empty: the stack says nothing of its tables."""
+        """Return the number of entries in each internal table, by name; empty if the stack reports no tables."""
 
     @property
     def standing(self) -> frozenset[str]:
-        """Those `tables` that contain something at rest as well: views, and what is known of each link.
+        """The names of the `tables` that may be nonempty while the group is idle, such as views and per-link state.
 
-        All others must be empty when nothing is left to do (property P7).
+        All other tables must be empty when no work is left (property P7).
         """
 
 
 def fast_paths[Layer](process: Process, layer: Layer) -> Layer:
-    """Return what a host calls to hand `layer` many messages at once, past `Process.receive` and the `Port`.
+    """Return the object through which a host passes `layer` whole batches, bypassing `Process.receive` and `Port`.
 
     That is `layer` itself, unless a wrapper of `process` has a method `observe_fast_paths`, which returns a stand-in.
     A host asks once for each process, so the paths cost nothing more while nobody observes them.

@@ -11,7 +11,7 @@ Release: TypeAlias = tuple[int, ...]
 """The three numbers of a version. Compare it by `<` or `>=` with the release that brought a rule."""
 
 CURRENT: Final[Release] = (sys.maxsize,)
-"""The running code, which has the rules of all releases."""
+"""The pseudo-release of the running code, which compares greater than every real release."""
 
 
 @lru_cache(maxsize=16)

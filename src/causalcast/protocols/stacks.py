@@ -1,4 +1,4 @@
-"""Stacks: membership, dissemination and ordering put together, and what the combination promises and costs."""
+"""Protocol stacks: combinations of membership, dissemination and ordering layers, with guarantees and costs."""
 
 from __future__ import annotations
 
@@ -45,53 +45,53 @@ SOCKETS: Final = {
 
 @dataclass(frozen=True, slots=True)
 class Stack:
-    """An entry of the registry: how to build one process of it, and what its users may rely on."""
+    """A registered protocol stack: how to build one of its processes, and which guarantees it gives."""
 
     name: str
     summary: str
     membership: Callable[[Port, Roster], Membership]
     dissemination: Callable[[Port, Any], Dissemination]
-    """Makes the dissemination from the port and the membership."""
+    """The factory of the dissemination layer, which takes the port and the membership layer."""
     ordering: Callable[[Port, Any, Any], Ordering]
-    """Makes the ordering from the port, the membership and the dissemination."""
+    """The factory of the ordering layer, which takes the port, the membership layer and the dissemination layer."""
     wire_types: tuple[type[WireMessage], ...]
-    """All messages of all layers."""
+    """The wire message types of all layers of the stack."""
     promises: frozenset[str]
     dynamic: bool
-    """Whether members may come and go while it runs."""
+    """Whether members may join and leave while the group runs."""
     fifo_links: bool
     """Whether the stack needs links that keep order."""
     message_cost: str
     process_cost: str
     source: str
     session_links: bool = False
-    """Whether the stack is made for session links rather than durable ones: see `port`."""
+    """Whether the stack uses session links, which report failures, instead of retransmitting links: see `port`."""
     topics: bool = False
     """Whether the stack carries topics."""
     topic_message: type[WireMessage] | None = None
-    """Of a stack whose topics are groups of their own over the same links (see `topics`): what carries their messages;
-    it is one of `wire_types` too.
+    """The envelope type for a topic's messages, if each topic runs as a separate group over shared links (see
+    `topics`). It is also in `wire_types`.
     """
     suspects: bool = False
-    """Whether its static members are told who is taken for crashed (`suspect`), and when that was wrong (`trust`)."""
+    """Whether the stack's fixed members are told of suspected crashes (`suspect`) and of their withdrawal (`trust`)."""
     recovers: bool = False
-    """Whether its processes can be made again from what they wrote down: the ordering is `Recoverable`."""
+    """Whether the stack's processes can be restored from a snapshot: the ordering is `Recoverable`."""
     one_order: bool = False
     """Whether topics are labels within one causal order, with counters that run over all of them."""
     survives_crashes: bool = True
-    """False for baselines that repair nothing: they keep P2 only in runs without a crash."""
+    """False for baselines without repair, which guarantee agreement (P2) only in runs without a crash."""
     sockets: Literal["service", "fixed", "experiment"] = "experiment"
-    """What it is fit for on sockets: see `SOCKETS`."""
+    """The stack's suitability for deployment on a real network: see `SOCKETS`."""
     across_topics: bool = False
-    """Whether P3 holds between topics although each has its own counters."""
+    """Whether causal order (P3) holds across topics, although each topic has its own counters."""
     evicts: bool = False
-    """Whether its members put out, for good, a member that their host says to `suspect`."""
+    """Whether the stack's members permanently evict a member that their host reports through `suspect`."""
     offers: frozenset[Capability] = frozenset()
-    """Its capabilities that follow from no other field."""
+    """The stack's capabilities that no other field implies."""
 
     @property
     def capabilities(self) -> frozenset[Capability]:
-        """What an application can ask of it on sockets."""
+        """The features of this stack that an application can use on a real network."""
         implied: dict[Capability, bool] = {
             "peers": True,
             "join": self.dynamic,
@@ -109,7 +109,7 @@ class Stack:
 
     @property
     def relies_on_detection(self) -> bool:
-        """Whether its processes must be told who has crashed. Over session links, the end of a link tells them."""
+        """Whether the stack needs a failure detector. With session links, a broken link reports the crash instead."""
         return not self.session_links and (self.suspects or self.relays or self.evicts)
 
     @property
@@ -119,34 +119,34 @@ class Stack:
 
     @property
     def orders_plain_topics(self) -> bool:
-        """Whether it promises that at least as long as no topic has a scope, which only trees know."""
+        """Whether the stack guarantees causal order across topics while no topic has a scope, a LoCaMu feature."""
         return self.orders_topics
 
     @property
     def relays(self) -> bool:
-        """Whether its fixed members hand each other the messages of one that their host says to `suspect`."""
+        """Whether the stack's fixed members relay the messages of a member that their host suspects of a crash."""
         return self.dissemination is Relay and set(Relay.wire_types) <= set(self.wire_types)
 
     def plain_name(self, text: str) -> str:
-        """Return `text` as a member's name in which no character has a meaning to this stack."""
+        """Escape `text` as a member name, so that none of its characters has a special meaning to this stack."""
         return text
 
     def text_of_names(self, text: str) -> str:
-        """Undo `plain_name` in `text`, which is a name or a sentence with names."""
+        """Unescape the member names that `plain_name` produced in `text`, which is a name or a sentence with names."""
         return text
 
     def text_of_topic(self, topic: str) -> str:
-        """Undo `plain_topic`."""
+        """Unescape a topic that `plain_topic` has produced."""
         return topic
 
     def plain_topic(self, text: str) -> str:
-        """Return `text` as a topic in which no character has a meaning to this stack."""
+        """Escape `text` as a topic, so that none of its characters has a special meaning to this stack."""
         return text
 
     def process(self, port: Port, roster: Roster) -> StackProcess:
         """One process of this stack, for the member that `port` names.
 
-        `roster` has the members the group starts with; of a process that will join, itself alone.
+        `roster` has the group's initial members. For a process that will join, it has only that process.
         """
         process = self.of_topic(port, roster)
         if self.topic_message is not None:
@@ -154,16 +154,16 @@ class Stack:
         return process
 
     def of_topic(self, port: Port, roster: Roster) -> StackProcess:
-        """The process of a topic that is a group of its own; `port` stands before that of the whole process."""
+        """Build the protocol instance of one topic that runs as a separate group. `port` wraps the process's port."""
         membership = self.membership(port, roster)
         dissemination = self.dissemination(port, membership)
         kind = LabellingProcess if self.one_order else RelayingProcess if self.relays else StackProcess
         return kind(membership, dissemination, self.ordering(port, membership, dissemination))
 
     def recover(self, port: Port, roster: Roster, snapshot: bytes) -> Process:
-        """The process of which `snapshot` was taken, as it was then; no `start` follows.
+        """Rebuild a process from its `snapshot`. The host must not call `start` on the result.
 
-        Raises `UnsupportedByStackError` where nothing is written down, `SnapshotError` for other bytes.
+        Raises `UnsupportedByStackError` if the stack has no snapshots, and `SnapshotError` for an invalid snapshot.
         """
         if not self.recovers:
             raise UnsupportedByStackError(f"processes of {self.name!r} write nothing down: they cannot recover")
@@ -175,12 +175,12 @@ class Stack:
         return process
 
     def decoder(self) -> msgspec.msgpack.Decoder[WireMessage]:
-        """Decodes, and checks the types of, the wire messages of this stack and of no other."""
+        """Return a type-checking decoder that accepts only the wire messages of this stack."""
         return msgspec.msgpack.Decoder(any_of(self.wire_types))
 
 
 class ProcessState(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """What a process writes down: the state of its ordering, and the whole state of each topic."""
+    """The snapshot of a process: the state of its ordering layer, and the whole state of each topic."""
 
     ordering: bytes
     topics: dict[str, bytes]
@@ -193,7 +193,7 @@ class StackProcess(BaseProcess):
     __slots__ = ("_receivers", "_topics", "dissemination", "membership", "ordering", "rules")
 
     takes_runs = True
-    """Whether a host may hand consecutive messages straight to `ordering`. A wrapper that watches `receive` says no."""
+    """Whether a host may pass message batches straight to `ordering`. False in a wrapper that observes `receive`."""
 
     def __init__(self, membership: Membership, dissemination: Dissemination, ordering: Ordering) -> None:
         self.membership = membership
@@ -207,10 +207,10 @@ class StackProcess(BaseProcess):
         self._receivers.update(dict.fromkeys(membership.wire_types, membership.receive))
         self._topics: TopicProcesses | None = None
         self.rules = CURRENT
-        """The release whose rules apply. It is an earlier one only during a replay."""
+        """The library release whose protocol rules apply. It is an earlier release only during a journal replay."""
 
     def carry(self, topics: TopicProcesses) -> None:
-        """Give this process `topics`, each of which is a group of its own."""
+        """Attach the per-topic protocol instances `topics`, each of which runs as a separate group."""
         self._topics = topics
         self._receivers[topics.message] = topics.receive
 
@@ -219,7 +219,10 @@ class StackProcess(BaseProcess):
         self._receivers[kind] = receiver
 
     def follow_rules_of(self, release: Release) -> None:
-        """Behave as a process of `release` did, to replay its inputs. `CURRENT` ends that. See `protocols.earlier`."""
+        """Follow the protocol rules of `release` to replay its inputs, until called with `CURRENT`.
+
+        See `protocols.earlier`.
+        """
         if release != self.rules:
             from causalcast.protocols import earlier  # noqa: PLC0415 - it extends the layers, which import this module
 
@@ -262,7 +265,7 @@ class StackProcess(BaseProcess):
 
     @property
     def receiver(self) -> Callable[[ProcessId, WireMessage], None]:
-        """What a host may call instead of `receive`, to pass by layers that would only hand a message on."""
+        """A faster equivalent of `receive`, which bypasses layers that would only forward the message."""
         if type(self.dissemination) is not Direct or type(self).receive is not StackProcess.receive:
             return self.receive
         kinds = self.ordering.wire_types
@@ -336,7 +339,7 @@ class StackProcess(BaseProcess):
         return _encode(ProcessState(cast("Recoverable", self.ordering).snapshot(), topics, relay))
 
     def restore(self, snapshot: bytes) -> None:
-        """Continue from `snapshot`, instead of `start`."""
+        """Restore the process from `snapshot`. The host calls this instead of `start`."""
         state = _decode_state(snapshot)
         cast("Recoverable", self.ordering).restore(state.ordering)
         if state.relay is not None and isinstance(self.dissemination, Relay):
@@ -374,7 +377,7 @@ class RelayingProcess(StackProcess):
 
 
 class LabellingProcess(StackProcess):
-    """A process whose ordering carries topics itself: see `Stack.one_order`."""
+    """A process whose ordering layer treats topics as labels within one causal order: see `Stack.one_order`."""
 
     __slots__ = ()
 

@@ -1,4 +1,4 @@
-"""The stacks that Younes 2023 measures `tcb` against, and `tcb` as printed and without stability (chapter 8)."""
+"""The baselines that Younes 2023, chapter 8, compares with `tcb`, and `tcb` as published and without stability."""
 
 from __future__ import annotations
 

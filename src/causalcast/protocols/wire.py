@@ -1,13 +1,13 @@
-"""What both hosts must agree on about bytes."""
+"""The constants of the wire format that the socket host and the simulator share."""
 
 from typing import Final
 
 import msgspec
 
 FRAME_HEADER_BYTES: Final = 13
-"""A frame's length (4), kind (1) and number (8), before the encoded message."""
+"""The size of the header before each encoded message: the frame's length (4), kind (1) and sequence number (8)."""
 
 UNDECODABLE: Final = (msgspec.DecodeError, UnicodeDecodeError, RecursionError)
-"""What decoding raises of bytes that are no message: msgspec leaves text that is no UTF-8, and nesting without end, to
-exceptions that are not its own.
+"""The exceptions that decoding malformed bytes can raise. msgspec does not wrap the errors for invalid UTF-8 and for
+excessive nesting in its own exception.
 """

@@ -1,4 +1,4 @@
-"""Dissemination layers for a fixed group: how a message reaches every member. Each system has its own besides."""
+"""Dissemination layers, which bring a message to every member of a fixed group. Dynamic protocols have their own."""
 
 from causalcast.protocols.dissemination.direct import Direct
 

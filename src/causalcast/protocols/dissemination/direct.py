@@ -1,7 +1,7 @@
 """Direct dissemination: the broadcaster sends to every member itself (Younes 2023, section 4.2.1).
 
-Keeps P1 and P2 among processes that do not crash, over links that lose nothing. One message per member and
-broadcast, one hop.
+It guarantees integrity (P1) and agreement (P2) among processes that do not crash, over links that lose nothing. One
+message per member and broadcast, one hop.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ class Direct(Dissemination):
         self._port.send(self._membership.neighbours, message)
 
     def receive(self, sender: ProcessId, message: Any) -> None:
-        """Pass `message` up; raises `ProtocolViolationError` if `sender` speaks for somebody else."""
+        """Pass `message` up; raises `ProtocolViolationError` if `sender` is not the message's origin."""
         if message.origin != sender:
             raise ProtocolViolationError(f"{sender!r} sent a message in the name of {message.origin!r}")
         self.upward(message)

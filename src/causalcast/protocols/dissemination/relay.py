@@ -1,11 +1,12 @@
 """Direct dissemination that survives a sender's crash in mid-broadcast: lazy reliable broadcast.
 
 Each process keeps the latest messages of the others. Once it suspects an origin it *offers* them to everybody, and
-sends them to those that say they lack some. A process that got messages this way offers them too, so one suspicion at
-one process that has them is enough, and a wrong one costs only the offers. While nobody is suspected it sends what
-`Direct` sends.
+sends them to the members that say they lack some. A process that got messages this way offers them too, so one
+suspicion at one process that has them is enough, and a wrong suspicion costs only the offers. While nobody is suspected
+it sends what `Direct` sends.
 
-Keeps P1, and P2 unless a survivor lacks more of the crashed member than is kept: see the bounds below. Source: ours.
+It guarantees integrity (P1), and agreement (P2) unless a survivor lacks more of the crashed member than is kept: see
+the bounds below. Source: ours.
 
 These stacks relay only after a suspicion because they are baselines, which must send exactly what the published
 algorithms send when nothing fails.
@@ -32,26 +33,26 @@ if TYPE_CHECKING:
     from causalcast.protocols.port import Port, Timer
 
 KEPT_UNSTABLE: Final = (65_536, 64 * 2**20)
-"""Messages and payload bytes kept of each origin while they are unstable: all that a sender can be ahead."""
+"""The most unstable messages and payload bytes kept per origin for relaying: as far as a sender can be ahead."""
 
 KEPT_LATEST: Final = (4_096, 16 * 2**20)
-"""The same where the ordering has no stability, so that they are always kept."""
+"""The most recent messages and payload bytes kept per origin for relaying, if the ordering has no stability."""
 
 TRIM_MESSAGES: Final = 64
-"""The bounds are applied once in so many messages of an origin, and whenever its bytes exceed the smaller bound."""
+"""The number of an origin's messages between two trims of its relay buffer. Exceeding 16 MiB also trims it."""
 
 OFFER_TIMER: Final = "relay.offer"
 OFFER_DELAY_NS: Final = 100_000_000
-"""Messages that arrive within this time share one offer."""
+"""How long to gather messages of a suspected origin before one offer announces them to the other members."""
 
 
 class Offer(WireMessage, frozen=True, array_like=True, gc=False, omit_defaults=True, tag=91):
-    """The sender has messages of `member`, up to `last`."""
+    """An announcement that the sender can relay the messages of `member` up to the counter `last`."""
 
     member: str
     last: int
     suffix: int | None = None
-    """The suffix in the ids of these messages, if they have one. The receiver may never have met `member`."""
+    """The suffix in the ids of the offered messages, if any. The receiver may never have been connected to `member`."""
 
 
 class Want(WireMessage, frozen=True, array_like=True, gc=False, tag=92):
@@ -63,27 +64,27 @@ class Want(WireMessage, frozen=True, array_like=True, gc=False, tag=92):
 
 @dataclass(slots=True)
 class RelayWindow:
-    """The kept messages of one origin."""
+    """The buffer of one origin's recent messages, kept for relaying in case the origin crashes."""
 
     messages: list[Any] = field(default_factory=list)
-    """Those up to `last`, in order and without a gap.
+    """The buffered messages up to the counter `last`, in order and without a gap.
 
-    Of a `TaggedMessage` that follows only the one before it the payload may stand alone. A burst leaves thousands
-    of them, and keeping their other objects alive slows every delivery.
+    For a `TaggedMessage` that depends only on its predecessor, only the payload may be stored. A burst leaves thousands
+    of such messages, and keeping their other objects alive slows every delivery.
     """
     ahead: dict[int, Any] = field(default_factory=dict)
-    """The messages behind a gap, by counter."""
+    """The messages that arrived out of order, beyond a gap, by counter."""
     last: int = 0
     size: int = 0
-    """Bytes of the payloads."""
+    """The total size of the buffered payloads, in bytes."""
 
     @property
     def dropped(self) -> int:
-        """The highest counter that is not kept any more."""
+        """The highest counter whose message has been dropped from the buffer."""
         return self.last - len(self.messages)
 
     def add(self, counter: int, message: Any) -> bool:
-        """Keep a message; returns whether it is new."""
+        """Buffer `message` for relaying, and return whether it is new."""
         if counter <= self.last or counter in self.ahead:
             return False
         self.ahead[counter] = message
@@ -101,7 +102,7 @@ class RelayWindow:
         ] + ahead
 
     def trim(self, stable: int, most: int, most_bytes: int) -> None:
-        """Drop the messages up to `stable`, and the oldest of those beyond the bounds."""
+        """Drop the messages up to `stable`, and the oldest messages beyond `most` messages or `most_bytes` bytes."""
         messages = self.messages
         while messages or self.ahead:
             count = max(stable - self.dropped, len(messages) + len(self.ahead) - most, self.size > most_bytes)
@@ -121,17 +122,17 @@ class RelayWindow:
 
 
 class RelayState(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """What `Relay` must not forget."""
+    """The state of the relaying dissemination layer (`Relay`), as a snapshot stores it."""
 
     windows: list[tuple[str, int, list[bytes]]]
-    """Origin, `RelayWindow.dropped` and the encoded messages."""
+    """For each origin: its name, the highest dropped counter, and its encoded buffered messages."""
     suspected: list[str]
     wanted: list[str]
     to_offer: list[str]
 
 
 class Relay(Direct):
-    """`Direct` among fixed members, who hand each other the messages of a suspected one."""
+    """Direct dissemination among fixed members, which relay the messages of a member that is suspected of a crash."""
 
     __slots__ = ("_counted", "_roster", "_slots", "_to_offer", "_wanted", "_windows", "stable_count", "suspected")
 
@@ -141,19 +142,19 @@ class Relay(Direct):
     def __init__(self, port: Port, membership: StaticMembership) -> None:
         super().__init__(port, membership)
         self.stable_count: Callable[[ProcessId], int] | None = None
-        """The ordering's, if it has one: how many messages of an origin everybody has."""
+        """The ordering layer's function that counts an origin's stable messages; `None` without stability."""
         self.suspected: set[ProcessId] = set()
         self._roster = membership.roster
         self._slots = membership.roster.slots
         self._windows: defaultdict[ProcessId, RelayWindow] = defaultdict(RelayWindow)
         self._counted: type | None = None
-        """The type of the ordering's messages, if they have a `counter`."""
+        """The class of the ordering layer's messages if they have a `counter` field, which enables a fast path."""
         self._wanted: set[ProcessId] = set()
-        """Origins whose messages were asked of others."""
+        """The origins whose messages this process has requested from other members, and so accepts from a relay."""
         self._to_offer: set[ProcessId] = set()
 
     def __getstate__(self) -> bytes:
-        # The explorer compares states by it: the order of arrival says nothing of the process.
+        # The state-space explorer compares states by this value, which must not depend on the order of arrival.
         return _encode(self.snapshot())
 
     def receive(self, sender: ProcessId, message: Any) -> None:
@@ -162,7 +163,7 @@ class Relay(Direct):
         if kind is self._counted and message.origin == sender and sender not in self.suspected:
             window = self._windows[sender]
             counter = message.counter
-            if counter == window.last + 1 and not window.ahead:  # nearly always: the same as below, in fewer steps
+            if counter == window.last + 1 and not window.ahead:  # a fast path for the usual, in-order case
                 self.upward(message)
                 payload = message.payload
                 bare = kind is TaggedMessage and message.context == ((sender, window.last),) and type(payload) is bytes
@@ -199,7 +200,7 @@ class Relay(Direct):
             self._to_offer.add(origin)
 
     def _counter(self, message: Any) -> int:
-        """0 for the message of an ordering that has neither dots nor vectors: it is not kept."""
+        """Return the origin's counter of `message`, or 0 if it has neither a dot nor a vector and is not buffered."""
         counts = getattr(message, "counts", None)
         return int(getattr(message, "counter", 0) or (counts[self._slots[message.origin]] if counts else 0))
 
@@ -210,7 +211,7 @@ class Relay(Direct):
             window.trim(self.stable_count(origin), *KEPT_UNSTABLE)
 
     def offer(self, origin: ProcessId) -> None:
-        """Tell the others how far the messages of `origin` are here."""
+        """Tell the other members up to which counter this process can relay the messages of `origin`."""
         window = self._windows.get(origin)
         others = [name for name in self._membership.neighbours if name != origin]
         has_messages = window is not None and (window.messages or window.ahead)
@@ -219,7 +220,7 @@ class Relay(Direct):
             self._port.send(others, Offer(origin, max(window.ahead, default=window.last), suffix))
 
     def timer(self, timer: Timer) -> None:
-        """Offer the messages that have come since the timer was set."""
+        """Announce the relayable messages that have arrived since the offer timer was set."""
         origins = sorted(self._to_offer)
         self._to_offer = set()
         for origin in origins:
@@ -240,7 +241,7 @@ class Relay(Direct):
             self._port.send((sender,), Want(origin, window.last))
 
     def snapshot(self) -> RelayState:
-        """The state to write down."""
+        """Return the relay's buffers and suspicions for a snapshot."""
         windows = [
             (origin, window.dropped, list(map(_encode, window.after(origin, 0))))
             for origin, window in sorted(self._windows.items())

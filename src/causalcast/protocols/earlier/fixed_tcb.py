@@ -1,4 +1,4 @@
-"""A process of the fixed stack `tcb` continues as a founder of `tcb-dynamic`, with the same dots and tags.
+"""Converts a process of the fixed stack `tcb` to an initial member of `tcb-dynamic`, preserving dots and tags.
 
 `runtime.journal.earlier.fixed_tcb` calls this module when it converts a journal.
 
@@ -39,20 +39,20 @@ if TYPE_CHECKING:
 
 
 def message_of(message: WireMessage, sender: ProcessId) -> WireMessage:
-    """The message of `tcb-dynamic` that replaces one that `sender` has on a link."""
+    """Convert a `tcb` message that `sender` has buffered on a link to its `tcb-dynamic` equivalent."""
     match message:
         case TaggedMessage():
             return _dotted(message) if message.origin == sender else Carried((_dotted(message),))
         case Phantom():
             return _spoken(message)
-    # An offer or request of the relay: repair does that work now, but the frame keeps its number.
+    # Repair replaces the relay's offers and requests. An empty message keeps the frame's sequence number in use.
     return Carried(())
 
 
 def snapshot_of(
     snapshot: bytes, roster: Roster, name: ProcessId, buffered: Iterable[WireMessage], suffixes: Mapping[ProcessId, int]
 ) -> bytes:
-    """The snapshot of `tcb-dynamic` for that of `tcb`; `buffered` is what the links of `name` still buffer.
+    """Convert a `tcb` snapshot to `tcb-dynamic`. `buffered` has the messages that the links of `name` still buffer.
 
     The members keep the `suffixes` in their ids. Each becomes a first run, by which later joiners learn it.
 
@@ -108,7 +108,7 @@ def snapshot_of(
 def _nodes(
     old: Sequence[NodeState], roster: Roster, payloads: Mapping[RawDot, bytes]
 ) -> tuple[list[DotNodeState], dict[ProcessId, int]]:
-    """The nodes, and by origin the last payloadless message."""
+    """Return the converted graph nodes, and the counter of each origin's last message whose payload is missing."""
     waits = Counter(dot for node in old for dot in node.succ or ())
     nodes = []
     payloadless: dict[ProcessId, int] = {}
@@ -129,7 +129,7 @@ def _nodes(
 
 
 def _padded(counts: Sequence[int]) -> tuple[int, ...]:
-    """`counts` of messages, followed by as many empty columns of changes."""
+    """Extend a vector of message `counts` with a zero count of membership changes for each member."""
     return (*counts, *[0] * len(counts))
 
 

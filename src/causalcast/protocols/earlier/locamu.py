@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
 
 class EarlierOrdering(TreeOrdering, Earlier):
-    """The ids of messages have no suffix."""
+    """LoCaMu's ordering before 0.8.0, in which message ids have no suffix."""
 
     __slots__ = ()
     before = (0, 8)
@@ -34,7 +34,7 @@ class EarlierOrdering(TreeOrdering, Earlier):
 
 
 class EarlierNeighbourhood(Neighbourhood, Earlier):
-    """A node that has never reported counts as unheard even if it has joined below this one."""
+    """LoCaMu before 0.7.0: a peer that has never reported counts as unheard, even if it joined below this node."""
 
     __slots__ = ()
     before = (0, 7)
@@ -44,7 +44,7 @@ class EarlierNeighbourhood(Neighbourhood, Earlier):
 
 
 class RepeatingRouting(RoutedLoCaMu, Earlier):
-    """A node remembers nothing of a topic that it has quit."""
+    """LoCaMu's routing before 0.11.0, in which a node remembers nothing of a topic that it has stopped carrying."""
 
     __slots__ = ()
     before = (0, 11)
@@ -54,7 +54,10 @@ class RepeatingRouting(RoutedLoCaMu, Earlier):
 
 
 class EarlierRouting(RoutedLoCaMu, Earlier):
-    """In addition, fences always stand, and a former carrier leaves no tombstone."""
+    """LoCaMu's routing before 0.6.0: fences never end, and a node that stops carrying a topic leaves no tombstone.
+
+    As in `RepeatingRouting`, a node also remembers nothing of such a topic.
+    """
 
     __slots__ = ()
     before = (0, 6)
@@ -63,10 +66,10 @@ class EarlierRouting(RoutedLoCaMu, Earlier):
         return copy
 
     def _end_fences(self) -> None:
-        """Keep them."""
+        """Do nothing, since releases before 0.6.0 never remove a routing fence."""
 
     def _unname_the_vouched(self) -> None:
-        """Leave them named."""
+        """Do nothing: before 0.6.0, a child's `Named` entry stays in a route even after its voucher has reported."""
 
     def _needs_tombstone(self, path: str, topic: str) -> bool:
         return False
@@ -86,7 +89,7 @@ class EarlierRouting(RoutedLoCaMu, Earlier):
 
 
 def change_rules(process: StackProcess, release: Release) -> None:
-    """Have `process` follow the rules of `release`, if it is a node of a tree."""
+    """Have `process` follow the rules of `release`, if it is a LoCaMu node."""
     follow(process.ordering, EarlierOrdering, release)
     follow(process.membership, EarlierNeighbourhood, release)
     follow(process.dissemination, EarlierRouting if release < EarlierRouting.before else RepeatingRouting, release)

@@ -1,6 +1,6 @@
 """The rules of Plumtree and CPTCast before 0.10.0. Only schedules need them, since an overlay replays no inputs.
 
-They differ only with `printed=true`, where these releases departed from the listings.
+They differ only with `printed=true`, where these releases departed from the published pseudocode.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 
 class EarlierPlumtree(Plumtree, Earlier):
-    """A duplicate prunes only a link of the tree."""
+    """Plumtree before 0.10.0, in which a duplicate message prunes a link only if it is an eager (tree) link."""
 
     __slots__ = ()
     before = (0, 10)
@@ -32,7 +32,7 @@ class EarlierPlumtree(Plumtree, Earlier):
 
 
 class EarlierCPTCast(CPTCast, Earlier):
-    """A duplicate prunes only a link of the tree, and such a link sends its waiting messages as payloads."""
+    """CPTCast before 0.10.0: a duplicate prunes only an eager link, and such a link sends queued messages in full."""
 
     __slots__ = ()
     before = (0, 10)
@@ -51,6 +51,6 @@ class EarlierCPTCast(CPTCast, Earlier):
 
 
 def change_rules(process: StackProcess, release: Release) -> None:
-    """Have `process` follow the rules of `release`, if it is one of these protocols."""
+    """Have `process` follow the rules of `release`, if it runs Plumtree or CPTCast."""
     follow(process.dissemination, EarlierPlumtree, release)
     follow(process.dissemination, EarlierCPTCast, release)

@@ -1,4 +1,4 @@
-"""This module gives an object the subclass that has an earlier release's rules, and takes it away again."""
+"""Switches an object to a subclass with an earlier release's rules for a replay, and back again afterwards."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ if TYPE_CHECKING:
 
 
 class Earlier:
-    """The second base of a subclass with earlier rules, whose first base is the live class. It adds no attributes.
+    """A mixin without attributes for subclasses that restore an earlier release's rules. It follows the live class.
 
     Python can change an object's class only to one with the same attributes, so each subclass has empty `__slots__`.
     """
@@ -18,9 +18,9 @@ class Earlier:
     __slots__ = ()
 
     before: ClassVar[Release]
-    """The first release that has all of today's rules for the live class."""
+    """The first release whose protocol rules equal today's for this class, so that its replay needs no override."""
     rules: ClassVar[Release]
-    """The release to follow, which is always earlier than `before`."""
+    """The release whose protocol rules the replay follows, which is always earlier than `before`."""
     live: ClassVar[type]
     """The class that the object has outside the replay. It may be a subclass of the first base."""
 

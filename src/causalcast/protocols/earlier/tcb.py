@@ -32,7 +32,7 @@ _UNKNOWN: Final = Departure(None, may_vote=False)
 
 
 class EarlierMembership(DotMembership, Earlier):
-    """A graceful shutdown is reported at once. Before 0.6.0, an unknown member cannot fetch dots."""
+    """Membership before 0.10.0, which reports a shutdown at once. Before 0.6.0, an unknown member cannot fetch dots."""
 
     __slots__ = ()
     before = (0, 10)
@@ -46,9 +46,10 @@ class EarlierMembership(DotMembership, Earlier):
 
 
 class EarlierEvictions(Evictions, Earlier):
-    """No report waits, and one with few dots carries them all. In 0.1.0, so does one with many.
+    """Evictions before 0.9.0: no report is delayed, and a report with few dots carries them all.
 
-    Before 0.6.0, dots count as carried even if the report comes from a member that not all know.
+    In 0.1.0, a report with many dots carries them all too. Before 0.6.0, dots count as carried even if the report comes
+    from a member that not all members know.
     """
 
     __slots__ = ()
@@ -66,17 +67,17 @@ class EarlierEvictions(Evictions, Earlier):
 
 
 class EarlierLedger(DotLedger, Earlier):
-    """The ids of messages have no suffix."""
+    """The ledger before 0.8.0, in which message ids have no suffix."""
 
     __slots__ = ()
     before = (0, 8)
 
     def learn_suffix(self, name: ProcessId) -> None:
-        """Ignore it."""
+        """Do nothing, since releases before 0.8.0 have no suffixes in message ids."""
 
 
 class EarlierOrdering(TCBOrdering, Earlier):
-    """A new run replaces one that was to tell a suffix."""
+    """The ordering before 0.8.0, in which a restart replaces the run number that was to announce the id suffix."""
 
     __slots__ = ()
     before = (0, 8)
@@ -86,7 +87,7 @@ class EarlierOrdering(TCBOrdering, Earlier):
 
 
 class EarlierVotes(Votes, Earlier):
-    """A leaver loses its vote and its place together, when its leave is stable.
+    """Eviction votes before 0.12.0: a leaving member stops voting and counting at once, when its leave is stable.
 
     Before 0.7.0, a vote is never withdrawn. Before 0.6.0, every such leaver counts towards the size of the group.
     """
@@ -108,7 +109,7 @@ class EarlierVotes(Votes, Earlier):
             return super()._is_majority(voters, name, accused)
         electorate = self._electorate()
         this_side = electorate.present - accused
-        # A leaver whose absentees are not known keeps its place.
+        # A departed member still counts in the electorate if it is unknown which members it could not reach.
         departures = {
             leaver: each if name in (absent := each.absent or ()) and this_side.isdisjoint(absent) else _UNKNOWN
             for leaver, each in electorate.departures.items()
@@ -117,7 +118,10 @@ class EarlierVotes(Votes, Earlier):
 
 
 class EarlierRepair(DotRepair, Earlier):
-    """An unknown supplier brings no dots of members under eviction, and is refused without waiting for a report."""
+    """Repair before 0.6.0: an unknown member may supply no dots of members under eviction.
+
+    Such a member is also refused without waiting for an eviction report.
+    """
 
     __slots__ = ()
     before = (0, 6)
@@ -130,7 +134,7 @@ class EarlierRepair(DotRepair, Earlier):
 
 
 class EarlierMulticast(Multicast, Earlier):
-    """That a payload is void at one member does not stand for the answers of the others."""
+    """Multicast before 0.6.0: one member's report that a payload is lost does not replace the others' answers."""
 
     __slots__ = ()
     before = (0, 6)
@@ -140,17 +144,17 @@ class EarlierMulticast(Multicast, Earlier):
 
 
 class EarlierWants(Wants, Earlier):
-    """The members that wait for a payload are not told when it is found void."""
+    """Payload requests before 0.6.0: members that await a payload are not told when it is found to be lost."""
 
     __slots__ = ()
     before = (0, 6)
 
     def voided(self, wanted: PayloadId) -> None:
-        """Tell nobody."""
+        """Do nothing, since releases before 0.6.0 do not announce a lost payload."""
 
 
 class EarlierJoins(Joins, Earlier):
-    """A joiner needs the welcome of all members, and each welcome carries all the dots that the joiner lacks."""
+    """Joins before 0.1.1: a joiner needs a `Welcome` from every member, each with all dots that the joiner lacks."""
 
     __slots__ = ()
     before = (0, 1, 1)
@@ -164,7 +168,7 @@ class EarlierJoins(Joins, Earlier):
 
 
 class EarlierPaging(Paging, Earlier):
-    """There is no backlog on disk."""
+    """The behaviour before 0.1.1, which never pages unstable messages out to disk."""
 
     __slots__ = ()
     before = (0, 1, 1)
@@ -174,7 +178,7 @@ class EarlierPaging(Paging, Earlier):
 
 
 def change_rules(process: StackProcess, old: Release, new: Release) -> None:
-    """Have `process` follow the rules of `new` in place of `old`, if it is one of `tcb-dynamic`."""
+    """Have `process` follow the rules of `new` in place of `old`, if it runs `tcb-dynamic`."""
     if not isinstance(membership := process.membership, DotMembership):
         return
     follow(membership, EarlierMembership, new)

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 
 class EarlierReuseWatch(ReuseWatch, Earlier):
-    """Only the last publication of a wave is compared, and only with a wave that is still kept."""
+    """Counter reuse detection before 0.12.0: only a wave's last message is compared, and only with a retained wave."""
 
     __slots__ = ()
     before = (0, 12)
@@ -33,17 +33,17 @@ class EarlierReuseWatch(ReuseWatch, Earlier):
 
 
 class EarlierHeirs(Heirs, Earlier):
-    """A member that has unsubscribed offers no publications."""
+    """VCube-PS before 0.11.0, in which a member that has unsubscribed offers no messages for repair."""
 
     __slots__ = ()
     before = (0, 11)
 
     def offer(self, topic: PubSubTopic, suspected: int) -> None:
-        """Invite nobody."""
+        """Do nothing, since these earlier releases do not invite peers to request missing messages."""
 
 
 class EarlierBorrowing(Borrowing, Earlier):
-    """Only a subscriber may publish."""
+    """VCube-PS before 0.8.0, in which only a subscriber of a topic may publish to it."""
 
     __slots__ = ()
     before = (0, 8)
@@ -53,7 +53,7 @@ class EarlierBorrowing(Borrowing, Earlier):
 
 
 class EarlierRepairer(Repairer, Earlier):
-    """Every lapse of a link has all members asked in all topics, and nobody is invited to ask."""
+    """VCube-PS repair before 0.7.0: each link outage queries all members in all topics, and sends no invitations."""
 
     __slots__ = ()
     before = (0, 7)
@@ -63,18 +63,18 @@ class EarlierRepairer(Repairer, Earlier):
         return False
 
     def invited(self, topic: PubSubTopic, peer: int) -> None:
-        """Ignore the invitation."""
+        """Ignore a peer's invitation to request missing messages, as releases before 0.7.0 do."""
 
     def _ask_after_lapse(self, topic: PubSubTopic, members: int, *, has_carried: bool) -> None:
         topic.repair.has_lapsed = True
         self.doubt(topic)
 
     def _invite_after_lapse(self, topic: PubSubTopic, peer: int) -> None:
-        """Invite nobody."""
+        """Do nothing, since these earlier releases do not invite peers to request missing messages."""
 
 
 class EarlierCatchUp(CatchUp, Earlier):
-    """Lost publications are skipped for one publisher at a time, and without a `Gap`."""
+    """VCube-PS before 0.5.0, which skips lost messages for one publisher at a time, and emits no `Gap`."""
 
     __slots__ = ()
     before = (0, 5)
@@ -84,11 +84,11 @@ class EarlierCatchUp(CatchUp, Earlier):
             self.skip(topic, {column: counter})
 
     def _announce(self, gaps: tuple[Gap, ...]) -> None:
-        """Tell the application nothing."""
+        """Do nothing, since releases before 0.5.0 do not report lost messages to the application."""
 
 
 def change_rules(process: StackProcess, release: Release) -> None:
-    """Have `process` follow the rules of `release`, if it is one of VCube-PS."""
+    """Have `process` follow the rules of `release`, if it runs VCube-PS."""
     if isinstance(pubsub := process.dissemination, VCubePS):
         follow(pubsub.reuse, EarlierReuseWatch, release)
         follow(pubsub.heirs, EarlierHeirs, release)

@@ -1,4 +1,4 @@
-"""The membership layer of a fixed group. Each system has its own besides."""
+"""The membership layer of a fixed group. Each dynamic protocol has its own membership layer."""
 
 from causalcast.protocols.membership.static import StaticMembership
 

@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
 
 class StaticMembership(Membership):
-    """The roster as given; the neighbours of a process are all others."""
+    """A fixed membership, in which every other member of the roster is a neighbour."""
 
     __slots__ = ("_neighbours", "name", "roster")
 

@@ -1,8 +1,8 @@
 """CBCAST, causal delivery by version vectors.
 
-Source: Younes 2023, algorithm 1 (section 2.4.2.2), with the end-to-end rule of section 3.7.1: the vector of a
-message counts what the application has taken. Keeps P1, P2, P3 and P4. Per message on the wire: one count per
-member. Per process: a vector, and the messages that wait.
+Source: Younes 2023, algorithm 1 (section 2.4.2.2), with the end-to-end rule of section 3.7.1: the vector of a message
+counts what the application has taken. It guarantees P1, P2, P3 and P4. Per message on the wire: one count per member.
+Per process: a vector, and the messages that wait.
 
 | Printed | Here |
 |---|---|
@@ -11,8 +11,8 @@ member. Per process: a vector, and the messages that wait.
 | VC | `_delivered` for deliveries, and `_taken` for the vector of a new message |
 | enqueue | `_waiting` |
 
-Departure from the print: a waiting message is filed under one dot it misses and looked at again when that dot is
-delivered, instead of scanning the queue at every delivery; it moves at most once per member.
+Departure from the thesis: a blocked message is indexed by one dot that it lacks, and is checked again when that dot is
+delivered. So no delivery scans the queue, and a message moves at most once per member.
 """
 
 from __future__ import annotations
@@ -43,12 +43,12 @@ class VectorMessage(BroadcastMessage, frozen=True, array_like=True, gc=False, ta
 
 
 class CBCASTState(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """All that a process must not forget."""
+    """The snapshot of a CBCAST process: its version vectors and its blocked messages."""
 
     taken: list[int]
     delivered: list[int]
     waiting: list[tuple[int, int, list[VectorMessage]]]
-    """Slot and count of a dot that is missing, and the messages filed under it."""
+    """The member index and counter of each missing message, with the messages that are blocked on it."""
 
 
 class CBCAST:
@@ -59,7 +59,7 @@ class CBCAST:
 
     wire_types: ClassVar[tuple[type[BroadcastMessage], ...]] = (VectorMessage,)
     lists_dots = True
-    """Whether a tag lists the dots of its vector. The printed algorithms list none, so timed runs do without."""
+    """Whether tags also list their vector's entries as dots. Benchmarks omit them, as the published algorithms do."""
 
     def __init__(self, port: Port, membership: StaticMembership, dissemination: Direct) -> None:
         roster = membership.roster
@@ -72,9 +72,9 @@ class CBCAST:
         self._taken = [0] * len(roster)
         self._delivered = [0] * len(roster)
         self._waiting: dict[tuple[int, int], list[VectorMessage]] = {}
-        """Slot and count of a dot that is missing here, to the messages filed under it."""
+        """The blocked messages, keyed by the member index and counter of one message that each still lacks."""
         self._here: list[set[int]] = [set() for _ in roster]
-        """For each slot, the counters of messages that wait."""
+        """The counters of each member's messages that have arrived and are not delivered."""
         self._meter = Meter()
 
     def start(self) -> None:
@@ -91,16 +91,16 @@ class CBCAST:
         return tag
 
     def take(self, event: Event) -> None:
-        """The application receives `event`: its vector moves now."""
+        """Record that the application has consumed `event`, by advancing the vector that tags its next broadcast."""
         if isinstance(event, Delivered):
             tag = event.message.tag
             self._taken[self._slots[tag.origin]] = tag.counter
 
     def timer(self, timer: Timer) -> None:
-        """No timers here."""
+        """Do nothing: this ordering layer sets no timers."""
 
     def receive(self, message: BroadcastMessage) -> None:
-        """Deliver the message and what waited for it, or file it under a dot it misses."""
+        """Deliver `message` and the messages that it unblocks, or index it under a predecessor that is missing."""
         if not isinstance(message, VectorMessage):
             return
         slot = self._check(message)
@@ -144,7 +144,7 @@ class CBCAST:
         return Tag(origin, counts[slot], context, counts, self._roster)
 
     def _check(self, message: VectorMessage) -> int:
-        """The slot of its origin. Raises `ProtocolViolationError` on what no correct member sends."""
+        """Validate `message`, and return its origin's roster index. Raises `ProtocolViolationError`."""
         slot = self._check_vector(message.origin, message.counts)
         if message.counts[slot] < 1:
             raise ProtocolViolationError(f"{message.counts} of {message.origin!r} does not count the message itself")
@@ -169,16 +169,16 @@ class CBCAST:
         return len(self._here[self._roster.slot(origin)])
 
     def tables(self) -> dict[str, int]:
-        """The sizes of what must be empty at rest."""
+        """Return the sizes of the tables that must be empty when the group is idle."""
         return {"waiting": sum(map(len, self._here))}
 
     @property
     def unstable(self) -> int:
-        """No stability here."""
+        """Always 0, since this ordering layer does not track causal stability."""
         return 0
 
     def words(self) -> int:
-        """The received and the delivered vector, and vector and origin of each that waits.
+        """Return the words of metadata: two version vectors, and the vector and origin of each blocked message.
 
         Source: Younes 2023, section 8.3.1.2.
         """
@@ -186,21 +186,21 @@ class CBCAST:
         return 2 * size + (size + 1) * sum(map(len, self._here))
 
     def entries(self, message: BroadcastMessage) -> int:
-        """The counts of its vector."""
+        """Return the number of entries in the version vector of `message`."""
         return len(message.counts) if isinstance(message, VectorMessage) else 0
 
     @property
     def operations(self) -> int:
-        """A vector's length for each time that a message is compared with what is delivered."""
+        """The work done so far: the vector's length for each check of whether a message is deliverable."""
         return self._meter.count
 
     def snapshot(self) -> bytes:
-        """See `Recoverable`."""
+        """Serialise the state of this ordering layer for crash recovery; see `Recoverable`."""
         waiting = [(slot, count, messages) for (slot, count), messages in self._waiting.items()]
         return _encode(CBCASTState(self._taken, self._delivered, waiting))
 
     def restore(self, snapshot: bytes) -> None:
-        """See `Recoverable`."""
+        """Restore the state of this ordering layer from `snapshot`; see `Recoverable`."""
         state = _decode_state(snapshot)
         self._taken = state.taken
         self._delivered = state.delivered

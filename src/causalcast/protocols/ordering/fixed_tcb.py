@@ -1,9 +1,9 @@
 """TCB for a fixed group, the stack `tcb`: tagged causal broadcast over the graph of dots, with causal stability.
 
-Source: Younes 2023, algorithms 8 (client) and 9 (middleware), with the phantoms of 10 and 11; sections 4.4, 4.5,
-5.3, 5.4. Keeps P1 to P6, and P7 in its own terms: the graph has what is not stable yet. Per message on the wire:
-one dot and the dots of its immediate predecessors (at most one per member). Per process: a node with a
-vector per unstable message, and a vector per member. `fixed_tcb_printed` has the algorithm as printed.
+Source: Younes 2023, algorithms 8 (client) and 9 (middleware), with the phantoms of 10 and 11; sections 4.4, 4.5, 5.3,
+5.4. It guarantees P1 to P6, and P7 in its own terms: the graph has what is not stable yet. Per message on the wire: one
+dot and the dots of its immediate predecessors (at most one per member). Per process: a node with a vector per unstable
+message, and a vector per member. `fixed_tcb_printed` has the algorithm as printed.
 
 Theory of operation. A message's dot enters the graph when it arrives (stage *received*) or, before that, when a
 message that depends on it arrives (stage *slot*). While a node waits, its bits name the origins of its undelivered
@@ -27,21 +27,21 @@ its past. That side alone makes tags, at the moment of the call.
 | algorithm 11, a phantom, and checkstability | `_receive_phantom`, `_apply_phantoms` |
 | ctxt; G; V | `_context`; `_graph`; `_delivered` |
 
-Departures from the print:
+Departures from the thesis:
 
 * Counters start at 1, and the context becomes the dot just sent before the counter rises (as in algorithm 12).
-* Delivery and stability iterate; the print recurses. What becomes stable together is reported in order of delivery,
+* Delivery and stability iterate; the thesis recurses. What becomes stable together is reported in order of delivery,
   which extends causal order.
 * A message also waits for its origin's previous message, which a correct context always implies: a gap neither
   advances the vector nor loses anything.
-* A phantom counts only once everything its sender broadcast before it, and all of its context, is delivered here
-  (the print applies it to what happens to be there, and loses the rest). The latest one per member is kept until
-  then. An idle member sends one by itself some time after it took something it has not yet spoken of, see `idle`.
-* A tag also has its past as a vector, made once at delivery from the predecessors' vectors and what its
-  origin was heard to have; it never travels. It makes comparison one look-up, and lets a tag outlive its node. With
-  it a delivered node needs no edges: only dots that are awaited know who waits.
+* A phantom counts only once everything its sender broadcast before it, and all of its context, is delivered here (the
+  thesis applies it to what happens to be there, and loses the rest). The latest phantom of each member is kept until
+  then. An idle member sends a phantom some time after it took a message that it has not acknowledged, see `idle`.
+* A tag also has its past as a vector, made once at delivery from the predecessors' vectors and what its origin has
+  acknowledged; the vector is never sent. It makes comparison one look-up, and lets a tag outlive its node. With it a
+  delivered node needs no edges: only dots that are awaited know who waits.
 * The bits of delivered dots are not kept: the bit of a member in a dot is whether its latest vector here has the dot.
-  What all have is the smallest count of each column, kept up in a tournament; the thesis clears bits by walking
+  What all members have is the smallest count of each column, kept up in a tournament; the thesis clears bits by walking
   back along the edges, once per member. Vectors are packed (see `lanes`), so both cost few operations.
 """
 
@@ -85,11 +85,11 @@ PHANTOM_TIMER: Final = "tcb.phantom"
 
 
 class TCB:
-    """Tagged causal delivery with stability for one process: the print's client and middleware in one object.
+    """Tagged causal delivery with stability for one process: the thesis's client and middleware in one object.
 
     Invariants: `_taken[slot] <= _delivered[slot]` and `_stable[slot] <= _delivered[slot]`. `_heard[slot]` only grows,
-    and `_stable` is its minimum over the other members. Each later message of a member follows all that the member was
-    heard to have, so nothing concurrent with a stable message can still come.
+    and `_stable` is its minimum over the other members. Each later message of a member follows all that the member has
+    acknowledged, so nothing concurrent with a stable message can still come.
     """
 
     wire_types: ClassVar[tuple[type[BroadcastMessage], ...]] = (TaggedMessage, Phantom)
@@ -104,30 +104,30 @@ class TCB:
         self._dissemination = dissemination
         self._me = membership.name
         self._my_slot = roster.slot(membership.name)
-        # The application's side (algorithm 8): what it has taken.
+        # The application's state (algorithm 8 of the thesis): the messages that it has consumed.
         self._context: dict[ProcessId, int] = {}
         self._taken = [0] * size
         self._idle = Idle(port, PHANTOM_TIMER, size)
         self._phantoms_sent = 0
-        # The middleware's side (algorithm 9).
+        # The middleware's state (algorithm 9 of the thesis): the causal graph and the version vectors.
         self._graph: dict[RawDot, GraphNode] = {}
-        """Dots that are not stable here, or whose stable event is not taken."""
+        """The causal graph: the dots that are not stable yet, or whose `Stable` event has not been consumed."""
         self._delivered = [0] * size
         self._last: dict[ProcessId, RawDot | None] = dict.fromkeys(roster.names)
-        """For each other member, its last dot that is delivered here, if that was since the start."""
+        """Each other member's last delivered dot; `None` if no dot of it was delivered since this process started."""
         self._deliveries = 0
         self._unstable: list[list[GraphNode]] = [[] for _ in range(size)]
-        """For each slot, its nodes in the stage *delivered*, in order."""
+        """Each member's graph nodes that are delivered and not yet stable, in order."""
         self._stable: tuple[int, ...] = (0,) * size
         self._heard: list[tuple[int, ...]] = [self._stable] * size
-        """For each slot, the past of the latest message or phantom of that member that counts here."""
+        """The version vector that each member has acknowledged by its latest applied message or phantom."""
         self._meter = Meter()
         self._lanes = narrowest(size)
         self._all_have = self._minima()
         self._pending = [0] * size
         self._phantoms: dict[int, Phantom] = {}
         self._awaited: dict[int, int] = {}
-        """By slot, the first count whose delivery may let a phantom that waits be used, or overtake it."""
+        """For each member, the lowest counter whose delivery may make a queued phantom applicable or obsolete."""
 
     # ------------------------------------------------------------------ the application's side
 
@@ -135,7 +135,7 @@ class TCB:
         """Nothing to do: a static group is complete from the start."""
 
     def broadcast(self, payload: bytes) -> Tag:
-        """Tag `payload` from what the application has taken, and send it (algorithm 8 tcbcast, 9 lines 9 to 17)."""
+        """Tag `payload` with the consumed causal past, and send it (algorithm 8, tcbcast; 9, lines 9 to 17)."""
         slot = self._my_slot
         counter = self._taken[slot] + 1
         context = tuple(self._context.items())
@@ -158,7 +158,7 @@ class TCB:
         return tag
 
     def take(self, event: Event) -> None:
-        """The application receives `event`: the context moves now, or the stable dot leaves the graph."""
+        """Record a consumed `event`: a delivery updates the causal context, and a stable dot leaves the graph."""
         if type(event) is Delivered:
             tag = event.message.tag
             context = self._context
@@ -175,7 +175,7 @@ class TCB:
             del self._graph[tag.origin, tag.counter]
 
     def timer(self, timer: Timer) -> None:
-        """Speak of what was taken, if no broadcast has done so meanwhile (algorithm 10, stabPhantom)."""
+        """Acknowledge consumed messages with a phantom, unless a broadcast has done so (algorithm 10, stabPhantom)."""
         if self._idle.must_speak(timer):
             self._phantoms_sent += 1
             counter = self._taken[self._my_slot] + 1
@@ -185,7 +185,7 @@ class TCB:
     # ------------------------------------------------------------------ the middleware's side
 
     def receive(self, message: BroadcastMessage) -> None:
-        """A message or phantom of another member (algorithm 9 receive, 11 phantom)."""
+        """Handle another member's message (algorithm 9, receive) or phantom (algorithm 11)."""
         if type(message) is not TaggedMessage:
             if isinstance(message, Phantom):
                 self._receive_phantom(message)
@@ -193,7 +193,7 @@ class TCB:
         counter = message.counter
         graph = self._graph
         lanes = self._lanes
-        # Names and dots are those that are here already, so that each is in memory once.
+        # Reuse the existing name and dot objects, so that each is in memory only once.
         last = self._last.get(message.origin)
         if (
             last is None
@@ -204,8 +204,8 @@ class TCB:
         ):
             self._receive_message(message)
             return
-        # It follows only its origin's previous message, as all but the first of a burst do. So it passes `_check`,
-        # and its past differs in one count from what its origin was heard to have.
+        # The message depends only on its origin's previous message, as is usual in a burst. So it passes `_check`, and
+        # its vector differs in one count from the vector that its origin last acknowledged.
         origin = last[0]
         slot = self._slots[origin]
         heard = [*self._heard[slot]]
@@ -271,14 +271,14 @@ class TCB:
             self._deliver(node, pasts)
 
     def _causes(self, message: TaggedMessage) -> tuple[list[int], list[RawDot]]:
-        """The pasts of the predecessors that are delivered and in the graph, and the dots of the others."""
+        """Return the packed vectors of the delivered predecessors in the graph, and the other predecessors' dots."""
         pasts = list(map(_get_past, map(self._graph.get, message.context, repeat(_ABSENT))))
         if all(pasts):
             return pasts, []
         return list(filter(None, pasts)), list(compress(message.context, map(not_, pasts)))
 
     def _wait(self, node: GraphNode, slot: int, dot: RawDot) -> None:
-        """Make `node` wait for an undelivered `dot`, which gets a node of the stage *slot* if it has not arrived."""
+        """Block `node` on the undelivered `dot`, and add a placeholder node for `dot` if it has not arrived."""
         before = self._graph.get(dot)
         if before is None:
             before = GraphNode(slot, dot[1], SLOT)
@@ -289,9 +289,9 @@ class TCB:
             before.succ.append(node)
 
     def _check(self, message: TaggedMessage | Phantom, *, known: bool = False) -> int:
-        """The slot of its origin. Raises `ProtocolViolationError` on what no correct member sends.
+        """Validate `message`, and return its origin's roster index. Raises `ProtocolViolationError`.
 
-        `known`: all dots of the context are in the graph, so there are such dots.
+        `known` says that all dots of the context are in the graph, so they need no validation.
         """
         origin = message.origin
         counter = message.counter
@@ -321,7 +321,7 @@ class TCB:
     def _deliver(self, first: GraphNode, pasts: list[int]) -> None:
         """Deliver `first` and all that becomes deliverable with it (algorithm 9 deliver, without recursion).
 
-        `pasts` are those of its predecessors.
+        `pasts` has the packed vectors of the predecessors of `first`.
         """
         ready = [first]
         for node in ready:
@@ -364,16 +364,16 @@ class TCB:
             self._apply_phantoms()
 
     def _pasts(self, context: Iterable[RawDot]) -> list[int]:
-        """The pasts of the dots in the graph of a context that is delivered; those of the others are heard of all."""
+        """Return the packed vectors of the dots of a delivered `context`, skipping pruned, stable dots."""
         return [before.past for before in map(self._graph.get, context) if before is not None]
 
     def _past(
         self, slot: int, counter: int, message: TaggedMessage | Phantom, pasts: list[int]
     ) -> tuple[tuple[int, ...], int]:
-        """The vector of a dot whose past is delivered: itself, its predecessors and their pasts; and the same packed.
+        """Return the version vector of a dot whose causal past is delivered, both as a tuple and packed.
 
-        What its origin was heard to have is in it, and so is what is stable, since stable is what was heard of all. A
-        predecessor is the last of its origin there.
+        The vector includes all that the dot's origin has acknowledged, and therefore all stable dots. Each predecessor
+        is the last dot of its origin in the vector.
         """
         slots = self._slots
         counts = list(self._heard[slot])
@@ -387,7 +387,7 @@ class TCB:
         return tuple(counts) if past == known else lanes.unpack(past), past
 
     def _hear(self, slot: int, counts: tuple[int, ...], past: int) -> None:
-        """Record that the member `slot` has taken `counts`, packed as `past`, and report what that makes stable."""
+        """Record that member `slot` has acknowledged the vector `counts` (packed: `past`), and report new stability."""
         self._heard[slot] = counts
         if self._all_have.put(slot, past):
             self._settle()
@@ -408,7 +408,7 @@ class TCB:
         self._report(nodes)
 
     def _report(self, nodes: list[GraphNode]) -> None:
-        """Report `nodes` stable; all that precedes them is stable already or among them."""
+        """Report `nodes` as causally stable. All their predecessors are already stable, or are among `nodes`."""
         report = self._port.stable
         for node in nodes:
             node.stage = STABLE
@@ -416,10 +416,13 @@ class TCB:
             report(node.tag)
 
     def _minima(self) -> Minima:
-        """What all other members have; this one has what is delivered here, which is all that they can have."""
+        """Build the tracker of the minimum of the other members' acknowledged vectors, which gives the stable counts.
+
+        This process is left out, since it has delivered everything that the others are known to have.
+        """
         others = [slot for slot in range(len(self._roster)) if slot != self._my_slot] or [self._my_slot]
         heard = {slot: self._lanes.pack(self._heard[slot]) if self._deliveries else 0 for slot in others}
-        # A full tree, in which each member's word costs the same number of `operations`.
+        # Use a full binary tree, so that each member's acknowledgement costs an equal number of `operations`.
         return Minima(self._lanes, heard, self._meter, 1 << (len(self._roster) - 1).bit_length())
 
     def _widen(self) -> None:
@@ -442,7 +445,7 @@ class TCB:
             self._apply_phantoms()
 
     def _apply_phantoms(self) -> None:
-        """Use every phantom whose time has come, and drop those that a later message has overtaken."""
+        """Apply every phantom whose causal past is delivered, and drop any that a later message has superseded."""
         delivered = self._delivered
         for slot, phantom in list(self._phantoms.items()):
             spoken = delivered[slot]
@@ -452,7 +455,7 @@ class TCB:
                 self._meter.count += len(phantom.context)
                 if any(delivered[self._slots[origin]] < counter for origin, counter in phantom.context):
                     continue
-                # An older phantom of the same dot may come again: what was heard since must not be unheard.
+                # An older phantom with this counter may arrive again, so never lower the member's acknowledged vector.
                 _, past = self._past(slot, spoken, phantom, self._pasts(phantom.context))
                 past = self._lanes.join(past, [self._all_have.of(slot)])
                 self._hear(slot, self._lanes.unpack(past), past)
@@ -473,7 +476,7 @@ class TCB:
     # ------------------------------------------------------------------ what the host and the laboratory ask
 
     def _nodes(self) -> dict[RawDot, GraphNode]:
-        """The graph, to be read only."""
+        """Return the causal graph, which the caller must not modify."""
         return self._graph
 
     def pending(self, origin: ProcessId) -> int:
@@ -481,7 +484,7 @@ class TCB:
         return self._pending[self._roster.slot(origin)]
 
     def tables(self) -> dict[str, int]:
-        """The sizes of what must be empty at rest."""
+        """Return the sizes of the tables that must be empty when the group is idle."""
         return {"graph": len(self._nodes()), "phantoms": len(self._phantoms)}
 
     def stable_count(self, origin: ProcessId) -> int:
@@ -490,40 +493,40 @@ class TCB:
 
     @property
     def unstable(self) -> int:
-        """Own messages not stable here yet."""
+        """The number of this process's messages that are not causally stable yet."""
         return self._taken[self._my_slot] - self._stable[self._my_slot]
 
     @property
     def graph_size(self) -> int:
-        """Nodes in the graph, slots included."""
+        """The number of nodes in the causal graph, including placeholders for dots that have not arrived."""
         return len(self._nodes())
 
     def words(self) -> int:
-        """The graph with the vectors of its nodes, a vector for each member, their tournament, and waiting phantoms."""
+        """Return the words of metadata in the graph, the members' vectors, their minimum tree and queued phantoms."""
         members = len(self._roster)
         packed_words = self._lanes.words
-        own_vectors = 3 * members  # taken, delivered and stable
+        own_vectors = 3 * members  # the consumed, delivered and stable vectors
         tournament = 2 * (1 << (members - 1).bit_length()) * packed_words
         phantoms = sum(2 + 2 * len(phantom.context) for phantom in self._phantoms.values())
         return kept_words_of(self._nodes(), packed_words) + own_vectors + members * members + tournament + phantoms
 
     def printed_words(self) -> int:
-        """What algorithm 9 would keep in this state; see `printed_words_of`."""
+        """Return the words of metadata that algorithm 9 of Younes 2023 would need here; see `printed_words_of`."""
         return printed_words_of(self._nodes())
 
     def entries(self, message: BroadcastMessage) -> int:
-        """The dots of its context."""
+        """Return the number of immediate predecessors that `message` names."""
         return len(message.context) if isinstance(message, TaggedMessage | Phantom) else 0
 
     @property
     def operations(self) -> int:
-        """Edges looked at, and words of packed vectors compared."""
+        """The work done so far: the number of graph edges visited and of packed vector words compared."""
         return self._meter.count
 
     def describe(self) -> list[str]:
-        """The graph as lines `dot stage bits`, in order of dot; bits in roster order from the left (figure 24).
+        """Format the graph as sorted lines `dot stage bits`, with bits in roster order (Younes 2023, figure 24).
 
-        The bits of a delivered dot name the members that were not heard yet to have it; of a stable one there are none.
+        The bits of a delivered dot name the members that have not acknowledged it yet. A stable dot has no bits set.
         """
         others = [heard for slot, heard in enumerate(self._heard) if slot != self._my_slot]
         return lines_of(self._nodes(), self._roster, others, self._my_slot)
@@ -531,7 +534,7 @@ class TCB:
     # ------------------------------------------------------------------ recovery
 
     def snapshot(self) -> bytes:
-        """See `Recoverable`."""
+        """Serialise the state of this ordering layer for crash recovery; see `Recoverable`."""
         return encode_state(
             TCBState(
                 tuple(self._context.items()),
@@ -549,7 +552,7 @@ class TCB:
         )
 
     def restore(self, snapshot: bytes) -> None:
-        """See `Recoverable`."""
+        """Restore the state of this ordering layer from `snapshot`; see `Recoverable`."""
         state = decode_state(snapshot)
         self._context = dict(state.context)
         self._taken = state.taken

@@ -1,7 +1,7 @@
 """TCB without stability: tagged causal delivery over the graph of dots, for comparison.
 
-Source: Younes 2023, algorithms 4 (client) and 5 (middleware). Keeps P1 to P4. Per message on the wire: one dot and the
-dots of its immediate predecessors. Per process: a node per message that waits or is awaited.
+Source: Younes 2023, algorithms 4 (client) and 5 (middleware). It guarantees P1 to P4. Per message on the wire: one dot
+and the dots of its immediate predecessors. Per process: a node per message that waits or is awaited.
 
 | Printed | Here |
 |---|---|
@@ -10,9 +10,9 @@ dots of its immediate predecessors. Per process: a node per message that waits o
 | algorithm 5, receive | `TCB.receive` |
 | algorithm 5, deliver | `TCB._deliver` |
 
-Departures from the print: those of `tcb`; and tags compare exactly, for which the print has no means once a dot has
-left its graph. To make them, the vector of a delivered message is kept until all members have acknowledged it. Nobody
-sends phantoms here, so a member that never broadcasts keeps these vectors from being dropped.
+This stack departs from the thesis as `tcb` does. In addition, tags compare exactly, which the thesis cannot do once a
+dot has left its graph. To make such tags, the vector of a delivered message is kept until all members have acknowledged
+it. Nobody sends phantoms here, so a member that never broadcasts keeps these vectors from being dropped.
 """
 
 from __future__ import annotations
@@ -35,25 +35,25 @@ class TCBDelivery(TCB):
     sends_phantoms: ClassVar[bool] = False
 
     def _report(self, nodes: list[GraphNode]) -> None:
-        """No later message names what all are heard to have: its vector is not needed any more."""
+        """Drop `nodes`, which all members have acknowledged: no later message names them or needs their vectors."""
         for node in nodes:
             del self._graph[self._roster.names[node.slot], node.counter]
 
     def tables(self) -> dict[str, int]:
-        """The sizes of what must be empty at rest: the vectors kept for tags need not be."""
+        """Return the sizes of the tables that must be empty in an idle group. Vectors kept for tags are exempt."""
         return {"waiting": sum(node.stage < DELIVERED for node in self._graph.values())}
 
     @property
     def unstable(self) -> int:
-        """No stability here."""
+        """Always 0, since this ordering layer does not report causal stability."""
         return 0
 
     def printed_words(self) -> int:
-        """What algorithm 5, whose graph a dot leaves when it is delivered, would keep: 4 per node and per edge."""
+        """Return the words that algorithm 5 of Younes 2023 would need: 4 per undelivered node, and 4 per edge."""
         here = {dot: node for dot, node in self._graph.items() if node.stage < DELIVERED}
         contexts = [node.message.context for node in here.values() if node.message is not None]
         return 4 * len(here) + 4 * sum(dot in here for context in contexts for dot in context)
 
     def snapshot(self) -> bytes:
-        """Raises `UnsupportedByStackError`."""
+        """Raise `UnsupportedByStackError`, since this ordering layer does not support crash recovery."""
         raise UnsupportedByStackError(f"{type(self).__name__} writes nothing down: it cannot recover")

@@ -24,7 +24,7 @@ STAGE_NAMES: Final = ("slt", "rcv", "dlv", "stb")
 
 
 class TaggedMessage(BroadcastMessage, frozen=True, array_like=True, gc=False, tag=1):
-    """A message with its dot and context."""
+    """An application message with its dot (origin and counter) and its immediate predecessors (`context`)."""
 
     counter: int
     context: tuple[RawDot, ...]
@@ -35,7 +35,7 @@ class TaggedMessage(BroadcastMessage, frozen=True, array_like=True, gc=False, ta
 
 
 class Phantom(BroadcastMessage, frozen=True, array_like=True, gc=False, tag=2):
-    """What an idle member has taken: the dot it would use next and its context. Never enters the graph."""
+    """An idle member's acknowledgement: its next unused dot and its causal context. It never enters the graph."""
 
     counter: int
     number: int
@@ -49,24 +49,24 @@ class GraphNode(msgspec.Struct, eq=False, gc=False):
     counter: int
     stage: int
     bits: int = 0
-    """While it waits: the origins of its undelivered predecessors."""
+    """While the message is blocked: a bit set of the origins of its undelivered predecessors."""
     index: int = 0
     """The position in the order of delivery at this process."""
     past: int = 0
-    """Once delivered: itself and all that happened before it, packed."""
+    """Once the message is delivered: the packed version vector of the message and its causal past."""
     tag: Tag | None = None
     message: TaggedMessage | None = None
-    """While it waits: what came."""
+    """The received message while it is blocked; otherwise `None`."""
     pasts: list[int] | None = None
-    """While it waits: of its predecessors that were delivered when it came."""
+    """While the message is blocked: the packed vectors of the predecessors that were delivered when it arrived."""
     missing: list[RawDot] | None = None
-    """While it waits: its predecessors that were not."""
+    """While the message is blocked: the predecessors that were not delivered when it arrived."""
     succ: list[GraphNode] | None = None
-    """Until it is delivered: who waits for it."""
+    """Until the message is delivered: the nodes that are blocked on it."""
 
 
 def kept_words_of(graph: Mapping[RawDot, GraphNode], packed_words: int) -> int:
-    """Words that the nodes of a graph hold, where a packed vector has `packed_words`.
+    """Return the words of metadata in the nodes of `graph`, if a packed vector takes `packed_words` words.
 
     A node has its dot, stage, bits and position, 2 words for each dot of its context and for each dot that waits for
     it, and once delivered its vector twice: in the tag, and packed.
@@ -83,12 +83,12 @@ def kept_words_of(graph: Mapping[RawDot, GraphNode], packed_words: int) -> int:
 
 
 def printed_words_of(graph: Mapping[RawDot, GraphNode]) -> int:
-    """Words that the printed algorithm would need for a graph (Younes 2023, section 8.3.1.1): 4 per node and per edge.
+    """Return the words that the published algorithm needs for `graph`: 4 per node and edge (Younes 2023, 8.3.1.1).
 
-    An edge of the thesis is 2 words where its later dot names its predecessor and 2 where its earlier one names
-    its successor, until the earlier one is deleted. Edges are not kept here once their later dot is delivered: they
-    are counted from the contexts of the nodes, for each dot of a context that is a node itself. The thesis has no
-    vectors; those of the nodes here are not counted.
+    An edge of the thesis is 2 words where its later dot names its predecessor and 2 where its earlier dot names its
+    successor, until the earlier dot is deleted. Edges are not kept here once their later dot is delivered: they are
+    counted from the contexts of the nodes, for each dot of a context that is a node itself. The thesis has no vectors;
+    the vectors of the nodes here are not counted.
     """
     carriers = [node.tag or node.message for node in graph.values()]
     edges = sum(dot in graph for carrier in carriers if carrier is not None for dot in carrier.context)
@@ -98,7 +98,7 @@ def printed_words_of(graph: Mapping[RawDot, GraphNode]) -> int:
 def lines_of(
     graph: Mapping[RawDot, GraphNode], roster: Roster, heard: Sequence[Sequence[int]], my_slot: int
 ) -> list[str]:
-    """A graph as lines `dot stage bits`, in order of dot; `heard` is of the others, in order of slot."""
+    """Format `graph` as sorted lines `dot stage bits`. `heard` has the other members' acknowledged vectors, by slot."""
     lines = []
     for node in sorted(graph.values(), key=lambda node: (node.slot, node.counter)):
         bits = [node.bits >> slot & 1 for slot in range(len(roster))]
@@ -111,22 +111,22 @@ def lines_of(
 
 
 class NodeState(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """A node as it is written down. What it waits for follows from who waits for whom."""
+    """A node of the causal graph in a snapshot. Its missing predecessors are derived from the successor lists."""
 
     slot: int
     counter: int
     stage: int
     index: int
     context: tuple[RawDot, ...]
-    """The context of the node's tag."""
+    """The immediate predecessors in the causal tag of the node's message."""
     counts: tuple[int, ...]
-    """The counts of the node's tag; empty before the node is delivered."""
+    """The version vector in the causal tag of the node's message; empty before delivery."""
     message: TaggedMessage | None
     succ: tuple[RawDot, ...] | None
 
 
 class TCBState(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """All that a process must not forget."""
+    """The snapshot of a process of the fixed-group stack `tcb`."""
 
     context: tuple[RawDot, ...]
     taken: list[int]
@@ -142,7 +142,7 @@ class TCBState(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 def graph_state(nodes: Iterable[GraphNode], roster: Roster) -> list[NodeState]:
-    """The nodes as they are written down."""
+    """Convert the graph's `nodes` to their form in a snapshot."""
     names = roster.names
     states = []
     for node in nodes:
@@ -153,7 +153,7 @@ def graph_state(nodes: Iterable[GraphNode], roster: Roster) -> list[NodeState]:
 
 
 def graph_of(states: Sequence[NodeState], roster: Roster, lanes: Lanes) -> dict[RawDot, GraphNode]:
-    """The graph that was written down, as it was then."""
+    """Rebuild the causal graph from the node `states` of a snapshot."""
     graph: dict[RawDot, GraphNode] = {}
     for state in states:
         name = roster.names[state.slot]

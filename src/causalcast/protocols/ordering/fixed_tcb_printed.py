@@ -1,9 +1,9 @@
-"""TCB as the thesis prints it: a graph with edges both ways, and stability by clearing bits along them.
+"""TCB exactly as published: a graph with edges in both directions, and stability by clearing bits along them.
 
 Source: Younes 2023, algorithms 4 and 5 (`PrintedTCBDelivery`), and 8 and 9 with the phantoms of 10 and 11
 (`PrintedTCB`). These orderings exist to test the thesis's claims; `tcb` sends the same messages and is much quicker.
-They keep P1 to P3, and with stability P5 and P6. A tag is a dot and its immediate predecessors, as in the print. It has
-no vector, so two tags cannot be compared (no P4).
+They guarantee P1 to P3, and with stability P5 and P6. A tag is a dot and its immediate predecessors, as in the thesis.
+It has no vector, so two tags cannot be compared (no P4).
 
 Per message on the wire: one dot and the dots of its immediate predecessors. Per process: a vector and the graph.
 Stability walks over each edge once for each member, so a message costs O(members * predecessors).
@@ -21,12 +21,12 @@ Stability walks over each edge once for each member, so a message costs O(member
 | algorithm 11, a phantom, and checkstability | `_apply_phantoms` |
 | ctxt; G; V | `_context`; `_graph`; `_delivered` |
 
-Departures from the print, which has these mistakes (see the errata):
+Departures from the thesis, which has these mistakes (see the errata):
 
 * Counters start at 1, and the context becomes the dot just sent before the counter rises.
-* Delivery and stability iterate; the print recurses.
+* Delivery and stability iterate; the thesis recurses.
 * A message waits for predecessors that are not delivered yet. Line 25 would also wait for stable ones.
-* A delivery gives the application the message's whole context. The print leaves out the dots that the graph has
+* A delivery gives the application the message's whole context. The thesis leaves out the dots that the graph has
   forgotten, which then stay in the application's context.
 * A phantom waits until its context and its sender's earlier messages are delivered.
 """
@@ -61,7 +61,7 @@ WORD_BITS: Final = 64
 
 
 class PrintedNode:
-    """One entry of the print's graph G."""
+    """A node of the causal graph G of Younes 2023."""
 
     __slots__ = ("bits", "dot", "message", "predecessors", "stage", "successors")
 
@@ -69,17 +69,17 @@ class PrintedNode:
         self.dot = dot
         self.stage = SLOT
         self.bits = 0
-        """While the dot waits: the origins of its undelivered predecessors. Once it is delivered: the members of
-        whom no later message is delivered yet.
+        """A bit set of members. While the dot is blocked, it has the origins of the undelivered predecessors. After
+        delivery, it has the members from which no causally later message has been delivered yet.
         """
         self.predecessors: list[PrintedNode] = []
         self.successors: list[PrintedNode] = []
         self.message: TaggedMessage | None = None
-        """The message, while it waits."""
+        """The received message until it is delivered; otherwise `None`."""
 
 
 class PrintedTCBDelivery:
-    """Algorithms 4 and 5 for one process: a dot is in the graph until it is delivered.
+    """Causal delivery by algorithms 4 and 5 of Younes 2023. A dot stays in the graph until it is delivered.
 
     Invariant: a node is among the `successors` of each of its `predecessors`, and both are in the graph.
     """
@@ -100,7 +100,7 @@ class PrintedTCBDelivery:
         """Nothing to do: a static group is complete from the start."""
 
     def broadcast(self, payload: bytes) -> Tag:
-        """Tag `payload` with the dots that the application has taken last, and send it."""
+        """Tag `payload` with its immediate predecessors among the consumed messages, and broadcast it."""
         counter = self._delivered[self._me] + 1
         context = tuple(self._context.items())
         self._context = {self._me: counter}
@@ -109,7 +109,7 @@ class PrintedTCBDelivery:
         return Tag(self._me, counter, context, (), self._roster)
 
     def take(self, event: Event) -> None:
-        """The application receives `event`: a delivered dot replaces its predecessors in the context."""
+        """Record a consumed `event`: a delivered dot replaces its predecessors in the causal context."""
         if isinstance(event, Delivered):
             tag = event.message.tag
             for origin, counter in tag.context:
@@ -118,7 +118,7 @@ class PrintedTCBDelivery:
             self._context[tag.origin] = tag.counter
 
     def timer(self, timer: Timer) -> None:
-        """No timers here."""
+        """Do nothing: this ordering layer sets no timers."""
 
     def receive(self, message: BroadcastMessage) -> None:
         """Enter a new message into the graph, and deliver it unless a predecessor is missing.
@@ -158,7 +158,7 @@ class PrintedTCBDelivery:
         return 1 << self._roster.slots[member]
 
     def _node(self, dot: RawDot) -> PrintedNode:
-        """The node of `dot`; a new one has the stage *slot*."""
+        """Return the graph node of `dot`, creating a placeholder (stage *slot*) if there is none."""
         node = self._graph.get(dot)
         if node is None:
             node = PrintedNode(dot)
@@ -166,7 +166,7 @@ class PrintedTCBDelivery:
         return node
 
     def _enter(self, dot: RawDot, context: tuple[RawDot, ...]) -> PrintedNode:
-        """The node of `dot`, with an edge to each predecessor that still matters, and a bit for each missing one."""
+        """Return the node of `dot`, after linking it to each unstable predecessor and setting a bit per missing one."""
         node = self._node(dot)
         self._meter.count += len(context)
         for earlier in context:
@@ -180,7 +180,7 @@ class PrintedTCBDelivery:
         return node
 
     def _deliver(self, first: PrintedNode) -> None:
-        """Deliver `first`, and every message that waited only for those delivered here."""
+        """Deliver `first`, and then every blocked message that these deliveries unblock."""
         ready = [first]
         for node in ready:
             message = node.message
@@ -200,7 +200,7 @@ class PrintedTCBDelivery:
         self._delete(node)
 
     def _delete(self, node: PrintedNode) -> None:
-        """Take `node` out of the graph. Its predecessors have gone before it."""
+        """Remove `node` from the graph. Its predecessors have already been removed."""
         for successor in node.successors:
             successor.predecessors.remove(node)
         del self._graph[node.dot]
@@ -210,36 +210,39 @@ class PrintedTCBDelivery:
         return sum(node.stage == RECEIVED and node.dot[0] == origin for node in self._graph.values())
 
     def tables(self) -> dict[str, int]:
-        """The sizes of what must be empty at rest."""
+        """Return the sizes of the tables that must be empty when the group is idle."""
         return {"graph": len(self._graph)}
 
     @property
     def unstable(self) -> int:
-        """Own messages not stable here yet."""
+        """The number of this process's messages that are not causally stable yet."""
         return sum(node.stage == DELIVERED and node.dot[0] == self._me for node in self._graph.values())
 
     def printed_words(self) -> int:
-        """Section 8.3.1.1: for each node 2 words of its dot, 1 of its stage, 1 of its bits, and 2 of each neighbour."""
+        """Return the graph's size in words by Younes 2023, section 8.3.1.1: 4 per node, and 2 per neighbour of a node.
+
+        A node needs 2 words for its dot, 1 for its stage and 1 for its bits.
+        """
         return sum(4 + 2 * len(node.predecessors) + 2 * len(node.successors) for node in self._graph.values())
 
     def words(self) -> int:
-        """The graph, and what section 8.3.1.1 leaves out: the vector, the contexts, and bits beyond a word."""
+        """Return all words of metadata: `printed_words`, plus the vector, the contexts and bit sets beyond one word."""
         members = len(self._roster)
         further_bit_words = (members - 1) // WORD_BITS * len(self._graph)
         waiting_dots = sum(len(node.message.context) for node in self._graph.values() if node.message is not None)
         return self.printed_words() + further_bit_words + members + 2 * len(self._context) + 2 * waiting_dots
 
     def entries(self, message: BroadcastMessage) -> int:
-        """The dots of its context."""
+        """Return the number of immediate predecessors that `message` names."""
         return len(message.context) if isinstance(message, TaggedMessage | Phantom) else 0
 
     @property
     def operations(self) -> int:
-        """Edges looked at."""
+        """The work done so far, counted in graph edges visited."""
         return self._meter.count
 
     def describe(self) -> list[str]:
-        """The graph as lines `dot stage bits`, in order of dot; bits in roster order from the left (figure 24)."""
+        """Format the graph as sorted lines `dot stage bits`, with bits in roster order (Younes 2023, figure 24)."""
         lines = []
         for (origin, counter), node in sorted(self._graph.items()):
             bits = "".join("1" if node.bits & self._bit(member) else "0" for member in self._roster)
@@ -248,7 +251,9 @@ class PrintedTCBDelivery:
 
 
 class PrintedTCB(PrintedTCBDelivery):
-    """Algorithms 8 to 11 for one process: a dot is in the graph until the application has taken its `Stable`.
+    """Causal delivery and stability by algorithms 8 to 11 of Younes 2023.
+
+    A dot stays in the graph until the application has consumed its `Stable` event.
 
     Invariant: a member's bit that is clear in a delivered node is clear in all of its unstable past. So a walk that
     clears a bit may stop where the bit is clear.
@@ -262,7 +267,7 @@ class PrintedTCB(PrintedTCBDelivery):
         self._idle = Idle(port, PHANTOM_TIMER, len(self._roster))
         self._phantoms_sent = 0
         self._phantoms: dict[ProcessId, Phantom] = {}
-        """Each member's latest phantom, while that waits for a delivery."""
+        """Each member's latest phantom, while it waits for the delivery of its causal context."""
 
     def broadcast(self, payload: bytes) -> Tag:
         """Send `payload`, and enter its dot into the graph as delivered."""
@@ -271,12 +276,12 @@ class PrintedTCB(PrintedTCBDelivery):
         node = self._enter((tag.origin, tag.counter), tag.context)
         node.stage = DELIVERED
         node.bits = self._bits_of_others
-        if not node.bits:  # a group of one
+        if not node.bits:  # without other members, the message is stable at once
             self._stabilize(node)
         return tag
 
     def take(self, event: Event) -> None:
-        """The application receives `event`: the context moves now, or the stable dot leaves the graph."""
+        """Record a consumed `event`: a delivery updates the causal context, and a stable dot leaves the graph."""
         super().take(event)
         if isinstance(event, Delivered):
             self._idle.took()
@@ -284,7 +289,7 @@ class PrintedTCB(PrintedTCBDelivery):
             self._delete(self._graph[event.tag.origin, event.tag.counter])
 
     def timer(self, timer: Timer) -> None:
-        """Send the context as a phantom, if no broadcast has carried it meanwhile."""
+        """Send the causal context as a phantom (acknowledgement), unless a broadcast has carried it since."""
         if self._idle.must_speak(timer):
             self._phantoms_sent += 1
             counter = self._delivered[self._me] + 1
@@ -292,7 +297,7 @@ class PrintedTCB(PrintedTCBDelivery):
             self._dissemination.broadcast(Phantom(self._me, counter, self._phantoms_sent, context))
 
     def receive(self, message: BroadcastMessage) -> None:
-        """A message or a phantom of another member. Raises `ProtocolViolationError` on what no correct member sends."""
+        """Handle another member's message or phantom. Raises `ProtocolViolationError` if it is invalid."""
         if isinstance(message, Phantom):
             self._check(message)
             known = self._phantoms.get(message.origin)
@@ -308,7 +313,7 @@ class PrintedTCB(PrintedTCBDelivery):
         self._update_stability(node.dot[0], [node])
 
     def _update_stability(self, member: ProcessId, nodes: Iterable[PrintedNode]) -> None:
-        """`member` has `nodes`: clear its bit in them and in their past. A node without bits is stable."""
+        """Record that `member` has acknowledged `nodes`: clear its bit in them and their past. No bits means stable."""
         bit = self._bit(member)
         to_visit = list(nodes)
         while to_visit:
@@ -338,7 +343,7 @@ class PrintedTCB(PrintedTCBDelivery):
             self._port.stable(Tag(*node.dot, (), (), self._roster))
 
     def _apply_phantoms(self) -> None:
-        """Use each phantom whose past is delivered, and drop those that a later message has overtaken."""
+        """Apply each phantom whose past is delivered, and drop any that a later message has superseded."""
         for origin, phantom in list(self._phantoms.items()):
             if self._is_delivered((origin, phantom.counter)):
                 del self._phantoms[origin]
@@ -349,9 +354,9 @@ class PrintedTCB(PrintedTCBDelivery):
                 self._update_stability(origin, (self._graph[dot] for dot in phantom.context if dot in self._graph))
 
     def tables(self) -> dict[str, int]:
-        """The sizes of what must be empty at rest."""
+        """Return the sizes of the tables that must be empty when the group is idle."""
         return {**super().tables(), "phantoms": len(self._phantoms)}
 
     def words(self) -> int:
-        """With the dot and the context of each phantom that waits."""
+        """Return the words of metadata, including the dot and the context of each queued phantom."""
         return super().words() + sum(2 + 2 * len(phantom.context) for phantom in self._phantoms.values())

@@ -1,4 +1,4 @@
-"""When an idle member speaks of what it has taken, so that others can tell what is stable (Younes 2023, 5.4)."""
+"""The timer for phantoms, by which an idle member acknowledges messages for causal stability (Younes 2023, 5.4)."""
 
 from __future__ import annotations
 
@@ -8,27 +8,27 @@ if TYPE_CHECKING:
     from causalcast.protocols.port import Port, Timer
 
 PHANTOM_DELAY_NS: Final = 50_000_000
-"""How long a member of a small group stays silent about what it has taken."""
+"""How long an idle member of a small group waits before it acknowledges consumed messages with a phantom."""
 
 PHANTOM_SHARE_NS: Final = 10_000_000
-"""How much each member adds to that where it is more: a whole group sends at most 100 phantoms a second."""
+"""The phantom delay per member in a large group, so that the whole group sends at most 100 phantoms a second."""
 
 
 def phantom_delay_ns(members: int) -> int:
-    """Return how long a member of a group of so many `members` stays silent about what it has taken."""
+    """Return how long an idle member waits before it sends a phantom (acknowledgement) in a group of size `members`."""
     return max(PHANTOM_DELAY_NS, members * PHANTOM_SHARE_NS)
 
 
 def gathering_ns(members: int) -> int:
-    """Return the part of `phantom_delay_ns` that is left to a collector, which gathers the phantoms of all."""
+    """Return the share of `phantom_delay_ns` that is reserved for the member that gathers and relays all phantoms."""
     return phantom_delay_ns(members) // 3
 
 
 class Idle:
-    """Asks for a phantom once something has been taken for a time and no broadcast has spoken of it.
+    """Schedules a phantom (acknowledgement) when consumed messages stay unacknowledged by any broadcast for a delay.
 
-    That is `PHANTOM_DELAY_NS`, or `PHANTOM_SHARE_NS` for each of the `members`, whichever is longer. It is also the
-    shortest time between two phantoms of a member.
+    The delay is `PHANTOM_DELAY_NS`, or `PHANTOM_SHARE_NS` for each of the `members`, whichever is longer. It is also
+    the shortest time between two phantoms of a member.
     """
 
     __slots__ = ("_delay_ns", "_gathering_ns", "_port", "_timer", "is_collected", "news")
@@ -38,24 +38,24 @@ class Idle:
         self._port = port
         self._timer = timer
         self.is_collected = False
-        """Whether phantoms go through a collector. They then leave earlier, by the time that they may wait there."""
+        """Whether a relay gathers this process's phantoms. They are then sent earlier, to offset the relay's delay."""
         self.news = False
-        """Whether something was taken that no broadcast or phantom has acknowledged. The timer is set while this is."""
+        """Whether a consumed message awaits acknowledgement by a broadcast or phantom. The timer is set while true."""
 
     def members(self, members: int) -> None:
-        """Set the delay for a group of so many `members`."""
+        """Set the phantom delay for a group of size `members`."""
         self._delay_ns = phantom_delay_ns(members)
         self._gathering_ns = gathering_ns(members)
 
     def took(self) -> None:
-        """Record that the application has taken a message, and set the timer unless it is set."""
+        """Record that the application has consumed a message, and start the phantom timer unless it is running."""
         if not self.news:
             self.news = True
             head_start_ns = self._gathering_ns if self.is_collected else 0
             self._port.set_timer(self._delay_ns - head_start_ns, self._timer)
 
     def spoke(self) -> None:
-        """Record that a broadcast has acknowledged all that was taken, and cancel the timer."""
+        """Record that a broadcast has acknowledged all consumed messages, and cancel the phantom timer."""
         if self.news:
             self.news = False
             self._port.cancel_timer(self._timer)
@@ -69,6 +69,6 @@ class Idle:
         return news
 
     def restore(self, news: bool) -> None:
-        """Continue from a snapshot. A timer that was set starts anew."""
+        """Restore the state from a snapshot. A pending phantom timer restarts with its full delay."""
         if news:
             self.took()

@@ -27,7 +27,7 @@ _FORMATS: Final = {8: "B", 16: "H", 32: "I", 64: "Q"}
 
 
 class Lanes:
-    """How vectors of `size` counts are packed: counts must be below `limit`."""
+    """The layout that packs a vector of `size` counts into one integer. Each count must be below `limit`."""
 
     __slots__ = (
         "_bytes",
@@ -49,16 +49,16 @@ class Lanes:
         self.width = width
         self.limit = 1 << (width - 1)
         self.guard = sum(self.limit << (width * lane) for lane in range(size))
-        """The top bit of every lane."""
+        """A mask of the top bit of every count's bit field (lane) in a packed vector."""
         lanes = range(size) if byteorder == "little" else range(size - 1, -1, -1)
         self.shifts = tuple(width * lane for lane in lanes)
-        """Where the lane of each count begins."""
+        """The bit offset of each count in a packed vector."""
         self.mask = 2 * self.limit - 1
-        """The bits of the lowest lane."""
+        """The mask that extracts the lowest count from a packed vector."""
         self.units = tuple(1 << shift for shift in self.shifts)
-        """For each count, what makes it larger by one."""
+        """For each count, the integer to add to a packed vector to increment that count."""
         self.words = -(-size * width // 64)
-        """64-bit words of a packed vector."""
+        """The size of a packed vector in 64-bit words."""
         self._bytes = size * width // 8
         layout = struct.Struct(f"={size}{_FORMATS[width]}")
         self._pack: Callable[..., bytes] = layout.pack
@@ -69,11 +69,11 @@ class Lanes:
         return Lanes, (self.size, self.width)
 
     def wider(self) -> Lanes:
-        """Lanes for larger counts."""
+        """Return a layout with twice as many bits per count."""
         return Lanes(self.size, 2 * self.width)
 
     def pack(self, counts: Iterable[int]) -> int:
-        """The counts as one integer."""
+        """Pack the vector `counts` into one integer."""
         return int.from_bytes(self._pack(*counts), byteorder)
 
     def unpack(self, vector: int) -> tuple[int, ...]:
@@ -81,11 +81,11 @@ class Lanes:
         return self._unpack(vector.to_bytes(self._bytes, byteorder))
 
     def head(self, vector: int) -> tuple[int, ...]:
-        """The counts of the first half."""
+        """Unpack only the first half of the counts of a packed vector."""
         return self._head(vector.to_bytes(self._bytes, byteorder))
 
     def converter(self, target: Lanes, sources: Iterable[int | None]) -> Callable[[int], int]:
-        """Return a function that packs a vector anew for `target`, whose lanes must be at least as wide.
+        """Return a function that repacks a vector for the layout `target`, which needs at least as many bits per count.
 
         `sources` has, for each count of the result, its index in the given vector, or `None` for a count of 0.
         Lanes that move equally far move together, so inserting or removing a count costs a few operations.
@@ -104,7 +104,7 @@ class Lanes:
         return converted
 
     def join(self, vector: int, others: Iterable[int]) -> int:
-        """In each lane the largest count of all."""
+        """Return the element-wise maximum of the packed vectors `vector` and `others`."""
         guard = self.guard
         shift = self.width - 1
         raised = vector | guard
@@ -121,19 +121,19 @@ class Lanes:
         return ((vector | self.guard) - other) & self.guard == self.guard
 
     def meet(self, one: int, other: int) -> int:
-        """In each lane the smaller count."""
+        """Return the element-wise minimum of two packed vectors."""
         larger = ((one | self.guard) - other) & self.guard
         return one ^ ((one ^ other) & (larger - (larger >> (self.width - 1))))
 
 
 @lru_cache(maxsize=8)
 def narrowest(size: int) -> Lanes:
-    """The lanes with which vectors of `size` counts begin. They never change, so processes share them."""
+    """Return the initial 8-bit layout for vectors of `size` counts. Layouts are immutable, so processes share them."""
     return Lanes(size)
 
 
 class Minima:
-    """In each lane the smallest count of some vectors, kept up as they change (a tournament of log2 n rounds).
+    """The element-wise minimum of n packed vectors, updated through a tournament tree in log2 n steps.
 
     Invariant: `_tree[i]` is the minimum of `_tree[2 * i]` and `_tree[2 * i + 1]`, lane by lane. The vectors are its
     leaves, from `_first` on.
@@ -142,7 +142,7 @@ class Minima:
     __slots__ = ("_first", "_lanes", "_meter", "_tree")
 
     def __init__(self, lanes: Lanes, vectors: Mapping[int, int], meter: Meter, slots: int) -> None:
-        """`vectors` by slot, of so many `slots`; the others take no part."""
+        """Build a tournament tree of `slots` leaves from `vectors`, keyed by leaf. Missing leaves are ignored."""
         nobody = lanes.guard - (lanes.guard >> (lanes.width - 1))
         tree = [nobody] * slots + [vectors.get(slot, nobody) for slot in range(slots)]
         for index in range(slots - 1, 0, -1):
@@ -153,7 +153,7 @@ class Minima:
         self._tree = tree
 
     def put(self, slot: int, vector: int) -> bool:
-        """Change one vector; returns whether that changed the smallest counts."""
+        """Replace the vector of the leaf `slot`, and return whether the overall minimum has changed."""
         tree = self._tree
         lanes = self._lanes
         guard = lanes.guard
@@ -162,7 +162,7 @@ class Minima:
         tree[index] = vector
         while index > 1:
             self._meter.count += 2 * lanes.words
-            # `Lanes.meet`, which is often one of the two.
+            # This inlines `Lanes.meet`, with a shortcut for the common case that the sibling is the minimum.
             other = tree[index ^ 1]
             index >>= 1
             if not other or (larger := ((vector | guard) - other) & guard) == guard:
@@ -175,7 +175,10 @@ class Minima:
         return True
 
     def rise(self, slot: int, vector: int, column: int, count: int) -> bool:
-        """As `put`, where the vector of `slot` is the one before with one more in `column`, which makes it `count`."""
+        """Replace the vector of `slot`, which has only grown by one in `column`, to `count`.
+
+        Return whether the overall minimum has changed. This is a fast path of `put`.
+        """
         tree = self._tree
         lanes = self._lanes
         index = self._first + slot
@@ -185,24 +188,24 @@ class Minima:
             if tree[index ^ 1] >> lanes.shifts[column] & lanes.mask < count:
                 return False
             index >>= 1
-            # In this lane the smaller of both was that one.
+            # In this column the updated child was the smaller of the two, so the parent's minimum rises by one.
             tree[index] += lanes.units[column]
         return True
 
     def replace(self, slot: int, vector: int) -> None:
-        """As `put`, of a vector that changes in no lane in which it is among the smallest."""
+        """Replace the vector of `slot` without updating the tree. It must change no count in which it is a minimum."""
         self._tree[self._first + slot] = vector
 
     def beside(self, slot: int, column: int) -> int:
-        """The count in `column` of the sibling of `slot`. While the count of `slot` is above it, no minimum changes."""
+        """Return the count in `column` of the sibling leaf of `slot`. While `slot` exceeds it, no minimum changes."""
         lanes = self._lanes
         return self._tree[self._first + slot ^ 1] >> lanes.shifts[column] & lanes.mask
 
     def of(self, slot: int) -> int:
-        """The vector of a slot."""
+        """Return the packed vector at the leaf `slot`."""
         return self._tree[self._first + slot]
 
     @property
     def lowest(self) -> int:
-        """The smallest counts."""
+        """The element-wise minimum of all vectors, packed."""
         return self._tree[1]

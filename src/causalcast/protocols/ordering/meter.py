@@ -1,4 +1,4 @@
-"""What the decisions of an ordering cost, counted."""
+"""A counter for the work that an ordering layer spends on delivery and stability decisions."""
 
 from __future__ import annotations
 

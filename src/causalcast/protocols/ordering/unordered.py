@@ -1,8 +1,8 @@
-"""No order at all: the control, which the audit must catch.
+"""Delivery without any ordering: the negative control whose violations the audit must detect.
 
-Keeps P1 and P2. A message is delivered the moment it arrives. Its tag knows nothing of other members' messages, so
-no stack with this ordering promises P4. Per message on the wire: one dot. Per process: a count per member, and the
-counters above the first gap.
+It guarantees integrity (P1) and agreement (P2). A message is delivered the moment it arrives. Its tag knows nothing of
+other members' messages, so no stack with this ordering promises P4. Per message on the wire: one dot. Per process: a
+count per member, and the counters above the first gap.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
 
 class PlainMessage(BroadcastMessage, frozen=True, array_like=True, gc=False, tag=4):
-    """A message with its dot."""
+    """An application message that carries only its dot (origin and counter), and no causal metadata."""
 
     counter: int
     payload: bytes
@@ -33,7 +33,7 @@ class PlainMessage(BroadcastMessage, frozen=True, array_like=True, gc=False, tag
 
 
 class UnorderedState(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """All that a process must not forget."""
+    """The snapshot of a process with unordered delivery: its send counter, and the counters that it has received."""
 
     sent: int
     contiguous: list[int]
@@ -60,19 +60,19 @@ class Unordered:
         """Nothing to do: a static group is complete from the start."""
 
     def broadcast(self, payload: bytes) -> Tag:
-        """Send `payload`."""
+        """Broadcast `payload` with the next counter and no causal metadata."""
         self._sent += 1
         self._dissemination.broadcast(PlainMessage(self._me, self._sent, payload))
         return self._tag(self._me, self._sent)
 
     def take(self, event: Event) -> None:
-        """Nothing depends on what was taken."""
+        """Do nothing: unordered delivery does not track what the application has consumed."""
 
     def timer(self, timer: Timer) -> None:
-        """No timers here."""
+        """Do nothing: this ordering layer sets no timers."""
 
     def receive(self, message: BroadcastMessage) -> None:
-        """Deliver on first arrival."""
+        """Deliver `message` immediately, unless it is a duplicate."""
         if not isinstance(message, PlainMessage):
             return
         slot = self._roster.slots.get(message.origin)
@@ -96,34 +96,34 @@ class Unordered:
         return Tag(origin, counter, (), tuple(counts), self._roster)
 
     def pending(self, origin: ProcessId) -> int:
-        """Nothing waits."""
+        """Return 0, since unordered delivery never holds a message back."""
         self._roster.slot(origin)
         return 0
 
     @property
     def unstable(self) -> int:
-        """No stability here."""
+        """Always 0, since this ordering layer does not track causal stability."""
         return 0
 
     def words(self) -> int:
-        """A word per count, and one per counter above a gap."""
+        """Return the words of metadata: one per member, and one per counter that was received beyond a gap."""
         return len(self._contiguous) + sum(map(len, self._beyond))
 
     def entries(self, message: BroadcastMessage) -> int:
-        """None: a message says nothing of others."""
+        """Return 0, since a message carries no causal metadata."""
         return 0
 
     @property
     def operations(self) -> int:
-        """One per message received."""
+        """The work done so far, counted as one operation per received message."""
         return self._meter.count
 
     def snapshot(self) -> bytes:
-        """See `Recoverable`."""
+        """Serialise the state of this ordering layer for crash recovery; see `Recoverable`."""
         return _encode(UnorderedState(self._sent, self._contiguous, list(map(sorted, self._beyond))))
 
     def restore(self, snapshot: bytes) -> None:
-        """See `Recoverable`."""
+        """Restore the state of this ordering layer from `snapshot`; see `Recoverable`."""
         state = _decode_state(snapshot)
         self._sent = state.sent
         self._contiguous = state.contiguous

@@ -1,8 +1,8 @@
-"""VV, the version-vector twin of TCB: tagged causal delivery with a delivery queue.
+"""VV, the version-vector baseline for TCB: tagged causal delivery with a delivery queue.
 
-Source: Younes 2023, algorithms 2 (client) and 3 (middleware), sections 4.3 and 8.3.1.2. Keeps P1 to P4. Per message on
-the wire: one count per member. Per process: vectors, and the messages that wait. It is `cbcast` with the queue of the
-print, which is looked through from the start after every delivery: the baseline of chapter 8.
+Source: Younes 2023, algorithms 2 (client) and 3 (middleware), sections 4.3 and 8.3.1.2. It guarantees P1 to P4. Per
+message on the wire: one count per member. Per process: vectors, and the messages that wait. It is `cbcast` with the
+queue of the thesis, which is scanned from the start after every delivery: the baseline of chapter 8.
 
 | Printed | Here |
 |---|---|
@@ -14,10 +14,10 @@ print, which is looked through from the start after every delivery: the baseline
 
 `ClassicalVV` is two-level tagging (section 3.5.1, measured in 8.4.1): the middleware makes a vector of its own for each
 message, of what it has *delivered*, and delivers by it; the application adds the vector of what it has *taken*, which
-makes the tags. The first is over-ordered: a message waits for what lay untaken in its sender's queue.
+makes the tags. The middleware's vector is over-ordered: a message waits for what lay untaken in its sender's queue.
 
-Departure from the print: a repeated message is known by its counter. The print counts receptions (algorithm 3 and line
-24 of 7), which takes a message that overtook an earlier one for that one, and drops the earlier one.
+Departure from the thesis: a duplicate is recognised by its counter. The thesis counts receptions (algorithm 3 and line
+24 of 7), so it mistakes a message that overtook an earlier message for that message, which it then drops.
 """
 
 from __future__ import annotations
@@ -35,23 +35,23 @@ if TYPE_CHECKING:
 
 
 class TwoVectorMessage(VectorMessage, frozen=True, array_like=True, gc=False, tag=5):
-    """A message with the middleware's vector in `counts`, and the application's."""
+    """A message with two version vectors: the middleware's in `counts`, and the application's in `seen`."""
 
     seen: tuple[int, ...]
 
 
 class VV(CBCAST):
-    """End-to-end vectors and a delivery queue for one process."""
+    """Causal delivery for one process, by the application's version vectors and a queue of blocked messages."""
 
     _vectors: ClassVar[int] = 1
-    """How many a message carries."""
+    """The number of version vectors that each message carries."""
 
     def __init__(self, port: Port, membership: StaticMembership, dissemination: Direct) -> None:
         super().__init__(port, membership, dissemination)
         self._queue: list[VectorMessage] = []
 
     def receive(self, message: BroadcastMessage) -> None:
-        """Deliver the message and what waited for it, or queue it (algorithm 3, receive)."""
+        """Deliver `message` and the messages that it unblocks, or queue it (algorithm 3, receive)."""
         if not isinstance(message, VectorMessage):
             return
         slot = self._check(message)
@@ -75,7 +75,7 @@ class VV(CBCAST):
                 break
 
     def _deliverable(self, message: VectorMessage) -> bool:
-        """Whether all that the message depends on is delivered: only its own count is ahead, by one."""
+        """Whether `message` is deliverable: it is ahead of the delivered vector only in its origin's count, by one."""
         counts = message.counts
         slot = self._slots[message.origin]
         self._meter.count += len(counts)
@@ -91,36 +91,39 @@ class VV(CBCAST):
         self._delivered_one(slot, tag)
 
     def _seen(self, message: VectorMessage) -> tuple[int, ...]:
-        """The vector of what its application had taken, and itself."""
+        """Return the version vector of what the sender's application had consumed, including `message` itself."""
         return message.counts
 
     def _delivered_one(self, slot: int, tag: Tag) -> None:
-        """A message of the member of `slot` was just delivered; nothing becomes stable here."""
+        """Handle the delivery of a message from the member `slot`. This class has no stability, so it does nothing."""
 
     def words(self) -> int:
-        """The taken and the delivered vector, and the vectors and origin of each message that waits."""
+        """Return the words of metadata: two version vectors, and each queued message's vectors and origin."""
         size = len(self._roster)
         return 2 * size + (self._vectors * size + 1) * len(self._queue)
 
     def printed_words(self) -> int:
-        """Younes 2023, section 8.3.1.2: the received and delivered vectors, and vector and origin of each that waits.
+        """Return the words of metadata as Younes 2023, section 8.3.1.2, counts them.
 
-        With two vectors a message, the application's vector is counted too. (The client's of algorithm 2 is not.)
+        These are the received and delivered vectors, and the vector and origin of each queued message.
+
+        If a message has two vectors, the application's vector is counted too. The client's vector of algorithm 2 is not
+        counted.
         """
         size = len(self._roster)
         return (1 + self._vectors) * size + (self._vectors * size + 1) * len(self._queue)
 
     def entries(self, message: BroadcastMessage) -> int:
-        """The counts of its vectors."""
+        """Return the total number of entries in the version vectors of `message`."""
         return self._vectors * super().entries(message)
 
     def snapshot(self) -> bytes:
-        """Raises `UnsupportedByStackError`: that of `CBCAST` does not contain the queue."""
+        """Raise `UnsupportedByStackError`, since the snapshot inherited from `CBCAST` would lack the delivery queue."""
         raise UnsupportedByStackError(f"{type(self).__name__} writes nothing down: it cannot recover")
 
 
 class ClassicalVV(VV):
-    """The middleware's vectors for delivery, the application's for tags, for one process."""
+    """Causal delivery for one process with two vectors: the middleware's for delivery, the application's for tags."""
 
     wire_types: ClassVar[tuple[type[BroadcastMessage], ...]] = (TwoVectorMessage,)
     _vectors: ClassVar[int] = 2

@@ -1,11 +1,11 @@
-"""VV with causal stability: a matrix of what each member was heard to have.
+"""Version-vector delivery with causal stability, by a matrix of the vector that each member has acknowledged.
 
-Source: Younes 2023, algorithms 6 (client) and 7 (middleware), sections 5.1.1 and 5.2. Keeps P1 to P6. Per message on
-the wire: one count per member, or two. Per process: a matrix, and the messages that wait or are not stable.
+Source: Younes 2023, algorithms 6 (client) and 7 (middleware), sections 5.1.1 and 5.2. It guarantees P1 to P6. Per
+message on the wire: one count per member, or two. Per process: a matrix, and the messages that wait or are not stable.
 
 Theory of operation. Row k of the matrix is the vector of the latest message delivered of member k, the own row what is
 delivered here. The smallest count of a column is how many messages of its member all have: they are stable. For each
-column the row of its smallest count is kept, so that it is looked at again only when that row has changed.
+column the row of its smallest count is kept, so that the column is checked again only when that row has changed.
 
 | Printed | Here |
 |---|---|
@@ -16,14 +16,14 @@ column the row of its smallest count is kept, so that it is looked at again only
 | algorithm 7, calculateSV and stabilize | `_minima`, `_update` |
 | M; SV; SMap; Min; ctr | `_matrix`; `_stable`; `_unstable`; `_lowest`; `_deliveries` |
 
-Departures from the print:
+Departures from the thesis:
 
-* The own row rises with every delivery, and may be the smallest of a column: that column is looked at too. The print
-  (line 38) looks only where the sender's row was the smallest, and a member that never broadcasts gets stuck.
+* The own row rises with every delivery, and may be the smallest of a column: that column is checked too. The thesis
+  (line 38) checks only columns where the sender's row was the smallest, and a member that never broadcasts gets stuck.
 * The rows are the applications' vectors, also where the middleware has its own: a member whose middleware has a
   message, untaken, may still broadcast what is concurrent with it.
 * An idle member sends the vector of what it has taken as a phantom (as in section 5.4). It counts once all that its
-  sender broadcast before it is delivered here; the latest one per member is kept until then.
+  sender broadcast before it is delivered here; the latest phantom of each member is kept until then.
 """
 
 from __future__ import annotations
@@ -49,13 +49,13 @@ PHANTOM_TIMER: Final = "vv.phantom"
 
 
 class VectorPhantom(BroadcastMessage, frozen=True, array_like=True, gc=False, tag=6):
-    """What an idle member has taken, in roster order; its own count is of what it has broadcast."""
+    """An idle member's acknowledgement: the vector of consumed messages in roster order. Its own entry counts sends."""
 
     counts: tuple[int, ...]
 
 
 class StableVV(VV):
-    """End-to-end vectors, a delivery queue and a stability matrix for one process."""
+    """Causal delivery and stability for one process, by version vectors, a delivery queue and a matrix clock."""
 
     wire_types: ClassVar[tuple[type[BroadcastMessage], ...]] = (VectorMessage, VectorPhantom)
 
@@ -66,33 +66,33 @@ class StableVV(VV):
         self._matrix: list[Sequence[int]] = [(0,) * size] * size
         self._matrix[self._my_slot] = self._delivered
         self._lowest = [0] * size
-        """For each column, a row of its smallest count."""
+        """For each column of the stability matrix, the index of a row that holds the column's minimum."""
         self._stable = [0] * size
         self._unstable: dict[tuple[int, int], tuple[int, Tag]] = {}
-        """The stable map of the thesis: slot and counter of what is delivered and not stable, its number, its tag."""
+        """The delivery position and tag of each unstable message, by member index and counter (the thesis's SMap)."""
         self._deliveries = 0
         self._phantoms: dict[int, tuple[int, ...]] = {}
 
     def broadcast(self, payload: bytes) -> Tag:
-        """Broadcast as `VV` does. The message acknowledges what was taken, so no phantom is needed."""
+        """Broadcast `payload` with its version vector, which acknowledges all consumed messages and saves a phantom."""
         self._idle.spoke()
         tag = super().broadcast(payload)
         self._delivered_one(self._my_slot, tag)
         return tag
 
     def take(self, event: Event) -> None:
-        """The application receives `event`: its vector moves now."""
+        """Record that the application has consumed `event`: advance its vector, and schedule an acknowledgement."""
         super().take(event)
         if isinstance(event, Delivered):
             self._idle.took()
 
     def timer(self, timer: Timer) -> None:
-        """Speak of what was taken, if no broadcast has done so meanwhile."""
+        """Acknowledge consumed messages with a phantom, unless a broadcast has done so since the timer was set."""
         if self._idle.must_speak(timer):
             self._dissemination.broadcast(VectorPhantom(self._me, tuple(self._taken)))
 
     def receive(self, message: BroadcastMessage) -> None:
-        """A message, or the phantom of another member."""
+        """Handle another member's message or phantom (acknowledgement)."""
         if not isinstance(message, VectorPhantom):
             super().receive(message)
             return
@@ -103,7 +103,7 @@ class StableVV(VV):
             self._apply_phantom(slot)
 
     def _delivered_one(self, slot: int, tag: Tag) -> None:
-        """Algorithm 7, updatestability."""
+        """Update the stability matrix after the delivery of a message (Younes 2023, algorithm 7, updatestability)."""
         self._deliveries += 1
         self._unstable[slot, tag.counter] = self._deliveries, tag
         self._update(slot, self._delivered if slot == self._my_slot else tag.counts)
@@ -113,19 +113,19 @@ class StableVV(VV):
     def _apply_phantom(self, slot: int) -> None:
         counts = self._phantoms[slot]
         if counts[slot] <= self._delivered[slot]:
-            # It may be older than what was heard since.
+            # The phantom may be older than the member's current row, so take the element-wise maximum.
             self._update(slot, tuple(map(max, counts, self._matrix[slot])))
             del self._phantoms[slot]
 
     def _update(self, slot: int, row: Sequence[int]) -> None:
-        """Set the row of the member `slot`, compute anew the minima that this may change, and report what is stable."""
+        """Set the matrix row of the member `slot`, recompute the affected minima, and report newly stable messages."""
         stable = self._stable
         self._matrix[slot] = row
         dots: list[tuple[int, int]] = []
         for column, least in self._minima(slot):
             dots.extend((column, counter) for counter in range(stable[column] + 1, least + 1))
             stable[column] = least
-        # In order of delivery, which extends causal order.
+        # Report stable messages in delivery order, which extends causal order.
         for _, tag in sorted((self._unstable.pop(dot) for dot in dots), key=_number):
             self._port.stable(tag)
 
@@ -145,7 +145,7 @@ class StableVV(VV):
         return minima
 
     def tables(self) -> dict[str, int]:
-        """The sizes of what must be empty at rest."""
+        """Return the sizes of the tables that must be empty when the group is idle."""
         return {**super().tables(), "unstable": len(self._unstable), "phantoms": len(self._phantoms)}
 
     def stable_count(self, origin: ProcessId) -> int:
@@ -154,36 +154,39 @@ class StableVV(VV):
 
     @property
     def unstable(self) -> int:
-        """Own messages not stable here yet."""
+        """The number of this process's messages that are not causally stable yet."""
         return self._taken[self._my_slot] - self._stable[self._my_slot]
 
     def words(self) -> int:
-        """With the matrix, its minima and their rows, waiting phantoms, and each unstable message's number and tag."""
+        """Return the words of metadata, including the matrix, its minima, queued phantoms and unstable tags."""
         size = len(self._roster)
         stable_map = sum(3 + size + 2 * len(tag.context) for _, tag in self._unstable.values())
         return super().words() + size * size + 2 * size + size * len(self._phantoms) + stable_map
 
     def printed_words(self) -> int:
-        """With the matrix, and K(2 + N) for the stable map: a dot and the vectors of each message not stable."""
+        """Return the words of metadata as Younes 2023 counts them, including the matrix and the unstable messages.
+
+        The K unstable messages take K(2 + N) words: a dot and the vectors of each.
+        """
         size = len(self._roster)
         return super().printed_words() + size * size + self._counted_messages() * (2 + self._vectors * size)
 
     def _counted_messages(self) -> int:
-        """Return the K of `printed_words`."""
+        """Return the number of unstable messages that `printed_words` counts, which the thesis calls K."""
         return len(self._unstable)
 
     def entries(self, message: BroadcastMessage) -> int:
-        """The counts of its vectors; a phantom has one."""
+        """Return the total number of entries in the version vectors of `message`. A phantom has one vector."""
         return len(message.counts) if isinstance(message, VectorPhantom) else super().entries(message)
 
     def describe(self) -> list[str]:
-        """The matrix, a row per member, and the smallest counts (figure 23)."""
+        """Format the stability matrix, one row per member, and its column minima (Younes 2023, figure 23)."""
         rows = [f"{name} {list(row)}" for name, row in zip(self._roster.names, self._matrix, strict=True)]
         return [*rows, f"stable {self._stable}"]
 
 
 class StableClassicalVV(StableVV, ClassicalVV):
-    """Two vectors a message, and a stability matrix of the applications' ones, for one process."""
+    """Causal delivery with two vectors per message, and a stability matrix built from the applications' vectors."""
 
     wire_types: ClassVar[tuple[type[BroadcastMessage], ...]] = (TwoVectorMessage, VectorPhantom)
 

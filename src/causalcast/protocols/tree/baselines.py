@@ -1,7 +1,8 @@
-"""The systems that Santos 2019 (section IV.A) compares LoCaMu with, as stacks for the laboratory.
+"""The protocols that Santos 2019 (section IV.A) compares LoCaMu with, as stacks for the laboratory.
 
-All send along the edges of a fixed tree, as in those experiments, which have no faults. They keep their order also over
-links that reorder. None recovers the messages of a node that crashes. Santos 2019 prints no handlers for them.
+All send along the edges of a fixed tree, as in the paper's experiments, which have no faults. They keep their order
+also over links that reorder. None recovers the messages of a node that crashes. Santos 2019 prints no handlers for
+them.
 
 To simulate a baseline, name it as `causalcast.protocols.tree.baselines:GROUP_VECTORS`, `:CAUSAL_BARRIERS` or
 `:DELTA_NEIGHBOURHOOD`. Simulated processes fill the tree level by level, and
@@ -29,7 +30,7 @@ if TYPE_CHECKING:
 
 
 class WholeTree(FixedTree):
-    """A position in a fixed tree, with the map of all of it."""
+    """A node's position in a fixed tree, together with the layout of the whole tree."""
 
     def __init__(self, port: Port, roster: Roster, *, f: int = 1, children: int = 2) -> None:
         super().__init__(port, roster, f=f, children=children)
@@ -53,13 +54,13 @@ class AlongEdges(Dissemination):
 
 
 class Confirmed(WireMessage, frozen=True, array_like=True, gc=False, tag=96):
-    """All nodes behind the sender have the message of `origin` that is on its way."""
+    """An acknowledgement that all nodes beyond the sender have received the in-flight message of `origin`."""
 
     origin: str
 
 
 class DeltaNeighbourhood(AlongEdges):
-    """FIFO order by one message of a publisher on its way at a time; confirmations flow back along the tree.
+    """FIFO delivery by allowing each publisher one message in flight. Acknowledgements flow back along the tree.
 
     Source: Kazemzadeh and Jacobsen 2011, as Santos 2019 describes it. Cost: a round trip of the tree for each message.
     """
@@ -70,7 +71,7 @@ class DeltaNeighbourhood(AlongEdges):
         super().__init__(port, tree)
         self._outbox: deque[Copy] = deque()
         self._open: dict[ProcessId, tuple[ProcessId, int]] = {}
-        """By origin: where its message came from, and how many confirmations are missing."""
+        """For each origin's in-flight message: the upstream neighbour, and the number of missing acknowledgements."""
 
     def broadcast(self, message: BroadcastMessage) -> None:
         assert isinstance(message, Copy)
@@ -119,11 +120,11 @@ class DelayedDelivery(AlongEdges):
 
     @abstractmethod
     def _accept(self, copy: Copy) -> bool:
-        """Whether `copy` can be delivered now; if so, its metadata is taken in."""
+        """Whether `copy` can be delivered now; if so, merge its causal metadata into this node's state."""
 
 
 class VectorCopy(Copy, frozen=True, array_like=True, gc=False, tag=97):
-    """A message with the entries of all topics' vectors that changed since its origin's last one in its topic."""
+    """A message with the entries of all topics' vectors that changed since its origin's last message in this topic."""
 
     changed: tuple[tuple[tuple[str, str], int], ...]
 
@@ -161,13 +162,13 @@ class GroupVectors(DelayedDelivery):
 
 
 class BarrierCopy(Copy, frozen=True, array_like=True, gc=False, tag=98):
-    """A message with its origin's barriers: earlier messages, each with a bit for the nodes at which it comes first."""
+    """A message with causal barriers: earlier messages, each with a bit set of the nodes that must deliver it first."""
 
     barriers: tuple[tuple[tuple[str, str], int, bytes], ...]
 
 
 class CausalBarriers(DelayedDelivery):
-    """For every destination, the messages that directly precede the next one there.
+    """Causal multicast by causal barriers: each message names its direct predecessors for every destination.
 
     Source: Prakash, Raynal and Singhal 1996, as Santos 2019 describes it. Cost: up to nodes times senders entries,
     which are kept here as a set of bits for each message.
@@ -182,7 +183,7 @@ class CausalBarriers(DelayedDelivery):
         self._me = 1 << tree.slots[port.name]
 
     def tables(self) -> dict[str, int]:
-        """Its counters, and its barriers: an entry for each destination of each message in them."""
+        """Return the number of counters, and of barrier entries: one for each destination of each barrier message."""
         return super().tables() | {"barriers": sum(nodes.bit_count() for nodes in self._barriers.values())}
 
     def _destinations(self, topic: str) -> int:
@@ -209,7 +210,8 @@ class CausalBarriers(DelayedDelivery):
             return False
         destinations = self._destinations(copy.topic)
         for row, counter, nodes in theirs:
-            # Of a message delivered here, this node knows best where it still has to come first.
+            # For a message already delivered here, the local record of the nodes that must still deliver it first
+            # prevails.
             known = mine.pop((row, counter), 0 if counts.get(row, 0) >= counter else nodes)
             if left := known & nodes & ~destinations:
                 mine[row, counter] = left

@@ -1,8 +1,8 @@
 """LoCaMu as printed, for the laboratory: identifiers that change at every node, safe paths, a dependency matrix.
 
-Source: Santos 2019, algorithm 1, with the corrections in docs/research/errata.md. A node numbers a message anew for
-each of its *targets*, the near nodes further on. A copy carries the numbers given by the last 2f + 1 nodes of its way,
-and the highest numbers that its sender had seen between any two nodes within 2f + 1 hops of the receiver.
+Source: Santos 2019, algorithm 1, with the corrections in docs/research/errata.md. A node renumbers a message for each
+of its *targets*, the near nodes further on. A copy carries the numbers given by the last 2f + 1 nodes of its way, and
+the highest numbers that its sender had seen between any two nodes within 2f + 1 hops of the receiver.
 
 | Printed | Here |
 |---|---|
@@ -14,11 +14,11 @@ and the highest numbers that its sender had seen between any two nodes within 2f
 | (RE)TRANSMIT, PATHISSAFE | `_transmit`; `start` retransmits |
 | P; R; sent; activeConnections | `_past`; `_known` and `_whole`; `_forwarded`; `_active` |
 
-Departures from the print: FORWARD raises the node's own past too, and RECEIVE looks for a duplicate before it records
+Departures from the paper: FORWARD raises the node's own past too, and RECEIVE looks for a duplicate before it records
 the identifiers.
 
-Messages only move away from their origin, so a crash can leave the survivors with different messages: no P2.
-The print leaves out garbage collection, and so does this: a node keeps every message.
+Messages only move away from their origin, so a crash can leave the survivors with different messages: no P2. The paper
+leaves out garbage collection, and so does this module: a node keeps every message.
 """
 
 from __future__ import annotations
@@ -41,22 +41,22 @@ Numbers: TypeAlias = dict[str, dict[str, int]]
 
 
 class Renamed(WireMessage, frozen=True, array_like=True, gc=False, tag=99):
-    """A message with its identifiers and dependencies. The dot in `copy` is for the judges: no node reads it."""
+    """A message with its identifiers and dependencies. The dot in `copy` is only for the audit, not for nodes."""
 
     copy: Copy
     identifiers: Numbers
     dependencies: Numbers
     hops: int
-    """From the origin to the receiver, counted up to 2f + 1: a shorter way has fewer nodes that could be missing."""
+    """The hops from origin to receiver, capped at 2f + 1. A shorter path has fewer nodes that could be missing."""
 
 
 @dataclass(slots=True)
 class Forwarded:
-    """An entry of the print's `sent`."""
+    """A forwarded message that is kept for retransmission: an entry of `sent` in Santos 2019."""
 
     message: Renamed
     sent: dict[ProcessId, int] = field(default_factory=dict)
-    """By target, how many nodes' identifiers it was sent."""
+    """For each target node, how many nodes' identifiers this message had when it was last sent there."""
 
 
 class SuspectingTree(WholeTree):
@@ -76,7 +76,7 @@ class SuspectingTree(WholeTree):
 
 
 class Renaming(Dissemination):
-    """The dissemination layer; see the module. Cost: O(nodes within 2f + 1 hops) for each copy."""
+    """LoCaMu's published dissemination, which renumbers messages at each hop. A copy costs O(nodes in 2f + 1 hops)."""
 
     wire_types: ClassVar[tuple[type[WireMessage], ...]] = (Renamed,)
 
@@ -88,7 +88,10 @@ class Renaming(Dissemination):
         self._past: Numbers = {}
         self._known: dict[tuple[ProcessId, ProcessId, int], Forwarded] = {}
         self._whole: dict[ProcessId, int] = {}
-        """By source, up to which number all that it numbered for this node was processed. Merging can leave gaps."""
+        """For each source, the highest number up to which this node has processed all that the source numbered for it.
+
+        Merging duplicates can leave gaps above that number.
+        """
         self._forwarded: list[Forwarded] = []
         self._buffer: list[tuple[ProcessId, Renamed]] = []
         self._active: dict[ProcessId, dict[ProcessId, str]] = {}
@@ -96,7 +99,7 @@ class Renaming(Dissemination):
         self._targets: dict[tuple[ProcessId, str], list[ProcessId]] = {}
 
     def start(self) -> None:
-        """Work out the active connections, and retransmit what they were not sent."""
+        """Recompute the active connections, and retransmit the messages that each has not been sent."""
         view = self._tree.view
         paths = self._paths
         live = [peer for peer in view.near if peer not in view.suspects]
@@ -120,13 +123,13 @@ class Renaming(Dissemination):
             self._process(*ready)
 
     def _in_order(self, message: Renamed) -> bool:
-        """Whether this node has processed all that `message` says was numbered for it before."""
+        """Whether this node has processed all earlier messages for it that the dependencies of `message` name."""
         me = self._port.name
         whole = self._whole
         return all(row.get(me, 0) <= whole.get(source, 0) for source, row in message.dependencies.items())
 
     def _process(self, sender: ProcessId, message: Renamed) -> None:
-        """Deliver and forward a first copy, or merge the identifiers of a duplicate into those of the first."""
+        """Deliver and forward a new message, or merge a duplicate's identifiers into the first copy's identifiers."""
         first = next((self._known[key] for key in _keys(message.identifiers) if key in self._known), None)
         self._raise(message.dependencies)
         if first is None:
@@ -137,7 +140,7 @@ class Renaming(Dissemination):
             self._record(first)
 
     def _raise(self, numbers: Numbers) -> None:
-        """Raise this node's past to at least `numbers`."""
+        """Raise this node's matrix of seen sequence numbers, element-wise, to at least `numbers`."""
         past = self._past
         for source, row in numbers.items():
             mine = past.get(source)
@@ -173,14 +176,15 @@ class Renaming(Dissemination):
         self._transmit(entry)
 
     def _transmit(self, entry: Forwarded) -> None:
-        """Send `entry` to each active target to which its path is safe, unless that has all these identifiers."""
+        """Send `entry` to each active target to which its path is safe, unless it has all the identifiers."""
         message = entry.message
         for target, around in self._active.items():
             if target not in message.identifiers[self._port.name]:
                 continue
             identifiers = {source: row for source, row in message.identifiers.items() if source in around}
             hops = min(message.hops + distance(self._tree.view.path, self._paths[target]), self.radius)
-            # Two ways that each skip at most f of the last 2f + 1 nodes share one, whose number shows the duplicate.
+            # Two paths that each skip at most f of the last 2f + 1 nodes share a node, whose number reveals a
+            # duplicate.
             safe = hops - len(identifiers) < self._tree.reach
             if safe and entry.sent.get(target) != len(identifiers):
                 entry.sent[target] = len(identifiers)
