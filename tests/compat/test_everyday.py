@@ -59,7 +59,10 @@ class IntendedInPlan(NamedTuple):
 
 
 OLDER_MESSAGES = "starts during a partition"
-INTENDED = tuple(IntendedInPlan(f"buses:{seed}", r"\S+ gets GapError", OLDER_MESSAGES) for seed in (20, 22, 27))
+INTENDED = (
+    *(IntendedInPlan(f"buses:{seed}", r"\S+ gets GapError", OLDER_MESSAGES) for seed in (20, 22, 27)),
+    Intended("leave with peers and no stack", [["hq.b"], ["hq", "hq.a"]], "open a group with `peers` and no `stack`"),
+)
 """Entries of both kinds."""
 
 

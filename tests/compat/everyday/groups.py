@@ -79,7 +79,8 @@ class Team:
             options["journal"] = self.disks[name] / "journal"
         if not options.keys() & {"join", "peers"}:
             options |= self.way_in(name)
-        group = await causalcast.open(name, listen=f"{name}:7400", stack=self.stack, **options).__aenter__()
+        options.setdefault("stack", self.stack)
+        group = await causalcast.open(name, listen=f"{name}:7400", **options).__aenter__()
         self.groups[name] = group
         self.got[name] = []
         if reads:
@@ -167,6 +168,15 @@ async def start_with_peers(team):
     for name in team.names:
         await team.start(name, peers={each: f"{each}:7400" for each in team.names})
     return await team.reach(team.last)
+
+
+@program(TCB)
+async def leave_with_peers_and_no_stack(team):
+    groups = await team.run(peers={each: f"{each}:7400" for each in team.names}, stack=None)
+    await groups[-1].leave()
+    await asyncio.sleep(REST_S)
+    changes = [each for each in team.got[team.first] if isinstance(each, causalcast.MembershipChanged)]
+    return [name for each in changes for name in each.left], groups[0].members.names
 
 
 @program(sizes=(2,))

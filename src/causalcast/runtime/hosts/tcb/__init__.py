@@ -10,7 +10,6 @@
 | | `seed_lines` | opens the connections over which a restarted seed joins |
 | | `fork_detector`, `rivals` | compare histories, and resolve a split brain |
 | | `rejoin` | finds the member from which an evicted one copies the state |
-| | `founders` | shows a fixed roster to programs that expect one |
 | `liveness` | `reachability` | finds out whether and how a peer can be reached |
 | `flow` | | decides whom a sender waits for |
 | `departure` | `handover`, `lost` | say what a leaver waits for, and list what an eviction has lost |

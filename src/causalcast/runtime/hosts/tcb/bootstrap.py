@@ -91,8 +91,6 @@ class Bootstrap:
         self._mesh = host.mesh
         self.lines = ContactLines(host.mesh)
         self._settings = host.settings
-        self._fixed_roster = host.founders is not None
-        """Whether the application expects its `peers` to be the members for good."""
         self._name = host.name
         self._began = time.monotonic()
         self._said: deque[tuple[str, int]] = deque(maxlen=_REMEMBERED_WAITS)
@@ -159,8 +157,8 @@ class Bootstrap:
                 break
             members = members or await self._members_among_callers()
             if members:
-                is_restarted_founder = self._fixed_roster and host.departure.leaves
-                if is_restarted_founder and time.monotonic() - self._began < RESTART_S:
+                waits_for_restarts = host.waits_for_restarts and host.departure.leaves
+                if waits_for_restarts and time.monotonic() - self._began < RESTART_S:
                     # By joining a group that is about to end, it would miss the first messages of the next group.
                     self.wait_for("the other initial members may be restarting too")
                 elif self._is_name_free(members):

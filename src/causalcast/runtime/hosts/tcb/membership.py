@@ -195,8 +195,6 @@ class TCBMembership(DurableMembership):
     def note_change(self, event: MembershipChanged) -> None:
         """Update the lifecycle for an event of the process, end the links of former members, and log the change."""
         host = self._host
-        if host.founders:
-            host.founders.queued(event)
         if host.name in event.evicted:
             self.is_evicted = True
             self.lifecycle.end(WAS_EVICTED)

@@ -1,4 +1,4 @@
-"""A program that opens its group as in 0.1.0, with `peers` and no stack, sees a fixed roster."""
+"""The members that list each other in `peers`: their membership events, and their wait for each other's restart."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from tests.runtime.crowd import configuration
 
 
 @pytest.mark.parametrize("stack", [None, "tcb-dynamic"])
-def test_a_founder_that_closes_is_an_event_only_if_the_stack_is_named(tmp_path, stack):
+def test_the_leave_of_a_listed_member_is_an_event(tmp_path, stack):
     async def scene():
         settings = await configuration("peers", "ab")
         async with causalcast.open("a", **settings["a"], stack=stack, trace=tmp_path) as a:
@@ -29,14 +29,15 @@ def test_a_founder_that_closes_is_an_event_only_if_the_stack_is_named(tmp_path, 
                 events.append(await anext(a))
             assert a.untaken == 0
             others = [event for event in events if not isinstance(event, Delivered | Stable)]
-            assert others == ([MembershipChanged(left=("b",))] if stack else [])
-            assert a.members.names == (("a",) if stack else ("a", "b"))
+            assert others == [MembershipChanged(left=("b",))]
+            assert a.members.names == ("a",)
 
     run(scene())
     assert_causal(tmp_path, grace=0)
 
 
-def test_a_silent_founder_is_only_in_the_status_and_a_newcomer_is_an_event(tmp_path, limits):
+@pytest.mark.parametrize("redeliver", [False, True])
+def test_a_membership_event_that_waits_in_the_journal_comes_once_after_a_restart(tmp_path, limits, redeliver):
     limits(SILENCE_S=0.6, HEARTBEAT_S=0.05, WELCOME_S=0.1)
 
     async def scene():
@@ -45,17 +46,45 @@ def test_a_silent_founder_is_only_in_the_status_and_a_newcomer_is_an_event(tmp_p
             async with causalcast.open("b", **settings["b"], journal=tmp_path / "b"):
                 await until(lambda: a.status().connected)
             await until(lambda: "b" in a.status().silent)
-            assert a.untaken == 0
+            untaken = a.untaken
         limits(SILENCE_S=60)
-        async with causalcast.open("a", **settings["a"], journal=tmp_path / "a") as a:
+        async with causalcast.open("a", **settings["a"], journal=tmp_path / "a", redeliver=redeliver) as a:
+            assert a.untaken == untaken > 0
+            events = [await anext(a) for _ in range(untaken)]
+            assert events[-1].silent == ("b",)
+            if redeliver:
+                a.done()
+        async with causalcast.open("a", **settings["a"], journal=tmp_path / "a", redeliver=redeliver) as a:
             assert a.untaken == 0
-            async with causalcast.open("c", listen="127.0.0.1:0", join=a.address, journal=tmp_path / "c"):
-                assert await anext(a) == MembershipChanged(joined=("c",))
 
     run(scene())
 
 
-def test_founders_that_restart_almost_together_found_anew(limits):
+@pytest.mark.parametrize(
+    ("options", "waits"),
+    [({}, True), ({"stable": False}, True), ({"stack": "tcb-dynamic"}, False), ({"grace_period": 30}, False)],
+    ids=str,
+)
+def test_a_restarted_member_gets_its_own_join_first_and_waits_only_with_default_options(limits, options, waits):
+    limits(RESTART_S=1.5)
+
+    async def scene():
+        settings = await configuration("peers", "ab")
+        async with causalcast.open("a", **settings["a"], send_only=True) as a:
+            async with causalcast.open("b", **settings["b"]):
+                await until(lambda: a.status().connected)
+            await until(lambda: a.members.names == ("a",))
+            clock = asyncio.get_running_loop().time
+            began = clock()
+            async with causalcast.open("b", **settings["b"], **options) as b:
+                assert (clock() - began >= 1.5) == waits
+                assert await anext(b) == MembershipChanged(joined=(b.identity,))
+                assert set(b.members) == {"a", b.identity}
+
+    run(scene())
+
+
+def test_members_that_restart_almost_together_bootstrap_a_new_group(limits):
     limits(RESTART_S=60)
 
     async def scene():
