@@ -254,3 +254,9 @@ async def test_a_token_outlives_a_restart_but_not_a_new_run_under_the_same_names
             await waiting
         with pytest.raises(TokenError, match="another run"):
             b.clone(token)
+
+
+@pytest.mark.parametrize("option", ["durabilty", "interest"])
+def test_an_option_that_open_does_not_take_is_refused(option):
+    with pytest.raises(TypeError, match=f"unexpected keyword argument '{option}'"):
+        datatypes.open("a", listen="127.0.0.1:0", **{option: "x"})

@@ -6,13 +6,13 @@ import asyncio
 import contextlib
 import random
 
-import causalcast
 from causalcast.mqtt.auth.access import MqttAccess
 from causalcast.mqtt.directory import interest_of
 from causalcast.mqtt.messages import HERE, UP
 from causalcast.mqtt.server import MqttServer
 from causalcast.mqtt.settings import MqttPort, MqttSettings
 from causalcast.runtime.api.internals import GroupInternals
+from causalcast.runtime.api.opening import open_member
 from causalcast.testing import Cluster
 from causalcast.virtual.disk import Disk
 from causalcast.virtual.network import Wire
@@ -52,8 +52,10 @@ class VirtualNode:
         journal = self.machine.disk.folder / "journal"
         options = {"join": [f"{self.contact}:7400"] if self.contact else [], "journal": journal, "redeliver": True}
         while True:
-            group = causalcast.open(self.name, listen=f"{self.name}:{self.port}", stack=self.stack, **options)
-            GroupInternals(group).set_interest(interest_of(self.settings.prefix))
+            interest = interest_of(self.settings.prefix)
+            group = open_member(
+                self.name, listen=f"{self.name}:{self.port}", stack=self.stack, interest=interest, **options
+            )
             async with group:
                 self.group = group
                 self.server = MqttServer(group, self.settings, MqttAccess(*self.files), journal)

@@ -26,6 +26,7 @@ from causalcast.store.server import server
 from causalcast.store.server.clients import connection
 
 SITE: Final = vars(server).get("SiteServer") or vars(server)["Server"]
+OPEN: Final = getattr(inspect.getmodule(causalcast.open), "open_member", causalcast.open)  # new after 0.11.0
 CONNECTION: Final = vars(connection).get("ClientConnection") or vars(connection)["Connection"]
 WARM_UP: Final = ((100, 1), (20, 50))
 CLOCK_STEP_S: Final = 2e-6
@@ -84,7 +85,7 @@ async def main(cases: list[str]) -> None:
     tasks = []
     for name in ("paris", "tokyo"):
         join = tuple(each.site.group.address for each in servers)
-        open_group = partial(causalcast.open, name, listen="127.0.0.1:0", join=join, journal=name, compression="never")
+        open_group = partial(OPEN, name, listen="127.0.0.1:0", join=join, journal=name, compression="never")
         config = Config()
         config.update({"compare-interval": "0", "slowlog-log-slower-than": "-1"})
         # Only a site that was evicted reads the state of a closed journal.

@@ -13,7 +13,6 @@ import tempfile
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-import causalcast
 from benchmarks.mqtt_disk import written
 from benchmarks.mqtt_fleet import cpu_us
 from benchmarks.report import Case
@@ -21,7 +20,7 @@ from causalcast.mqtt.auth.access import MqttAccess
 from causalcast.mqtt.directory import interest_of
 from causalcast.mqtt.server import MqttServer
 from causalcast.mqtt.settings import MqttPort, MqttSettings
-from causalcast.runtime.api.internals import GroupInternals
+from causalcast.runtime.api.opening import open_member
 from harness.mqtt import mosquitto, mqtt_node
 from harness.mqtt_packets import connect, publish, subscribe
 from harness.ports import HOST, free_port
@@ -48,8 +47,9 @@ async def _start_inner_home(exits: contextlib.AsyncExitStack, name: str, hub: st
     """Run a home in this process, without a journal, and return its port."""
     port = free_port()
     prefix = f"{name}/".encode()
-    group = causalcast.open(f"hq.hub.{name}", listen=f"{HOST}:{free_port()}", join=hub, stack="locamu")
-    GroupInternals(group).set_interest(interest_of(prefix))
+    group = open_member(
+        f"hq.hub.{name}", listen=f"{HOST}:{free_port()}", join=hub, stack="locamu", interest=interest_of(prefix)
+    )
     await exits.enter_async_context(group)
     server = MqttServer(group, MqttSettings([MqttPort(HOST, port)], prefix=prefix), MqttAccess(), None)
     exits.callback(asyncio.create_task(server.run()).cancel)

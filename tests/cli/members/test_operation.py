@@ -97,7 +97,7 @@ def test_flags_win_over_variables_and_variables_over_the_file(tmp_path, monkeypa
     )
     monkeypatch.setenv("CAUSALCAST_LISTEN", ":2")
     monkeypatch.setenv("CAUSALCAST_GROUP", "variable")
-    with mock.patch("causalcast.open", side_effect=causalcast.CausalcastError) as opened:
+    with mock.patch("causalcast.cli.members.node.open_member", side_effect=causalcast.CausalcastError) as opened:
         command("node", "--listen", ":3", "--config", config)
     assert opened.call_args.args == ("007",)
     wanted = {"listen": ":3", "group": "variable", "grace_period": None, "peers": {"b": ":5"}}

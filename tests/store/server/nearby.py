@@ -12,8 +12,8 @@ from functools import partial
 
 import pytest
 
-import causalcast
 from causalcast.cli.store.migration import read_state
+from causalcast.runtime.api.opening import open_member
 from causalcast.store.config import Config
 from causalcast.store.engine.access.acl import Users
 from causalcast.store.resp import encode, words
@@ -77,7 +77,7 @@ class Nearby:
             await self.network.add(name, self._listens[name])
         addresses = {each: f"{HOST}:{port}" for each, port in self.network.ports.items()}
         open_group = partial(
-            causalcast.open,
+            open_member,
             name,
             listen=f"{HOST}:{self._listens[name]}",
             advertise=addresses.pop(name),

@@ -15,10 +15,11 @@ import tempfile
 import time
 import warnings
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final, cast
 
 import causalcast
 from causalcast import protocols
+from causalcast.runtime.api import opening
 from causalcast.runtime.api.internals import GroupInternals
 from causalcast.simulation import NS_PER_MS, Broadcasts, Exponential, Simulator, schedule
 from causalcast.simulation.world.steps import JoinStep
@@ -58,6 +59,15 @@ def seed_with_new_names(_: Path) -> None:
         cluster.run(main(), PATIENCE_S)
 
 
+def _with_interest(interest: str, name: str, **options: Any) -> causalcast.Group:
+    """Return a node of a tree that is sent only the labels of `interest`."""
+    if hasattr(opening, "open_member"):
+        return opening.open_member(name, interest=interest, **options)
+    node = causalcast.open(name, **options)
+    cast("Any", GroupInternals(node)).set_interest(interest)  # release 0.11.0
+    return node
+
+
 def site_without_a_way_up(_: Path) -> None:
     """A site with a label publishes beyond its bound while the root is cut off. The root gets everything afterwards."""
     set_limits_by_path({"protocols.locamu.locamu.KEPT_BYTES": 20_000, "runtime.hosts.locamu.flow.OWN_BYTES": 40_000})
@@ -71,8 +81,7 @@ def site_without_a_way_up(_: Path) -> None:
         async with contextlib.AsyncExitStack() as nodes:
             root = await nodes.enter_async_context(causalcast.open("hq", listen="hq:7400", stack="locamu"))
             for name in ("rome", "oslo"):
-                site = causalcast.open(f"hq.{name}", listen=f"{name}:7400", join="hq:7400", stack="locamu")
-                GroupInternals(site).set_interest(name)
+                site = _with_interest(name, f"hq.{name}", listen=f"{name}:7400", join="hq:7400", stack="locamu")
                 await nodes.enter_async_context(site)
             root.subscribe("@/oslo")
             await asyncio.sleep(3)

@@ -53,6 +53,10 @@ def check_options(
     """Raise `TypeError` or `InvalidValueError` for an option that a replica cannot have."""
     if taken := sorted(OWN_OPTIONS & options.keys()):
         raise TypeError(f"a replica keeps its own state and consumes its own events; leave out {', '.join(taken)}")
+    # `worker` has its own message for the last three.
+    if unknown := sorted(options.keys() - {*GroupOptions.__optional_keys__, "name", "journal", "peers"}):
+        known = ", ".join(sorted(GroupOptions.__optional_keys__))
+        raise TypeError(f"a replica got an unexpected keyword argument {unknown[0]!r}; its group takes {known}")
     if checked_integer(history, "a number of batches") < 0:
         raise refusal(history, "a number of batches", "0 or more")
     for seconds in durations:

@@ -14,7 +14,6 @@ from functools import partial
 from threading import get_ident
 from typing import TYPE_CHECKING, Any
 
-from causalcast import runtime
 from causalcast.datatypes.comparing.comparer import Comparer
 from causalcast.datatypes.comparing.digests import path_of
 from causalcast.datatypes.core.batch import ANCHOR
@@ -49,6 +48,7 @@ from causalcast.model import (
     Voided,
 )
 from causalcast.runtime.api.internals import GroupInternals
+from causalcast.runtime.api.opening import open_member
 from causalcast.runtime.links.clients import FOLLOWERS
 from causalcast.runtime.transport.frames import EARLY, REFUSED, LinkError
 from causalcast.support.printable import logger_named
@@ -117,13 +117,18 @@ class GroupHost(DocumentOwner):
         followers: Followers = None,
         **options: Any,
     ) -> None:
-        self.group = runtime.open(
-            name, apply=self._apply, observe=self._observe, load=self._load, flush=self._flush, **options
+        self.group = open_member(
+            name,
+            apply=self._apply,
+            observe=self._observe,
+            load=self._load,
+            flush=self._flush,
+            count_writes=self._count_writes,
+            replicates_state=True,
+            **options,
         )
         self.internals = GroupInternals(self.group)
         self.internals.serve(FOLLOWERS, self._take_follower)
-        self.internals.count_writes_by(self._count_writes)
-        self.internals.replicate_state()
         self._followers = followers
         journal = None if options.get("durability") == "none" else options.get("journal")
         self._lost_file = f"{os.path.abspath(journal)}.lost.jsonl" if journal else ""

@@ -1,7 +1,7 @@
 """`StoreOptions` holds the hooks that only the store needs of a TCB member. They are no arguments of `causalcast.open`.
 
-The store passes them to `GroupInternals.use_store_options` before it enters its group, and the parts of TCB's host read
-them from `Settings.store`. All of them need a member with `apply`, except `preparing` and `founding`.
+The store passes them to `opening.open_member` as `store`, and the parts of TCB's host read them from `Settings.store`.
+All of them need a member with `apply`, except `preparing` and `founding`.
 """
 
 from __future__ import annotations
