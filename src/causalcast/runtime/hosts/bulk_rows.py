@@ -1,4 +1,4 @@
-"""This module keeps rows on their way from the journal or from a contact to an application that has its own structures.
+"""Buffers state rows between the journal or a contact and an application that keeps them in its own structures.
 
 Such an application reads each row once. A dict of all rows would cost it three times their memory, and a miss of the
 processor's cache for each row that is entered, found or freed. The module has no input or output.
@@ -25,12 +25,12 @@ if TYPE_CHECKING:
     from causalcast.runtime.journal.database import EncodedRows
 
 PACKED_VALUE_BYTES: Final = 2 * 2**20
-"""A group of rows is packed into one block only if its values have at most so many bytes.
+"""The most bytes of values with which a group of rows is still packed into one block.
 
 Beside larger values the objects add little memory, and copying the values would take long.
 """
 CHANGES_AT_ONCE: Final = 2_048
-"""The most changed rows in one of the groups that `BulkRows.take` yields."""
+"""The most changed rows that `BulkRows.take` yields in one group."""
 
 RowGroup: TypeAlias = tuple[list[str], list[bytes]]
 """The keys of some rows, and their values in the same order."""
@@ -39,7 +39,7 @@ _decode_group: Final = msgspec.msgpack.Decoder(tuple[list[bytes], list[bytes]]).
 
 
 class BulkRows:
-    """The rows whose keys sort from `first_key` on: those of the journal's snapshot, and the changes since."""
+    """Holds the state's rows whose keys sort at or after `first_key`: the snapshot's rows, and later changes."""
 
     def __init__(self, first_key: str) -> None:
         self._first_key = first_key
@@ -47,11 +47,11 @@ class BulkRows:
         self._changes: dict[str, bytes | None] = {}
 
     def __bool__(self) -> bool:
-        """Return whether a row is here, or was until a change has deleted it."""
+        """Return whether any row or change is buffered, even if a change has since deleted the row."""
         return bool(self._stored or self._changes)
 
     def add_stored(self, group: EncodedRows) -> list[tuple[str, bytes]]:
-        """Keep the bulk rows among one or more rows of the snapshot, and return the other rows."""
+        """Buffer the rows of a snapshot's `group` whose keys sort at or after `first_key`, and return the rest."""
         (first_key,) = encoded_keys([self._first_key])
         keys, values = group
         others = []
@@ -66,7 +66,7 @@ class BulkRows:
         return others
 
     def change(self, rows: Mapping[str, bytes | None]) -> list[tuple[str, bytes | None]]:
-        """Keep the changes of bulk rows, in which `None` deletes, and return the changes of other rows."""
+        """Buffer the changes of keys at or after `first_key`, and return the other changes. `None` deletes a row."""
         first_key = self._first_key
         changes = self._changes
         changes.update(rows)
@@ -90,7 +90,7 @@ class BulkRows:
 
 
 def _packed(group: EncodedRows) -> mmap.mmap:
-    """Return a group in memory of its own, which goes back to the system at once. A `bytes` would stay in the heap."""
+    """Return a group of rows encoded in its own `mmap`, whose memory, unlike that of `bytes`, is freed at once."""
     data = msgspec.msgpack.encode(group)
     block = mmap.mmap(-1, len(data), flags=mmap.MAP_PRIVATE)
     block.write(data)

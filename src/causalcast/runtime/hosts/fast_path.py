@@ -2,7 +2,8 @@
 
 `Group.__anext__` tries three ways, and the first that applies gives the event:
 
-1. While `grant.left` is above zero, it pops the head of `queue`. The host is told of all those events at once later.
+1. While `grant.left` is above zero, it pops the head of `queue`. The host is later told of all events that were popped,
+   in one call.
 2. While `queue` has events, it calls `take`, and may then ask `grant` for the events that continue the same span.
 3. Otherwise it waits, and checks all that can stand between the inbox and the application. That may `open` this path.
 
@@ -25,34 +26,34 @@ if TYPE_CHECKING:
 
 
 class FastPath:
-    """The state of the two fast ways. It is closed at first."""
+    """Lets iteration pop events straight from the inbox's queue, skipping the usual checks. It starts disabled."""
 
     __slots__ = ("grant", "queue", "take")
 
     def __init__(self, take: Callable[[], Event] | None = None, grants: Grants | None = None) -> None:
-        """Without arguments, this is the path of a group that has no host yet."""
+        """Without arguments, this creates the disabled fast path of a group that has no host yet."""
         self.queue: deque[Event] = deque()
         """The inbox's queue while `take` may be called without further checks, and an empty deque at other times."""
         self.take = take or self.queue.popleft
-        """Removes the head of the inbox's queue, and tells the process."""
+        """Removes the first event from the inbox's queue, and tells the protocol that it was consumed."""
         self.grant = (grants or Grants()).takes
-        """The events at the head of `queue` that need no call of `take`."""
+        """The batch of events at the head of `queue` that may be popped without calling `take` for each."""
 
     def open(self, queue: deque[Event]) -> None:
-        """Let the events of the inbox's `queue` be taken without further checks."""
+        """Enable the fast path, so that events are consumed from the inbox's `queue` without further checks."""
         self.queue = queue
 
     def close(self) -> None:
-        """Send iteration the slow way. The open grant must have ended."""
+        """Disable the fast path, so that iteration makes all checks. No batch of events (grant) may be open."""
         self.queue = deque()
 
     def take_by(self, take: Callable[[], Event]) -> None:
-        """Take every event through `take` from now on, and so none under a grant."""
+        """Consume every event by calling `take` from now on, and so none in a batch."""
         self.take = take
         self.grant = Grants().takes
 
     def ready_after(self, taken: Event, most: int, counts: dict[type, int]) -> list[Event]:
-        """Return `taken` and the events behind it, `most` in all. These are consumed, and added to `counts` by type."""
+        """Consume queued events, and return them after `taken`, up to `most` in all. Count them in `counts` by type."""
         queue = self.queue
         grant = self.grant
         events = [taken]

@@ -5,7 +5,7 @@ reads, which passes the backpressure on to the senders. Invariants:
 
 * `queue` is one object for the life of the host, so callers may keep a reference to it.
 * Reading stops at `QUEUED_EVENTS` events or `QUEUED_BYTES`, and resumes below half of both.
-* Reading never stops while a caller waits for room or for acknowledgements, because these arrive by reading.
+* Reading never stops while a caller waits for the send window or for acknowledgements, because both depend on reading.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from causalcast.runtime.hosts.base import BaseHost
 
 _GAPS_NAMED: Final = 3
-"""How many gaps one line of the log names."""
+"""The most gaps to list in one line of the log."""
 
 
 def _gap_text(gap: Gap) -> str:
@@ -38,7 +38,7 @@ class Inbox:
     """The queue of events of one host, and its bounds."""
 
     folds: ClassVar[bool] = False
-    """Whether this inbox has `fold` and `unfolded`, see `Idleness`."""
+    """Whether `Stable` events can be removed from the queue with `fold` and kept elsewhere, see `Idleness`."""
 
     def __init__(self, host: BaseHost) -> None:
         self._host = host
@@ -46,7 +46,7 @@ class Inbox:
         """The events that the application has not consumed."""
         self.fast_path = FastPath(host.take, host.grants)
         self.rewrites = 0
-        """How often events in the queue were replaced by others. Positions from before are then invalid."""
+        """How often queued events were replaced by others. Each time, earlier positions in the queue become invalid."""
         self.full_queue = FullQueue(self, host.log)
         self.arrived = asyncio.Event()
         """Wakes an application that waits for an event. It is set when the queue grows or the group closes."""
@@ -54,32 +54,32 @@ class Inbox:
         """Called when the queue is not empty, or events wait to be unsealed."""
         self.topic_filter = TopicFilter(has_labels=host.stack.one_order)
         self.missed = 0
-        """How many messages the gaps of this run have named."""
+        """The number of messages that gaps have reported as missed since this process started."""
         self._waiting = 0
-        """How many callers wait for something that only reading brings, see `add_waiting`."""
+        """How many callers wait for data from the links, which are then read even if the queue is full."""
         self.is_full = False
         """Whether reading has stopped because the application consumes too few events."""
         self._measure_at = 0
-        """The bytes read in all at which the queue is next measured. Counting each event would slow every delivery."""
+        """The total bytes read at which the queue's size is next measured. Counting each event would slow delivery."""
 
     def take_filtered(self) -> Event:
-        """Do what `BaseHost.take` does, for an application that may have unsubscribed from a label."""
+        """Consume the next event, replacing a message by `Skipped` if its topic has been unsubscribed from."""
         return self.topic_filter.passed(self._host.take())
 
     def take_at(self, position: int) -> Event:
-        """Do what `BaseHost.take` does, for the event at `position`, which must be the first of its topic."""
+        """Consume the event at `position` in the queue, which must be the first queued event of its topic."""
         raise RuntimeError(f"the events of {self._host.stack.name!r} are consumed in order")
 
     def fold(self) -> None:
-        """Take the `Stable` events of own messages off the queue: the caller keeps them."""
+        """Remove the `Stable` events of this member's messages from the queue, for the caller to keep."""
         raise RuntimeError(f"the events of {self._host.stack.name!r} stay in the queue")
 
     def unfolded(self, event: Stable) -> None:
-        """Record that the application receives an event after all that `fold` has taken off the queue."""
+        """Record that the application now receives a `Stable` event that `fold` had removed from the queue."""
         raise RuntimeError(f"the events of {self._host.stack.name!r} stay in the queue")
 
     def add_waiting(self, change: int) -> None:
-        """Count one more or one less caller who waits for room, a welcome or the last acknowledgements.
+        """Add `change` to the number of callers that wait for the send window, a join or final acknowledgements.
 
         While there is such a caller, the links are read even if the queue is full.
         """
@@ -99,7 +99,7 @@ class Inbox:
         return not self.queue_reaches(1)
 
     def queue_reaches(self, share: float) -> bool:
-        """Return whether the queue has this share of one of its bounds. That costs O(queue)."""
+        """Return whether the queue has reached the fraction `share` of its event or byte limit. This costs O(queue)."""
         if len(self.queue) >= int(QUEUED_EVENTS * share):
             return True
         size = sum([len(event.message.payload) for event in self.queue if type(event) is Delivered])

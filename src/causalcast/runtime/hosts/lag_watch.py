@@ -27,14 +27,14 @@ class Unacknowledged(NamedTuple):
     """The last `length` items of a numbered sequence, which some peers have yet to acknowledge."""
 
     sequence: Hashable
-    """What tells the sequence from the host's others, such as a link or a topic."""
+    """The key that distinguishes this sequence from the host's other sequences, such as a link or a topic."""
     last: int
     length: int
     peers: tuple[ProcessId, ...]
 
 
 class LagFacts(Protocol):
-    """What a `LagWatch` needs to know. `Liveness` describes the members."""
+    """What a `LagWatch` needs to know about the peers. `Liveness` documents each attribute and method."""
 
     @property
     def peers(self) -> PeerTable: ...
@@ -68,18 +68,18 @@ class LagWatch:
         self._end_grant = end_grant
         self._counts: Mapping[type, int] | None = None
         self._ledgers: dict[Hashable, Lag] = {}
-        """One for each sequence of which something is unacknowledged."""
+        """For each sequence with unacknowledged items, the times at which its items were first sampled."""
         self._late: dict[ProcessId, tuple[float, float]] = {}
-        """The peers whose link last showed an age above `STALL_WARNING_S`, each with the time and that age."""
+        """The peers whose last sampled lag exceeded `STALL_WARNING_S`, each with the sample's time and that lag."""
         self._behind_on: dict[ProcessId, float] = {}
-        """The peers whose acknowledgements wait behind their data, each with the last time at which that showed."""
+        """The peers whose acknowledgements wait behind their unread data, each with when that was last seen."""
         self._slow_since: dict[ProcessId, float] = {}
         self._warned: dict[ProcessId, float] = {}
         """The peers that a warning has named, each with the last time at which it was slow."""
         self._looking: asyncio.TimerHandle | None = None
 
     def start(self, counts: Mapping[type, int], timers: SharedTimers) -> None:
-        """Begin to sample. `counts` are those of the group, by type of event."""
+        """Start sampling. `counts` is the group's live count of events by type."""
         self._counts = counts
         self._looking = timers.call_within(LAG_IDLE_S, partial(self._look, timers))
 
@@ -90,7 +90,10 @@ class LagWatch:
             self._looking.cancel()
 
     def ages(self) -> dict[ProcessId, float | None]:
-        """Return the age in seconds, if known, for each peer that has something to acknowledge. It takes no sample."""
+        """Return the age in seconds of each peer's oldest unacknowledged message, or `None` if that is unknown.
+
+        Peers with nothing to acknowledge are left out. This takes no new sample.
+        """
         if self._counts is None:
             return {}
         now = self._clock()
@@ -98,7 +101,7 @@ class LagWatch:
         return {peer: None if peer in self._behind_on else seconds for peer, seconds in ages.items()}
 
     def _ages_of(self, waiting: Iterable[Unacknowledged], now: float) -> dict[ProcessId, float]:
-        """Return the ages by peer. An item that no sample has seen has the age 0."""
+        """Return the age of each peer's oldest unacknowledged item. An item that no sample has seen has the age 0."""
         ages: dict[ProcessId, float] = {}
         for sequence, last, length, peers in waiting:
             ledger = self._ledgers.get(sequence)
@@ -109,7 +112,7 @@ class LagWatch:
         return ages
 
     def _unlinked_ages(self, now: float) -> dict[ProcessId, float]:
-        """Return the ages of the late peers whose links have ended, since the end of a link acknowledges nothing."""
+        """Return the lag of late peers whose links have ended. It keeps growing, since nothing was acknowledged."""
         return {
             peer: round(seconds + now - then, 3)
             for peer, (then, seconds) in self._late.items()
@@ -128,7 +131,7 @@ class LagWatch:
         longest: dict[Hashable, int] = {}
         for sequence, last, length, _ in waiting:
             ledger = ledgers.get(sequence) or self._ledgers.get(sequence)
-            if ledger is None or last < ledger.last:  # a link's frames can be numbered anew
+            if ledger is None or last < ledger.last:  # a link's frames can be renumbered
                 ledger = Lag(now_ms)
             if last > ledger.last:
                 ledger.sent(last, 1, now_ms)
@@ -148,7 +151,8 @@ class LagWatch:
         ages = self._sample(now)
         self._looking = timers.call_within(NEXT_BEAT_S if ages else LAG_IDLE_S, partial(self._look, timers))
         late = [peer for peer, seconds in ages.items() if seconds > STALL_WARNING_S]
-        # The evidence lapses with each echo of a probe, so it is remembered for a while.
+        # The sign that this member is behind on a peer's data vanishes with each answered probe, so remember it for a
+        # while.
         self._behind_on = {peer: then for peer, then in self._behind_on.items() if now - then < LAG_WARNING_S}
         self._behind_on |= dict.fromkeys(filter(self._facts.is_behind_on, late), now)
         slow = self._slow_peers(ages)

@@ -25,7 +25,7 @@ class Calls(Protocol):
 
 
 class Acknowledgements(Protocol):
-    """Which members have consumed a message."""
+    """Tracks which members have acknowledged that they consumed a message."""
 
     def count_receivers(self, tag: Tag) -> int:
         """Return how many members are known to have consumed the message of `tag`, see `Group.holders`."""
@@ -50,7 +50,7 @@ class Backlog(Protocol):
         """Keep at most `size` bytes from now on."""
 
     def declare_backlog_full(self, *, full: bool) -> None:
-        """Act as if the backlog were at its limit, or no longer."""
+        """Act as if the backlog for unreachable members were at its limit, or with `full` false stop doing so."""
 
 
 class Resyncing(Protocol):
@@ -61,7 +61,7 @@ class Resyncing(Protocol):
 
 
 class Multicast(Protocol):
-    """Messages whose payload only some members get."""
+    """Sends and receives multicasts, which are messages whose payload only some members get."""
 
     @property
     def is_on(self) -> bool:
@@ -75,21 +75,21 @@ class Multicast(Protocol):
         """Send `payload` to the members `to`, or to the holders of `topic` if `to` is empty. Raises as `broadcast`."""
 
     def unseal(self) -> None:
-        """Have the application open the sealed payloads that events wait for."""
+        """Have the application decrypt the sealed payloads that queued events are waiting for."""
 
 
 class HeldTopics(Protocol):
-    """The topics of a host that can multicast. A `check` argument raises once the member has stopped."""
+    """Manages the topics whose multicasts and state this member holds. A `check` raises once the member has stopped."""
 
     @property
     def held(self) -> Collection[str]:
-        """The topics that this member holds, as of the events taken."""
+        """The topics that this member holds, as of the events consumed so far."""
 
     def holdings(self) -> dict[str, tuple[ProcessId, ...]]:
         """Return the holders of each topic that is or was held."""
 
     def is_mine(self, topic: str, to: Collection[ProcessId]) -> bool:
-        """Return whether this member is a recipient of what it multicasts now."""
+        """Return whether this member would itself receive a multicast to `topic` or `to` that it sent now."""
 
     async def begin(self, check: Callable[[], None]) -> None:
         """Let the group multicast from now on, see `Group.begin_multicast`."""
@@ -104,7 +104,7 @@ class HeldTopics(Protocol):
         """Cease to be a holder of `topic`, see `Group.drop`."""
 
     async def prepare_leave(self, check: Callable[[], None], seconds: float) -> None:
-        """Wait until others have all that only this member may have."""
+        """Wait until other members have all the topics' data that only this member may have."""
 
     def prepare(self) -> AbstractContextManager[None]:
-        """Return a block in which the application may come to hold topics. `Lost` events wait for its end."""
+        """Return a context in which the application may start to hold topics. `Lost` events wait until it exits."""

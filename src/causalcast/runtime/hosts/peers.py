@@ -94,17 +94,17 @@ class PeerFacts(Protocol):
 
 
 class PeerTable:
-    """The states of one member's peers, and which silences its application was told of."""
+    """Derives each peer's state, and tracks which suspicions have been announced to the application."""
 
     def __init__(self, facts: PeerFacts) -> None:
         self.announced: set[ProcessId] = set()
-        """The peers that an event has called silent, and no later event has called back."""
+        """The peers that an event has reported as `silent`, and no later event has reported as `back`."""
         self._inherited: set[ProcessId] = set()
-        """The same for the events of an earlier run, until this run has heard or suspected the peer."""
+        """The peers that an earlier run's events report as `silent`, until this run reaches or suspects them."""
         self._facts = facts
 
     def inherit(self, events: Iterable[Event]) -> None:
-        """Take over the silences in the `events` of an earlier run that the application has yet to get."""
+        """Adopt the suspicions that are reported in an earlier run's `events`, which the application has yet to get."""
         for event in events:
             if isinstance(event, MembershipChanged):
                 self._inherited.update(event.silent)
@@ -140,8 +140,8 @@ class PeerTable:
     def news(self, unstarted: Collection[ProcessId] = ()) -> MembershipChanged | None:
         """Return the event for the suspicions that have begun or ended since the last call, if there are any.
 
-        The suspects in `unstarted` are left out, since a founder that has not started yet has not fallen silent. A peer
-        that is no longer watched is forgotten without an event.
+        The suspects in `unstarted` are left out, since an initial member that has not started yet has not fallen
+        silent. A peer that is no longer watched is forgotten without an event.
         """
         if self._inherited:
             self._review_inherited()

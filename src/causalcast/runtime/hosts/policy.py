@@ -19,7 +19,7 @@ class Policy:
     """The rules of one member. Only `group_policy` and `bus_policy` make one, so other combinations are untested."""
 
     starts_without_absentees: bool
-    """Whether the member bootstraps or joins although some addresses of its list do not answer."""
+    """Whether the member bootstraps or joins although some addresses of its `join` list do not answer."""
     retries_join: bool
     """Whether a join that the contact does not complete in time is tried again, instead of raising `JoinError`."""
     evicts_without_quorum: bool
@@ -33,15 +33,15 @@ class Policy:
     flushes_before_close: bool
     """Whether the application waits for acknowledgements before it closes, and reports possible losses itself."""
     reads_envelopes: bool
-    """Whether the application gets batches as they were sent, and unpacks and filters them itself."""
+    """Whether the application gets batches of messages as they were sent, and unpacks and filters them itself."""
     has_operator: bool
     """Whether errors and log lines may advise a manual step, such as an eviction."""
     discovery_round_s: float
     """On TCB: how long a starting member waits for the answers of its seeds in one round."""
     welcome_s: float
-    """On TCB: how long a joiner waits for the welcomes of a majority, before it continues without them."""
+    """On TCB: how long a joiner waits for a majority to admit it, before it continues without them."""
     backlog_memory_bytes: int
-    """On TCB: how much of the backlog stays in memory. The rest goes to a file."""
+    """On TCB: how many bytes of the backlog for unreachable members stay in memory. The rest goes to a file."""
 
 
 def group_policy() -> Policy:
@@ -56,7 +56,7 @@ def group_policy() -> Policy:
         flushes_before_close=False,
         reads_envelopes=False,
         has_operator=True,
-        # Only a resolver can be slower than a dial and a handshake.
+        # The round is long, to allow for DNS: only a resolver can be slower than a dial and a handshake.
         discovery_round_s=3 * JOIN_S,
         welcome_s=WELCOME_S,
         backlog_memory_bytes=0,

@@ -1,4 +1,6 @@
-"""`StoreOptions` holds the hooks that only the store needs of a TCB member. They are no arguments of `causalcast.open`.
+"""`StoreOptions` holds the hooks that only the store needs of a TCB member.
+
+They are not arguments of `causalcast.open`.
 
 The store passes them to `opening.open_member` as `store`, and the parts of TCB's host read them from `Settings.store`.
 All of them need a member with `apply`, except `preparing` and `founding`.
@@ -18,14 +20,14 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class StoreOptions:
-    """The defaults change nothing."""
+    """The hooks by which the key-value store customises a TCB member. The defaults change nothing."""
 
     preparing: Callable[[], bool] | None = None
-    """While this returns true, members that want to join through this one wait, so that it can fill its state first."""
+    """While this returns true, joiners must wait, so that this member can fill its state before they copy it."""
     founding: bool = False
     """Whether to bootstrap a group without waiting for the other addresses of `join`, unless the journal has a group.
 
-    Entering raises `JoinError` if one of those addresses is a member already.
+    Entering raises `JoinError` if a member is running at one of these addresses already.
     """
     set_aside: Callable[[str, State, Sequence[Lost]], object] | None = None
     """Called on entering, before a former member with a journal replaces its state by the group's state.

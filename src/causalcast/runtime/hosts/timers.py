@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 _REQUEST_TIMERS: Final = frozenset({cptcast.MISSING_TIMER, plumtree.MISSING_TIMER})
 """The timers after which a protocol asks another neighbour for a message that it lacks."""
 _BACKLOG_LOOKS: Final = 4
-"""A link that was amid a frame at so many looks in a row has a backlog that lasts."""
+"""A link that was in the middle of a frame at this many polls in a row has a lasting backlog."""
 
 
 class Timers:
@@ -43,7 +43,7 @@ class Timers:
         host.loop.call_soon(host.echo)
 
     def start(self, delay_ns: int, timer: Timer) -> None:
-        """Set `timer`, or set it anew. This is `Port.set_timer`."""
+        """Start `timer`, or restart it if it is pending. This is `Port.set_timer`."""
         host = self._host
         self.cancel(timer)
         is_request = type(timer) is tuple and timer[0] in _REQUEST_TIMERS
@@ -59,8 +59,9 @@ class Timers:
     ) -> None:
         """Fire a timer that asks for a missing message, once that message cannot be queued on a slow link.
 
-        Only a link with a backlog is amid a frame at every poll. `backlogged` has the peers that were so far. A poll
-        may also fall between two frames of a backlog, so one that has lasted must be missed twice in a row.
+        Only a link with a backlog is in the middle of a frame at every poll. `backlogged` has the peers whose links
+        were so at all polls so far. A poll may also fall between two frames, so a lasting backlog counts as ended only
+        after two polls in a row without a partial frame.
         """
         host = self._host
         busy = host.mesh.amid_frames()
@@ -79,7 +80,7 @@ class Timers:
             handle.cancel()
 
     def cancel_all(self) -> None:
-        """Cancel all timers and drop the messages to itself, because the process ends."""
+        """Cancel all timers and drop the process's pending messages to itself, because the process ends."""
         for handle in self.pending.values():
             handle.cancel()
         self.pending.clear()

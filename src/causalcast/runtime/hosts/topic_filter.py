@@ -1,4 +1,4 @@
-"""`TopicFilter` carries out `unsubscribe` where topics are labels, and every message reaches every member."""
+"""`TopicFilter` implements `unsubscribe` on stacks whose topics are only labels, so all members get every message."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 class TopicFilter:
     """Replaces a topic's messages by `Skipped`, from its event `Unsubscribed` until its next `Subscribed`.
 
-    It sees the events as they are taken, so the process, the tags and stability know nothing of it. It remembers the
+    It sees the events as they are consumed, so it does not affect the process, the tags or stability. It remembers the
     last `TOPICS` topics that were left, and lets the messages of older ones pass again.
     """
 
@@ -27,7 +27,7 @@ class TopicFilter:
         """The topics that are unsubscribed, the oldest first. A journal's snapshot has them."""
 
     def passed(self, event: Event) -> Event:
-        """Return what the application gets for `event`, which was just taken."""
+        """Return the event that the application gets in place of `event`, which was just removed from the queue."""
         if type(event) is Delivered:
             message = event.message
             return Skipped(message.tag, message.topic) if message.topic in self.left else event

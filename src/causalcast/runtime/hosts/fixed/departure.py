@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 
 class FixedDeparture(Departure):
-    """The end of one member of a fixed group."""
+    """The graceful shutdown of one member of a group with fixed members."""
 
     _host: DurableHost
 
@@ -29,7 +29,8 @@ class FixedDeparture(Departure):
         """Whether all that was sent is acknowledged, and the process has no timer left that could send more."""
         host = self._host
         links = [link for link in host.links.values() if not link.departed]
-        # A member that reaches nobody may be partitioned off itself, and nobody would pass its messages on.
+        # A member that reaches nobody may itself be partitioned. It waits for all peers then, since nobody else could
+        # forward its messages.
         heard = [link for link in links if not self._liveness.is_bypassed(link)]
         return not host.timers.pending and not any(link.unacknowledged for link in heard or links)
 

@@ -1,6 +1,6 @@
 """The flow control of a fixed group stops waiting for a silent member once that member's resend buffer is full.
 
-The host calls `relieve` after each input while a link is full. A member that is heard, or that has never started,
+The host calls `relieve` after each input while a link is full. A member that is reachable, or that has never started,
 blocks the senders instead, so it loses nothing.
 """
 

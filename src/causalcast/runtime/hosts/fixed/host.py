@@ -74,10 +74,13 @@ class FixedHost(DurableHost):
 
 
 class FixedTCBHost(DurableHost):
-    """The host of `tcb`, the variant of TCB with fixed members. Its ids have suffixes although its messages carry none.
+    """The host of `tcb`, the variant of TCB with fixed members.
 
-    A member draws its suffix when it starts without a journal file, and tells it in each hello. A member that relays
-    tells it in its `Offer`. So whoever has a message knows its id. A journal of 0.8.0 or earlier keeps its plain ids.
+    Its message ids contain a random suffix for each sender, although the messages do not carry that suffix.
+
+    A member draws its suffix when it starts without a journal file, and states it in each hello. A member that relays
+    messages states the sender's suffix in its `Offer`. So whoever has a message knows its id. A journal of 0.8.0 or
+    earlier keeps its plain ids.
     """
 
     _learns_suffixes = True

@@ -1,8 +1,8 @@
 """The liveness of a fixed group owns the failure detector, and tells the process and the application of its verdicts.
 
 The host calls `prepare` before it listens, `start` after, and `stop` when it closes. If the stack tolerates failures,
-nothing waits for a member that was there and is silent. A member that never started is routed around too, but its
-messages wait for it, so a full resend buffer then blocks the senders.
+nothing waits for a member that has connected before and is now silent. A member that never started is routed around
+too, but its messages wait for it, so a full resend buffer then blocks the senders.
 """
 
 from __future__ import annotations
@@ -38,9 +38,9 @@ class FixedLiveness(DurableLiveness):
         self._mesh = mesh
         self.detector = Detector(mesh.heard, mesh.timers)
         self.rumours = Rumours(host, mesh, self.detector) if isinstance(mesh, SparseMesh) else None
-        """Set in a large hypercube, where most peers have no connection."""
+        """Floods membership news in a large hypercube, where most peers have no connection. Otherwise `None`."""
         self._unstarted: set[ProcessId] = set()
-        """The members whose present silence began before they were ever met."""
+        """The suspected members that had never connected when they became suspected."""
 
     def prepare(self) -> None:
         host = self._host
@@ -79,7 +79,7 @@ class FixedLiveness(DurableLiveness):
         return {*self.rumours.peers_in_use(), *map(member_name, self.peers.announced)}
 
     def is_bypassed(self, link: DurableLink) -> bool:
-        """Return whether nothing is owed to the peer of `link`, because that peer was there and is silent."""
+        """Return whether the peer of `link` is no longer waited for, because it was connected and is now silent."""
         return self._host.stack.suspects and link.peer in self.detector.silent and link.peer not in self._unstarted
 
     def bypass_unstarted(self) -> None:
@@ -87,15 +87,15 @@ class FixedLiveness(DurableLiveness):
         self._unstarted.clear()
 
     def knows_who_is_there(self) -> bool:
-        """Return whether `give_up` can tell which side of a partition this member is on. It may begin to find out."""
+        """Return whether this member knows if it is in a minority partition. If not, start probing all members."""
         return self.rumours is None or self.rumours.has_called_all()
 
     def give_up(self, peer: ProcessId) -> None:
-        """End the link to a silent peer for good. If the two meet again, the one in the minority is evicted."""
+        """End the link to a silent peer permanently. If the two reconnect, the member in the minority is evicted."""
         self._mesh.give_up(peer, in_minority=self._is_in_minority())
 
     def _is_in_minority(self) -> bool:
-        """Whether more members are silent than heard. Of two halves, that with the smallest name is the majority."""
+        """Whether more members are silent than reachable. In a tie, the half with the smallest name is the majority."""
         host = self._host
         silent = self.detector.silent
         if self.rumours is None:
@@ -120,10 +120,11 @@ class FixedLiveness(DurableLiveness):
             )
         else:
             host.log(logging.WARNING, f"nothing was received from {peer} for {seconds:.1f} s: it seems to have crashed")
-        # Only where the group goes on without it: programs for the other stacks expect no such event.
+        # Announce suspicions only on stacks that tolerate failures. Programs for the other stacks expect no such event.
         if stack.suspects:
             self.announce_suspicions()
-        # The messages of a crashed member come over the other links, behind all that these have buffered.
+        # A crashed member's messages are relayed over the other links, behind all that these have buffered. So allow
+        # more messages to wait for their causes.
         host.inbox.allow_more_pending(2 * RESEND_FRAMES if stack.relays and self.detector.silent else 0)
         if stack.suspects or stack.relays:
             host.perform(Trusted(peer) if seconds is None else Suspected(peer))

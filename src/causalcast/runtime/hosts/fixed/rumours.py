@@ -6,7 +6,8 @@ made when it is needed and closed after 30 s without use, so each member must st
 `causal-aggregation` also to each other. `Group.links` lists the links in use.
 
 `FixedLiveness` owns this part, and the host reports its sends and the changes of its links. A `Rumour` names no epoch,
-so it speaks of founders alone. A rumour of silence is never believed: its receiver checks that member itself.
+so it concerns only the first holder of each name. A rumour of silence is never believed: its receiver checks that
+member itself.
 """
 
 from __future__ import annotations
@@ -45,13 +46,13 @@ if TYPE_CHECKING:
 
 
 class Rumour(WireMessage, frozen=True, array_like=True, gc=False, tag=62):
-    """What a member has seen or heard of others."""
+    """Gossip about other members: their incarnations, which of them seem silent, and which have left."""
 
     incarnations: dict[str, Annotated[int, msgspec.Meta(gt=0)]]
     """By name, the incarnations of the members that were met."""
     silent: list[str]
     left: list[str]
-    """The members that have closed for good."""
+    """The members that have shut down permanently."""
     current: list[str] = msgspec.field(default_factory=list)
     """Unused. It keeps the positions of the other fields."""
 
@@ -74,7 +75,7 @@ def report_two_incarnations(host: DurableHost, peer: ProcessId) -> None:
 
 
 class Rumours:
-    """What one member of a large group has heard and told, and the choice of its connections."""
+    """Floods membership gossip in a large hypercube, and chooses which connections one member keeps."""
 
     def __init__(self, host: DurableHost, mesh: SparseMesh, detector: Detector) -> None:
         self._host = host
@@ -86,21 +87,21 @@ class Rumours:
         self._incarnations: dict[ProcessId, int] = {}
         self._left: dict[ProcessId, None] = {}
         self._news = Rumour({}, [], [])
-        """The facts that the neighbours were not told yet."""
+        """The gossip that has not been sent to the neighbours yet."""
         self._told: set[ProcessId] = set()
-        """The neighbours that were told all facts except `_news`."""
+        """The neighbours that have been sent all gossip except the pending `_news`."""
         self._silence_told_at: dict[ProcessId, float] = {}
         """For each member, when a rumour of its silence was last passed on."""
         self._census = -math.inf
-        """When all members were called, to count who is there."""
+        """When all members were last probed, to count the reachable ones."""
         self._ticking: asyncio.TimerHandle | None = None
-        """The timer of the next `look`. There is one from `start` to `close`."""
+        """The timer of the next poll. It is set from `start` until `stop`."""
         self._is_calm = False
-        """Whether the next `look` waits for the heartbeats."""
+        """Whether nothing has changed lately, so that the next poll is delayed until the next heartbeat."""
         self.listen()
 
     def listen(self) -> None:
-        """Have the process pass rumours here. Call this again for a process that was restored."""
+        """Route the process's `Rumour` messages to this object. Call this again after the process is restored."""
         cast("StackProcess", self._host.process).route(Rumour, self._hear)
 
     def start(self) -> None:
@@ -118,7 +119,7 @@ class Rumours:
             self._ticking = None
 
     def peers_in_use(self) -> list[ProcessId]:
-        """Return the neighbours, and the other peers of which a connection has shown something."""
+        """Return the neighbours, and the other peers that are connected, have departed or have refused a connection."""
         # A connection that is being made on demand says nothing yet. If it does not come about, the peer is suspected.
         known = (peer for peer, link in self._links.items() if link.connected or link.departed or link.refusal)
         return [*self._mesh.neighbours, *known]
@@ -130,23 +131,23 @@ class Rumours:
                 self._mesh.need(peer)
 
     def forget_departure(self, peer: ProcessId) -> None:
-        """Stop telling that `peer` has left, because its link has reopened."""
+        """Stop gossiping that `peer` has left, because its link has reopened."""
         self._left.pop(peer, None)
 
     # ------------------------------------------------------------------ rumours
 
     def met(self, link: DurableLink) -> None:
-        """Take note of the hello of a peer."""
+        """Record the incarnation of a peer that has connected, and plan to resend all gossip to it."""
         self._learn_incarnation(link.peer, link.incarnation)
-        # It may have been restarted before it could act on a rumour.
+        # The peer may have restarted before it could act on earlier gossip.
         self._told.discard(link.peer)
         self.end_calm()
 
     def departed(self, link: DurableLink) -> None:
-        """Take note that the link to a peer has ended for good."""
+        """Handle the permanent end of the link to a peer, and gossip it if the peer has left."""
         self.end_calm()
         self._mesh.need(link.peer)
-        # Each member decides by itself whether to evict one that was unreachable.
+        # Do not gossip the end of a silent peer, since each member decides for itself whether to evict it.
         if link.peer not in self._detector.silent:
             self._gone(link.peer)
 
@@ -188,7 +189,7 @@ class Rumours:
             self._look_in(0)
 
     def _pass_on_silence(self, peer: ProcessId) -> None:
-        """Tell the neighbours that `peer` may be silent, unless it is connected or that was told a moment ago."""
+        """Tell the neighbours that `peer` may be silent, unless it is connected or was reported within `SUSPECT_S`."""
         now = self._loop.time()
         may_be_true = peer in self._detector.silent or not self._links[peer].connected
         if may_be_true and now - self._silence_told_at.get(peer, -math.inf) > SUSPECT_S:
@@ -208,7 +209,7 @@ class Rumours:
             self._ticking = self._loop.call_later(seconds, self.look)
 
     def look(self) -> None:
-        """Act on departures, keep the right connections, and tell the neighbours."""
+        """Apply reported departures, open and close connections as needed, and send the neighbours new gossip."""
         mesh = self._mesh
         silent = self._detector.silent
         for peer in [*self._left]:
@@ -233,9 +234,10 @@ class Rumours:
         self._host.flow.on_no_room()
 
     def has_called_all(self) -> bool:
-        """Call all members, and return whether they have had time to answer.
+        """Probe all members, and return whether they have had time to answer.
 
-        A member in a partition has missed only its neighbours so far, and would not know that it is in the minority.
+        A partitioned member has so far lost only its neighbours, so without the probes it cannot know that it is in the
+        minority.
         """
         now = self._loop.time()
         if now - self._census > UNUSED_S / 2:

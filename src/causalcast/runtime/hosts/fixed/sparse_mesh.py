@@ -1,7 +1,7 @@
 """`SparseMesh` serves a large group of fixed members. Its links have a connection only while one is needed.
 
-Links are durable, so a connection can come and go at any time. The smaller name still dials. The larger name sends a
-`HelloProbe`, which asks the smaller one to dial. The dialler also closes a connection that it does not need, once that
+Links are durable, so a connection can come and go at any time. Of two members, the one with the smaller name dials. The
+other sends a `HelloProbe` to ask to be dialled. The dialler also closes a connection that it does not need, once that
 has carried nothing for `UNUSED_S`. If the other side needs the connection, it probes again.
 """
 
@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 
 @dataclass(slots=True)
 class _Demand:
-    """The upkeep of one link's connection."""
+    """The need for a connection to one peer, with the task that keeps dialling or probing it."""
 
     task: asyncio.Task[None]
     since: float
@@ -43,7 +43,7 @@ class _Demand:
 
 
 class SparseMesh(Mesh):
-    """A mesh that dials a peer only while there is a `_Demand` for it."""
+    """A mesh that connects to a peer only while the connection is needed."""
 
     _usual = (PARTED,)
 
@@ -55,7 +55,7 @@ class SparseMesh(Mesh):
         self.neighbours: Sequence[ProcessId] = ()
         """The peers whose connections are always kept."""
         self.silent: Collection[ProcessId] = ()
-        """The suspected peers. They are called until they answer, and so are peers that have departed."""
+        """The suspected peers. They are redialled until they answer, as are peers that have departed."""
 
     def _dial_all(self) -> None:
         for peer, link in self.links.items():
@@ -83,7 +83,7 @@ class SparseMesh(Mesh):
         return peer in self._demands
 
     def check_on(self, peer: ProcessId) -> None:
-        """Find out whether `peer` is there: without a connection it counts as silent after `ASK_S`."""
+        """Check whether `peer` is alive: unless it connects within `ASK_S`, it counts as silent."""
         self.need(peer)
         if (demand := self._demands.get(peer)) is not None:
             demand.used = self._loop.time()
@@ -99,7 +99,8 @@ class SparseMesh(Mesh):
             if self._is_wanted(link) or link.progress != demand.progress:
                 demand.used = now
                 demand.progress = link.progress
-            # The side that probes loses interest first, so that it does not probe again.
+            # The end that probes drops an unused connection's demand sooner than the dialler, so that it does not ask
+            # for the connection again when the dialler closes it.
             elif now - demand.used > (UNUSED_S if self._name < peer else UNUSED_S / 2):
                 del self._demands[peer]
                 demand.task.cancel()
@@ -107,8 +108,12 @@ class SparseMesh(Mesh):
                     connection.end(LinkError(f"{self._name} does not need the connection now", PARTED))
 
     def heard(self) -> Iterator[tuple[ProcessId, float]]:
-        """Yield each peer that is needed or that nobody has met, and has not left, with the time of its last bytes."""
-        # All at once: each suspicion would otherwise only make the next absent member a neighbour.
+        """Yield the peers for the failure detector to watch, each with the time when its last bytes arrived.
+
+        These are the peers that have not left, and are either needed or have never been met.
+        """
+        # Watch all unmet members at once. Otherwise each suspicion would only make the next absent member a neighbour,
+        # and they would time out one by one.
         for peer, link in self.links.items():
             if not (link.incarnation or link.departed):
                 yield peer, -math.inf
@@ -123,7 +128,7 @@ class SparseMesh(Mesh):
                 )
 
     def has_left(self, peer: ProcessId) -> None:
-        """Believe another member that `peer` has closed for good, unless `peer` is connected and can say so itself."""
+        """Accept another member's report that `peer` has left, unless `peer` is connected and can say so itself."""
         link = self.links[peer]
         if not link.connected and not link.departed:
             if (connection := self._connections.get(link)) is not None:

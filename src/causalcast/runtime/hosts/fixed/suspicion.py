@@ -1,4 +1,4 @@
-"""The failure detector of fixed members suspects a peer of whom nothing was heard for `SUSPECT_S`.
+"""The failure detector of fixed members suspects a peer from which nothing has arrived for `SUSPECT_S`.
 
 A peer that is well is heard more often, because an idle link has a heartbeat every `HEARTBEAT_S` and a broken link is
 dialled again at once. The suspicion ends when the peer is heard again. The silence of a peer that was never there
@@ -21,9 +21,9 @@ if TYPE_CHECKING:
 
 
 class Detector:
-    """Looks at the silence of all peers, `DETECTIONS` times within `SUSPECT_S`.
+    """A timeout-based failure detector, which polls the silence of all peers `DETECTIONS` times per `SUSPECT_S`.
 
-    While no peer can have missed its heartbeats, it looks only with this member's own.
+    While no peer can have missed a heartbeat yet, it polls only when this member sends its own heartbeats.
     """
 
     def __init__(self, heard: Callable[[], Iterable[tuple[ProcessId, float]]], timers: SharedTimers) -> None:
@@ -35,13 +35,13 @@ class Detector:
         self._timers = timers
         self._changed: Callable[[ProcessId], None] = lambda _peer: None
         self._pause = 0.0
-        """The longest time from the last look to the next."""
+        """The longest expected time between the last poll and the next."""
         self._last = -math.inf
         self._from = 0.0
         """Silence before this loop time does not count, because this process itself was stopped or busy."""
 
     def start(self, changed: Callable[[ProcessId], None]) -> None:
-        """Look now and periodically. `changed` is called for each peer that becomes silent, or is heard again."""
+        """Poll now and periodically. `changed` is called for each peer that becomes suspected or trusted again."""
         self._changed = changed
         self._look()
 
@@ -64,7 +64,7 @@ class Detector:
             elif peer in self.silent and now - heard <= SUSPECT_S:
                 del self.silent[peer]
                 self._changed(peer)
-        # A late look shows that this process was stopped. So the last looks before a suspicion are always frequent.
+        # A late poll shows that this process was suspended. So the last polls before a suspicion are always frequent.
         pause = min(ABSENT_S + step - longest, NEXT_BEAT_S)
         if pause > step and not self.silent and not self._ticking.cancelled():
             self._pause = pause
@@ -72,20 +72,20 @@ class Detector:
             self._ticking = self._timers.call_within(pause, self._look)
 
     def suspect(self, peer: ProcessId) -> None:
-        """Suspect `peer` now, which was not heard lately."""
+        """Suspect `peer` at once, without waiting for the timeout."""
         if peer not in self.silent:
             self.silent[peer] = min(self._last, asyncio.get_running_loop().time())
             self._changed(peer)
 
     def excuse(self) -> None:
-        """Do not count the silence so far, because this process has accepted no connection."""
+        """Ignore all peers' silence so far, because this process has been refusing connections."""
         self._from = asyncio.get_running_loop().time()
 
     def silence(self) -> dict[ProcessId, float]:
-        """Return for how many seconds each silent peer was not heard, at the last look."""
+        """Return for how many seconds each suspected peer had been silent at the last poll."""
         return {peer: self._last - since for peer, since in self.silent.items()}
 
     def stop(self) -> None:
-        """Stop looking."""
+        """Stop polling the peers' silence."""
         if self._ticking is not None:
             self._ticking.cancel()

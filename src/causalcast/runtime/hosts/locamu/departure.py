@@ -32,21 +32,21 @@ if TYPE_CHECKING:
 
 
 class LoCaMuDeparture(Departure):
-    """The end of one node."""
+    """The flush, graceful leave and shutdown of one LoCaMu node."""
 
     _host: LoCaMuHost
 
     def __init__(self, host: LoCaMuHost) -> None:
         super().__init__(host)
         self._receipts: dict[Row, int] = {}
-        """For the own rows that are still kept, the highest number that a former near node has reported."""
+        """For each retained stream (row) of own messages, the highest number that a former near node has reported."""
         self._acknowledged = 0
-        """How many own messages were known to be acknowledged when a near node last went."""
+        """How many of this node's messages were known to be acknowledged when a near node last departed."""
         self._confirmers: set[ProcessId] = set()
-        """The near nodes that are known to have this node's leave."""
+        """The near nodes that are known to have received this node's leave notice."""
 
     def losses(self) -> tuple[Lost, ...]:
-        """Return the own messages that a near node may lack. The others are no longer kept."""
+        """Return a `Lost` event for each retained message of this node, which a near node may still lack."""
         host = self._host
         return tuple(map(cast("LoCaMuProcess", host.process).ordering.as_lost, host.dissemination.own_copies()))
 
@@ -55,12 +55,13 @@ class LoCaMuDeparture(Departure):
         return MembershipChanged(left=(host.name,)) if host.membership.left and host.inbox.queue else None
 
     async def wait_to_be_heard(self) -> None:
-        """Wait until near nodes have answered after the call, and have reported all messages so far.
+        """Wait until a leave is safe: near nodes have answered since the call, and acknowledged all messages so far.
 
-        An open connection is no answer, since a line can die without a reset.
+        An open connection is no answer, since a network link can die without a reset.
 
-        What no ancestor has must be at a node that can still pass it up, see `protocols.locamu.leaving`. If an ancestor
-        leaves during the wait, more may be owed than at its start.
+        A message that no ancestor has must be at a node that can still forward it upwards, see
+        `protocols.locamu.leaving`. If an ancestor leaves during the wait, more messages may need such a node than at
+        the start.
         """
         host = self._host
         host.grants.end()
@@ -83,18 +84,21 @@ class LoCaMuDeparture(Departure):
             await host.change()
 
     def _can_pass_up(self, peers: Collection[ProcessId], counts: Mapping[Row, int]) -> bool:
-        """Return whether an ancestor, or one of `peers` with a way up, has reported each owed row up to `counts`."""
+        """Return whether the messages that must still travel up the tree, up to `counts`, no longer need this node.
+
+        An ancestor must have acknowledged them, or one of `peers` that has a path upwards.
+        """
         host = self._host
         owed = {row: counts[row] for row in owed_counts(host.tree) if row in counts}
         heirs = able_to_take_over(host.tree, peers) if owed else []
         return host.dissemination.have_reported((*host.tree.ancestors, *heirs), owed)
 
     def _lacks_acknowledgement(self, counts: Mapping[Row, int]) -> bool:
-        """Return whether no near node, and no former one, has reported the own messages up to `counts`."""
+        """Return whether no current or former near node has acknowledged this node's messages up to `counts`."""
         host = self._host
         dissemination = host.dissemination
         if host.membership.is_rootless_bus:
-            # A routed tree without its root also keeps what nobody reads.
+            # A routed tree without its root also retains messages without subscribers, which need no acknowledgement.
             lacked = dissemination.lacked_own_counts()
             counts = {row: count for row, count in counts.items() if row in lacked}
         counts = {row: count for row, count in counts.items() if self._receipts.get(row, 0) < count}
@@ -109,7 +113,7 @@ class LoCaMuDeparture(Departure):
     def has_unacknowledged(self) -> bool:
         host = self._host
         host.grants.end()
-        if not host.tree.view.near:  # such a node keeps nothing, so its counts do not tell
+        if not host.tree.view.near:  # a node without near nodes retains nothing, so compare the totals instead
             return self.sent_count > self._acknowledged
         counts = host.dissemination.own_counts()
         if not host.settings.policy.flushes_before_close:
@@ -118,9 +122,11 @@ class LoCaMuDeparture(Departure):
         return self._lacks_acknowledgement(counts)
 
     def _rows_received_by(self, peer: ProcessId) -> list[Row]:
-        """Return the own rows whose messages the link to `peer` has acknowledged. It may close before it reports them.
+        """Return the streams (rows) of this node's messages that `peer` has fully acknowledged at the link level.
 
-        A node that has left acknowledges messages without taking them.
+        The peer may close before it reports them in the protocol.
+
+        A node that has left acknowledges messages without processing them.
         """
         host = self._host
         link = host.links.get(peer)
@@ -136,7 +142,7 @@ class LoCaMuDeparture(Departure):
         counts = dissemination.own_counts()
         sent = self.sent_count
         if counts and host.tree.view.is_lean:
-            # Otherwise they report only with their next timer.
+            # Ask the near nodes to report now, or they would acknowledge only when their next timer fires.
             host.say(dissemination.served_at_once[:PROBED_PEERS], Refresh())
 
         def is_acknowledged() -> bool:
@@ -153,7 +159,7 @@ class LoCaMuDeparture(Departure):
         return peer in host.tree.fellow_leavers or peer not in host.tree.view.near
 
     def kept_messages(self) -> dict[tuple[ProcessId, str], int]:
-        # Only other programs use labels and scopes, and a bus could not publish there.
+        # Labels and scopes come only from programs that are not buses, and a bus cannot publish with them.
         plain = (
             each for each in self._host.dissemination.latest() if LABELLED not in each.origin and "@" not in each.topic
         )
@@ -164,8 +170,9 @@ class LoCaMuDeparture(Departure):
         host = self._host
         heir = cast("LoCaMuHost", successor)
         if not any(map(heir.membership.runs_beside, host.mesh.book.entries(host.tree.view.near))):
-            return super().loss_test(successor)  # it may be in another tree
-        # Its own tree has what this node no longer keeps. Without a topic, the bus asks for all topics of an origin.
+            return super().loss_test(successor)  # the successor may have joined another tree
+        # The successor is in this node's tree, which has all that this node no longer retains. The bus passes an empty
+        # topic to ask about all topics of an origin.
         doubtful = [each for each in host.dissemination.latest() if not heir.dissemination.is_in_past(each)]
         rows = {(each.origin, topic) for each in doubtful for topic in (each.topic, "")}
         return lambda origin, topic, _: (origin, topic) in rows
@@ -189,17 +196,17 @@ class LoCaMuDeparture(Departure):
         return found
 
     def _is_let_go(self) -> bool:
-        """Return whether a near node has the leave of this node, which has left, or whether none is to be told."""
+        """Return whether a near node has acknowledged this node's leave notice, or no near node needs to get it."""
         host = self._host
         reported = [peer for peer in host.links if host.liveness.has_reported(peer)]
         self._confirmers.update(peer for peer in reported if not host.links[peer].unacknowledged)
-        # Two leavers in one partition must not confirm each other. The smaller name needs a third node.
-        # That is the ancestor, if one is.
+        # Two leaving nodes in one partition must not confirm each other's leave. The node with the smaller name, which
+        # is the ancestor if one of them is, needs a third node's confirmation.
         dependants = {peer for peer in host.tree.fellow_leavers if member_name(peer) > member_name(host.name)}
         return bool(self._confirmers - dependants) or dependants.issuperset(reported)
 
     async def finish(self) -> None:
-        """Leave, unless the journal brings this node back, and wait until the live nodes have what was sent."""
+        """Leave unless this node will restart from its journal, and wait until the live nodes have all it has sent."""
         host = self._host
         host.mesh.hurry()
         while self.leaves and not host.membership.is_evicted and self._is_cut_off():
@@ -210,7 +217,7 @@ class LoCaMuDeparture(Departure):
             await host.change()
 
     def _awaits_acknowledgement(self) -> bool:
-        """Return whether this node, which has left, must wait on. The end of a connection acknowledges nothing."""
+        """Return whether this node, which has left, must keep waiting. A closed connection acknowledges nothing."""
         host = self._host
         behind = [peer for peer, link in host.links.items() if link.unacknowledged and link.connected]
         if self._is_let_go():
@@ -219,7 +226,7 @@ class LoCaMuDeparture(Departure):
         return bool(behind) or not dissemination.have_reported(host.tree.view.near, dissemination.own_counts())
 
     def _is_cut_off(self) -> bool:
-        """Whether own messages would go with this node: no near node is known to have them, or can be given them."""
+        """Whether leaving now would lose messages of this node: no near node is known to have them or can get them."""
         host = self._host
         near = host.tree.view.near
         is_owed = not host.membership.is_rootless_bus or host.dissemination.laggards()

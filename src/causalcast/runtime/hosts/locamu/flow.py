@@ -1,4 +1,4 @@
-"""LoCaMu's flow control bounds the bytes of its own messages that a node keeps for the near nodes.
+"""LoCaMu's flow control bounds the bytes of a node's own messages that it retains for the near nodes.
 
 `Group` asks it before each send. A full link lowers the bound while its peer makes progress. The link of a peer that
 is stuck does not count as full, so one failed or stalled node never blocks a publisher for long.
@@ -16,19 +16,19 @@ if TYPE_CHECKING:
     from causalcast.runtime.hosts.locamu.host import LoCaMuHost
 
 OWN_BYTES: Final = 2 * KEPT_BYTES
-"""A node that keeps so many bytes of its own messages has no room to send.
+"""A node that retains this many bytes of its own messages blocks further sends.
 
 Only messages that no other node has can reach this bound: `KEPT_BYTES` bounds the rest.
 """
 PACED_BYTES: Final = KEPT_BYTES // 16
-"""A node that keeps so many bytes of its own messages waits for a near node whose link is full but moves.
+"""The lower limit on a node's retained bytes of own messages, while a near node's link is full but draining.
 
-A fast publisher would otherwise cause gaps at a reader that is merely slower.
+A fast publisher would otherwise cause gaps at a subscriber that is merely slower.
 """
 
 
 class LoCaMuFlow(DurableFlow):
-    """The send window of one node."""
+    """The send window of one LoCaMu node."""
 
     _host: LoCaMuHost
 
@@ -54,5 +54,5 @@ class LoCaMuFlow(DurableFlow):
         return f"{names} to acknowledge the {OWN_BYTES:,} bytes that are buffered{advice}"
 
     def has_room_for(self, size: int) -> bool:
-        """Return whether there would still be room after `size` more bytes."""
+        """Return whether the send window would still be open after `size` more bytes."""
         return self._host.dissemination.log.own_bytes + size < (PACED_BYTES if self.full else OWN_BYTES)

@@ -1,6 +1,6 @@
-"""LoCaMu's failure detector watches the near nodes, and routes messages around those that are silent or full.
+"""LoCaMu's failure detector watches the near nodes, and routes messages around any that are silent or congested.
 
-The host calls `review` each time that the mesh polls. A resting link has no heartbeats, so only an unacknowledged frame
+The host calls `review` each time that the mesh polls. An idle link has no heartbeats, so only an unacknowledged frame
 reveals a failure, and `probe` sends one when an answer is needed. Each detour begins and ends with a `Bypassed` input,
 which a replay repeats. A false suspicion costs only a detour.
 """
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 
 
 class LoCaMuLiveness(DurableLiveness):
-    """The liveness of the near nodes."""
+    """Detects silent and stalled near nodes of one LoCaMu node."""
 
     _host: LoCaMuHost
 
@@ -35,12 +35,12 @@ class LoCaMuLiveness(DurableLiveness):
         self._moved: dict[ProcessId, tuple[int, float]] = {}
         """For each near node, how many frames it has acknowledged, and when that number last grew."""
         self.silent: dict[ProcessId, float] = {}
-        """The near nodes that are not heard, and for how many seconds."""
+        """The near nodes that are suspected, each with the seconds for which it has been silent."""
         self._sound: set[ProcessId] | None = None
-        """The near nodes at the last `_look_at_all`, if that has found nothing to watch or to search for."""
+        """The near nodes at the last full poll, if it found all of them healthy and none missing; otherwise `None`."""
 
     def not_answering(self, peers: Sequence[ProcessId]) -> list[ProcessId]:
-        """Return those of `peers` that were not heard lately. They are probed, since a resting link tells nothing."""
+        """Return the `peers` that have sent nothing lately, and probe them, since an idle link hides a failure."""
         heard = {peer: self.heard_s(peer) for peer in peers if self.is_connected(peer)}
         absent = [peer for peer in peers if (seconds := heard.get(peer)) is None or seconds > SUSPECT_S]
         for peer in absent:
@@ -56,12 +56,12 @@ class LoCaMuLiveness(DurableLiveness):
             host.say((peer,), Children(()))
 
     def has_reported(self, peer: ProcessId) -> bool:
-        """Return whether `peer` has told which messages it has. Until then its link counts as down."""
+        """Return whether `peer` has reported which messages it has. Until then its link counts as down."""
         link = self._host.dissemination.log.links.get(peer)
         return link is not None and link.told is not None
 
     def _is_still_sound(self, now: float) -> bool:
-        """Return whether `_look_at_all` would find nothing again. Only the links in use can have changed."""
+        """Return whether all near nodes are still healthy, checking only the links used since the last poll."""
         host = self._host
         mesh = host.mesh
         view = host.tree.view
@@ -94,7 +94,8 @@ class LoCaMuLiveness(DurableLiveness):
                 )
                 if peer in self.silent and self.has_reported(peer):
                     mesh.end_tunnels_through(peer)
-            # A relay cannot wait for a slow node. What that one lacks then stays in the protocol, which has a bound.
+            # A relay cannot wait for a slow node. The messages that the node lacks stay in the protocol's bounded
+            # buffer.
             bypassed = peer in self.silent or (peer in mesh.links and mesh.links[peer].full)
             if bypassed != (peer in view.suspects):
                 host.perform(inputs.Bypassed(peer, bypassed))
@@ -122,7 +123,7 @@ class LoCaMuLiveness(DurableLiveness):
             self._moved[peer] = (acknowledged, since if acknowledged == count and link.unacknowledged else now)
 
     def is_stuck(self, peer: ProcessId) -> bool:
-        """Return whether `peer` is silent, or has acknowledged nothing for as long, like a stuck reader."""
+        """Return whether `peer` is suspected, or has acknowledged no pending frame within the suspicion timeout."""
         host = self._host
         now = host.loop.time()
         return peer in self.silent or now - self._moved.get(peer, (0, now))[1] > host.mesh.patience_s
@@ -144,7 +145,7 @@ class LoCaMuLiveness(DurableLiveness):
         return super().link_states()
 
     def review(self) -> None:
-        """Update the suspicions and the detours."""
+        """Update which near nodes are suspected, and which are routed around."""
         now = asyncio.get_running_loop().time()
         if not self._is_still_sound(now):
             self._look_at_all(now)

@@ -38,7 +38,7 @@ if TYPE_CHECKING:
     from causalcast.runtime.transport.address_book import BookEntry
 
 UNMET_BRANCH_S: Final = 40.0
-"""For so long a new root waits for nodes on other branches that its contact has never met. Then they are evicted.
+"""How long a new root waits for nodes on other branches that its contact has never met, before they are evicted.
 
 A running node needs up to one pause of its search, a dial's time-out and a suspicion to notice that the root is lost.
 """
@@ -54,21 +54,21 @@ class LoCaMuMembership(DurableMembership):
         self._contacts = host.settings.contacts
         self.lifecycle = Lifecycle()
         self.ending_links: dict[ProcessId, int] = {}
-        """The peers whose links end at the next `look`, each with the code that tells the peer why."""
+        """The peers whose links end at the next poll, each with the close code that tells the peer why."""
         self._advice_if_outdated = ""
-        """What the log says of a journal that is too old, if the application replaces that journal itself."""
+        """The advice to log if the journal proves outdated, for an application that replaces the journal itself."""
         self._root_asks = (-math.inf, -math.inf)
-        """When a new root has first asked to join here, and when last."""
+        """The times of a new root's first and latest request to join through this node."""
         self._admitted_by: ProcessId = ""
-        """The node through which this one has joined, unless a snapshot has lost that."""
+        """The node through which this node has joined. It is empty after a recovery from a snapshot."""
         self._first_near: frozenset[ProcessId] = frozenset()
         """The near nodes at the end of this node's start."""
         self._unmet_since: dict[ProcessId, float] = {}
-        """Of these, when each has first called although nobody was left to introduce this root to it."""
+        """For each child to which no node can introduce this root any more, the time of its first query since."""
 
     @property
     def members(self) -> tuple[ProcessId, ...]:
-        """This node and the nodes near it: it knows no others."""
+        """This node and its near nodes, which are the only nodes that it knows."""
         host = self._host
         return tuple(sorted((host.name, *host.tree.view.near)))
 
@@ -88,7 +88,7 @@ class LoCaMuMembership(DurableMembership):
 
     @property
     def must_join_anew(self) -> bool:
-        """Whether the node of the journal has left, was evicted, or was never let in.
+        """Whether the node of the journal has left, was evicted, or was never admitted.
 
         A root that has had children is excepted: if they have another root by now, it would bootstrap a second tree.
         """
@@ -127,12 +127,13 @@ class LoCaMuMembership(DurableMembership):
         await self._wait_until_in()
         self._first_near = frozenset(host.tree.view.near)
         host.unattended.start()
-        # They rejoin within `SEARCH_S`. A founder that ended before that would leave them without its messages.
+        # The nodes of a rootless tree rejoin within `SEARCH_S`. Wait for them, since a new root that terminated earlier
+        # would leave them without its messages.
         if awaited := host.bootstrap.rootless if joins and not parent(host.tree.view.path) else ():
             await host.until(lambda: set(map(member_name, host.tree.view.near)).issuperset(awaited), JOIN_S)
 
     async def _wait_until_in(self) -> None:
-        """Wait for the end of a join, for as long as the contact hands down its backlog and `JOIN_S` beyond."""
+        """Wait until the join completes. Fail if nothing of the contact's backlog arrives for `JOIN_S`."""
         host = self._host
         contact = host.tree.view.contact
         progress = self._progress_of(contact)
@@ -142,7 +143,8 @@ class LoCaMuMembership(DurableMembership):
             if progress == before:
                 who = contact or "its parent"
                 if host.older.replaced([host.tree.view.contact]):
-                    # The contact's successor needs this root first, so the next start must not wait for the contact.
+                    # The contact's replacement needs this root to be up first, so this root's next start must not wait
+                    # for the contact.
                     host.perform(inputs.Stranded(f"{who} has not admitted it"))
                 # A bus has no operator who could try again.
                 error = ContactLostError if host.settings.policy.retries_join else JoinError
@@ -151,13 +153,13 @@ class LoCaMuMembership(DurableMembership):
             raise self.eviction()
 
     def _progress_of(self, contact: ProcessId) -> tuple[int, int]:
-        """Return a value that changes while the frames of `contact` come, up to its `Welcome`."""
+        """Return a value that keeps changing while frames arrive from `contact`, until its `Welcome` ends the join."""
         host = self._host
         link = host.links.get(contact)
         return (link.expected, link.partial_bytes) if link is not None and host.tree.view.contact else (0, 0)
 
     def check_joiner(self, hello: Hello) -> list[ProcessId]:
-        """Return the silent nodes that must make way for a joiner. Raises `LinkError` if it cannot join here.
+        """Return the silent nodes that must be evicted to admit a joiner. Raises `LinkError` if it cannot join here.
 
         These are the holder of its position, and the nodes behind it that it could not serve in order.
         """
@@ -197,8 +199,9 @@ class LoCaMuMembership(DurableMembership):
             unheard += [peer for peer in absent if peer in host.liveness.silent]
         if awaited := [peer for peer in absent if peer not in unheard]:
             raise LinkError(f"a new root needs {', '.join(awaited)} to answer: start each such node{advice}", EARLY)
-        # A node that has replaced another does not know which names that one admitted. Its suffix tells it so, and
-        # therefore a root's successor needs one too.
+        # A node that has replaced another does not know which names its predecessor admitted, so its joiners need new
+        # identities. A node recognises that it is a replacement by the suffix in its identity, so a root's successor
+        # needs a suffix too.
         is_unchecked = host.name != member_name(host.name) or joiner == host.tree.successor
         if joiner in host.mesh.gone or (joiner == name and is_unchecked):
             reason = f"{joiner!r} may have run before, so it needs a new identity, which a joiner tries by itself"
@@ -211,14 +214,14 @@ class LoCaMuMembership(DurableMembership):
         own_path = host.tree.view.path
         if parent(name) not in {"", member_name(host.name)}:
             raise LinkError(f"{name!r} joins through its parent {parent(name)!r}, not {host.name!r}", REFUSED)
-        # Below a successor, the name of the first root is like any other.
+        # Under a root with another name, the first root's name is an ordinary name.
         is_successor = not parent(own_path) and member_name(host.name) != own_path
         has_successor = is_successor or host.tree.successor_at_root
         if name == own_path.partition(".")[0] and path != name and not has_successor:
             raise LinkError(f"the root {name!r} joins through one of its children, not {host.name!r}", REFUSED)
 
     def _pass_on_to_parent(self, name: str) -> None:
-        """Raise `LinkError` for a joiner with the same `join` list, unless this node's parent cannot let it in."""
+        """Redirect a joiner with this node's `join` list to the parent by raising `LinkError`, if the parent is up."""
         host = self._host
         if name == member_name(host.name):
             raise LinkError(f"another {name!r} is running: stop that one, or take a new name", EARLY)
@@ -231,11 +234,11 @@ class LoCaMuMembership(DurableMembership):
                 raise LinkError(reason, EARLY)
 
     def _still_expected(self, unheard: list[ProcessId], path: str) -> list[ProcessId]:
-        """Return those of the `unheard` nodes behind `path` that have not had the time to speak, if they run."""
+        """Return the `unheard` nodes behind `path` that may be running but have not yet had time to report."""
         host = self._host
         if is_within(path, host.tree.view.path):
             return [peer for peer in unheard if host.liveness.silent.get(peer, 0) < SUSPECT_S]
-        # Nodes on other branches come only when the new root tells them to.
+        # Nodes on other branches connect only when the new root tells them to.
         now = host.loop.time()
         first, last = self._root_asks
         if now - last > UNMET_BRANCH_S:
@@ -259,11 +262,12 @@ class LoCaMuMembership(DurableMembership):
                 host.older.called_by(hello, None)
 
     def is_parted_from(self, caller: ProcessId) -> bool:
-        """Take note of a call, and return whether this is a root that can never exchange messages with that child.
+        """Record a query by `caller`. Return whether this is a root that can never exchange messages with that child.
 
-        Only the child through which a root has joined names it to the others. One that has missed this never speaks to
-        the root, but its earlier siblings still pass all messages on, in both directions. So the two are parted when
-        the contact has gone, and no such sibling is left. A last introduction may still be on its way for `SUSPECT_S`.
+        Only the child through which a root has joined introduces the root to the other children. A child that has
+        missed the introduction never talks to the root, but its earlier siblings still forward all messages in both
+        directions. So root and child are permanently disconnected when the contact has gone and no such sibling is
+        left. A last introduction may still be in transit for `SUSPECT_S`.
         """
         host = self._host
         tree = host.tree
@@ -308,8 +312,8 @@ class LoCaMuMembership(DurableMembership):
         may_be_cut_off = identity in host.liveness.silent and host.unattended.applies
         host.perform(inputs.Suspected(identity))
         if may_be_cut_off and identity in self.ending_links:
-            # Its side may be the larger one. A frame would evict it when the partition ends, whereas a refusal lets it
-            # judge.
+            # The evicted node may be in the larger partition. A queued eviction notice would evict it when the
+            # partition heals, whereas a refused connection lets it decide which partition wins.
             if (connection := host.mesh.connection(identity)) is not None:
                 connection.drop(LinkError(f"{identity} is silent, and was evicted"))
             host.perform(inputs.LetGo(identity, self.ending_links[identity]))
@@ -351,7 +355,7 @@ class LoCaMuMembership(DurableMembership):
         return self._host.mesh.address_of(peer)
 
     def runs_beside(self, node: BookEntry) -> bool:
-        """Return whether this incarnation of a node is near this one. No incarnation is ever in two trees."""
+        """Return whether the incarnation `node` is a near node, and so in this tree. No incarnation is in two trees."""
         host = self._host
         return node.name in host.tree.view.near and host.mesh.book.incarnation(node.name) == node.incarnation
 
@@ -362,19 +366,22 @@ class LoCaMuMembership(DurableMembership):
         return view.phase == "member" and view.path.count(".") >= host.tree.reach and not host.tree.ancestors
 
     def ancestors_to_tell(self) -> tuple[tuple[str, str], ...]:
-        """Return this node's `Hello.ancestors`. A bus needs none, since it joins anew when it has no ancestor left."""
+        """Return the ancestors to list in this node's hellos.
+
+        A bus lists none, since it rejoins if it loses them all.
+        """
         host = self._host
         return () if host.settings.policy.resolves_split_brain else host.tree.staying_above
 
     def learn_ancestors(self, hello: Hello) -> None:
-        """Take the far ancestors from the hello of the parent, or from that of the contact during a join."""
+        """Store the distant ancestors that are listed in the parent's hello, or in the contact's during a join."""
         tree = self._host.tree
         view = tree.view
         if hello.sender in tree.ancestors[:1] or (not tree.ancestors and (view.contact or not self.lifecycle.begun)):
             tree.far_ancestors = hello.ancestors[:NAMED_BEYOND]
 
     def inherit_lists(self, hello: Hello) -> None:
-        """Take the entries of an ancestor, or those of a child at the root. So all nodes share the root's address."""
+        """Adopt the deployment digest of an ancestor or, at the root, of a child, so all share the root's entry."""
         host = self._host
         tree = host.tree
         deployment = host.mesh.me.deployment
@@ -384,7 +391,7 @@ class LoCaMuMembership(DurableMembership):
 
     def outdated(self, peer: ProcessId, reason: str) -> None:
         host = self._host
-        # A joiner tries again under a new identity.
+        # A node that is still joining ignores this refusal, and retries under a new identity.
         if self.lifecycle.begun:
             if not (self.is_evicted or self.left) and (losses := host.departure.losses()):
                 host.perform(inputs.Noticed(None, losses))
@@ -396,7 +403,7 @@ class LoCaMuMembership(DurableMembership):
         return self._host.tree.view.phase == "member"
 
     def expelled(self, link: DurableLink) -> None:
-        """Tell the process that the peer of `link` says that this node is evicted."""
+        """Handle the claim of the peer of `link` that this node is evicted. If the peer is in a minority, evict it."""
         host = self._host
         if self.left:
             host.departure.note_confirmer(link.peer)  # it may end the link before it has acknowledged the leave
@@ -410,7 +417,7 @@ class LoCaMuMembership(DurableMembership):
         return name in self._host.tree.view.near
 
     def ask_to_join(self, contact: ProcessId) -> None:
-        """Act on the input `AskedToJoin`."""
+        """Apply the journal input `AskedToJoin`: start the protocol's join through `contact`."""
         self._host.tree.join(contact)
         self._admitted_by = contact
         self.lifecycle.begin()
@@ -421,12 +428,12 @@ class LoCaMuMembership(DurableMembership):
         self._host.tree.strand()
 
     def let_go(self, peer: ProcessId, code: int) -> None:
-        """Act on the input `LetGo`."""
+        """Apply the journal input `LetGo`: end the link to `peer`, with `code` as the reason."""
         del self.ending_links[peer]
         self._host.mesh.let_go(peer, code)
 
     def restore(self, state: DynamicHostState) -> None:
-        """Continue from a snapshot."""
+        """Restore the node's lifecycle and its closing links from a journal snapshot."""
         self.lifecycle = state.lifecycle
         self.ending_links = state.ending_links
 
@@ -446,5 +453,5 @@ class LoCaMuMembership(DurableMembership):
         """Have the next poll end the link to a node that is no longer near."""
         host = self._host
         view = host.tree.view
-        # A node that has left ignores the code.
+        # Tell the peer whether it was evicted or is just no longer near. A peer that has left ignores the close code.
         self.ending_links[peer] = EVICTED if host.tree.is_near(view.path, view.near[peer].path) else PARTED

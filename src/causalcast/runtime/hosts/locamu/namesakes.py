@@ -1,11 +1,13 @@
-"""`Namesakes` keeps two trees apart while one name is running in both.
+"""`Namesakes` keeps two trees from merging while each has a running node with the same name.
 
-That proves two deployments, whatever their lists say. For example, production's root dies, and its address goes to the
-root of staging, which has the same names. Production's nodes call that address, and one tree would yield.
+A duplicate name proves that the trees are different deployments, whatever their `join` lists say. For example,
+production's root dies, and its address goes to the root of staging, which has the same names. Production's nodes dial
+that address, and without this check one tree would be dissolved as the loser of a split brain.
 
-All that makes a tree yield begins with a `Locate`. So the caller lists some of its running nodes there, and a node
-that reaches another process under one of these names answers nothing else. A node that has merely restarted no longer
-runs on the other side. An idle link may hide that, so both sides probe the name, and the next question is answered.
+Every split-brain resolution begins with a `Locate` query. So the caller lists some of its running nodes in the query,
+and a node that is connected to another process with one of these names reports only that clash. If a node has merely
+restarted, its old incarnation no longer runs in the other tree. An idle link may hide that, so both ends probe the
+name, and the next query is answered normally.
 """
 
 from __future__ import annotations
@@ -27,11 +29,14 @@ if TYPE_CHECKING:
     from causalcast.runtime.transport.frames import Hello
 
 LISTED_NAMES: Final = 16
-"""A question lists so many near nodes, the first by name."""
+"""The most near nodes that a `Locate` query lists; the first ones by name are chosen."""
 
 
 class Namesakes:
-    """Both ends of the comparison, for one node. Each call costs O(near nodes)."""
+    """Detects a name that runs both in this tree and in another, when querying or queried.
+
+    Each call is O(near nodes).
+    """
 
     def __init__(self, host: LoCaMuHost, mesh: TreeMesh) -> None:
         self._host = host
@@ -47,7 +52,7 @@ class Namesakes:
         return twin_conflict(self._twin, member_name(self._host.name)) if is_recent else ""
 
     def answered(self, peer: ProcessId, name: str) -> None:
-        """Do what `met` does, for the answer to a question of this node.
+        """Handle the answer of `peer` that `name` runs in its tree too. Report a conflict if it is this node's name.
 
         Only the node that asks has a conflict. Otherwise a stray process could make its own successor unready.
         """
@@ -57,11 +62,11 @@ class Namesakes:
             self._twin_met_at = time.monotonic()
 
     def listed(self) -> tuple[tuple[str, int], ...]:
-        """Return the value of `Locate.running`."""
+        """Return the names and incarnations of the running near nodes to list in a `Locate` query."""
         return tuple(sorted(self._running().items())[:LISTED_NAMES])
 
     def among(self, caller: Hello, question: Locate) -> str:
-        """Return a name that runs both in this node's tree and in that of `caller`, or nothing."""
+        """Return a name that runs both in this tree and in the tree of `caller`, or an empty string."""
         mesh = self._mesh
         # A node that this tree has evicted must learn that, also if a successor has its name.
         is_known = caller.sender in mesh.gone or mesh.book.incarnation(caller.sender) == caller.incarnation

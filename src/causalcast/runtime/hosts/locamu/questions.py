@@ -1,4 +1,4 @@
-"""What the nodes of a tree ask each other in RPCs, outside their links and journals."""
+"""The queries and answers that LoCaMu's nodes exchange in RPCs, outside their links and journals."""
 
 from __future__ import annotations
 
@@ -19,11 +19,11 @@ class TunnelEnds(msgspec.Struct, frozen=True):
 
 
 class TreeSide(NamedTuple):
-    """What a node knows of its own tree, for `protocols.giving_way`."""
+    """A node's view of its own tree's strength, which `protocols.giving_way` uses to resolve a split brain."""
 
     has_journal: bool
     running: int
-    """How many of its near nodes it reaches, and itself."""
+    """The number of near nodes that the node can reach, plus one for itself."""
 
 
 class Locate(msgspec.Struct, frozen=True):
@@ -33,9 +33,9 @@ class Locate(msgspec.Struct, frozen=True):
     path: str | None = None
     """The sender's position. It is empty while the sender is no member."""
     tunnel: TunnelEnds | None = None
-    """Asks for a tunnel instead. The reply is an empty `Chunk`, as soon as the tunnel leads to its target."""
+    """If set, the query requests a tunnel. The reply is then an empty `Chunk`, once the tunnel reaches its target."""
     side: TreeSide | None = None
-    """If the sender asks at an address of its `join` list; see `older_tree`."""
+    """The strength of the sender's tree. It is set only in a query to a `join` address, see `older_tree`."""
     running: tuple[tuple[str, int], ...] = ()
     """Some of the near nodes that the sender reaches, with incarnations; see `namesakes`."""
 
@@ -44,30 +44,33 @@ class Whereabouts(msgspec.Struct, frozen=True):
     """The reply to `Locate`."""
 
     found: tuple[BookEntry, ...]
-    """Those of the nodes to which the sender has a connection."""
+    """The addresses of the queried nodes to which the answering node is connected."""
     gone: tuple[str, ...]
-    """Those that have left or were evicted."""
+    """The queried nodes that have left or were evicted."""
     path: str
     """The sender's position. It is empty if the sender is partitioned, since it may then have been replaced itself."""
     knows_caller: bool
     waiting: tuple[str, ...] = ()
-    """The nodes whose tunnels wait at the sender for the caller."""
+    """The nodes that have opened half a tunnel to the answering node, and wait for the caller to open the rest."""
     root_contact: str = ""
-    """The child through which a new root is joining. It must first meet its near nodes on the other branches."""
+    """The child through which a new root is joining.
+
+    That child must first connect to its near nodes on other branches.
+    """
     replaced: tuple[str, ...] = ()
-    """Those of the nodes whose successors wait at the sender, a new root."""
+    """The queried nodes whose replacements are waiting to join at the answering node, which is a new root."""
     has_prevailed: bool = False
-    """Whether the sender is the root of another tree, to which the caller must yield."""
+    """Whether the answering node is the root of another tree that wins the split brain, so the caller must rejoin."""
     side: TreeSide | None = None
-    """If the sender is a root that would yield to a larger tree; see `unattended`."""
+    """The strength of the answering root's tree, if it would abandon that tree for a larger one; see `unattended`."""
     is_rootless: bool = False
     """Whether the sender is a bus that has lost all its ancestors."""
     namesake: str = ""
-    """A name that runs in both trees. The answer then tells nothing else."""
+    """A name that runs both in the caller's and in the answering node's tree. If set, all other fields are empty."""
     lists_nobody: bool = False
     """Whether the sender has no address but its own, and so could not find another tree."""
     is_member: bool = False
-    """Whether the sender is in a tree, although it may tell no `path`."""
+    """Whether the answering node is in a tree. This can be true although `path` is empty."""
 
 
 LOCATE: Final = msgspec.msgpack.Decoder(Locate)

@@ -3,16 +3,17 @@
 A node keeps each message until all its near nodes have reported it. Say that a firewall lets a sensor reach its gateway
 but not the hub. Sensor and hub would keep everything for each other. So the sensor asks the gateway for a `tunnel` to
 the hub, and their link runs through that. The protocol sees an ordinary link, which happens to fail together with the
-gateway. All its promises therefore hold, also when the gateway is replaced, or when the firewall opens.
+gateway. All its guarantees therefore hold, also when the gateway is replaced, or when the firewall opens.
 
-A tunnel is dialled upwards only, from child to parent. Two nodes on different branches both dial up to their fork,
-which joins the halves. They do so only if they have met before, or if a new root needs it. Otherwise the protocol's
-rule *vouch* applies, which spares a root a tunnel for each pair of its children.
+A tunnel is dialled upwards only, from child to parent. Two nodes on different branches both dial up to their lowest
+common ancestor (the fork), which joins the halves. They do so only if they have met before, or if a new root needs it.
+Otherwise the protocol's rule *vouch* applies, which spares a root a tunnel for each pair of its children.
 
 Cost: two connections at each node in between. They carry the link's reports, and no messages while those nodes keep up.
 Both ends try to dial each other about once a minute, and then close the tunnel.
 
-If a bypass can never work, f = 0 saves these connections, but the descendants of a replaced node must then join again.
+If nodes can never dial past their parent, a fault tolerance of f = 0 saves these connections, but the descendants of a
+replaced node must then join again.
 """
 
 from __future__ import annotations
@@ -42,9 +43,9 @@ if TYPE_CHECKING:
     from causalcast.runtime.transport.address import Address
 
 DIRECT_S: Final = 2.0
-"""A dial has so long to reach a node that is known to run, before a tunnel takes its place."""
+"""How long a direct dial may take to reach a node that is known to run, before a tunnel is opened instead."""
 MEETING_S: Final = 30.0
-"""For so long half a tunnel waits at a fork. That is more than the longest pause in the other end's search."""
+"""How long half a tunnel waits at the common ancestor for the other half; more than the other end's longest pause."""
 
 
 class TreeRelays:
@@ -60,7 +61,7 @@ class TreeRelays:
         """By origin and target, the tunnels that wait here for their other half."""
 
     def open(self, peer: ProcessId, path: str, through: Address, *, after_s: float = 0) -> None:
-        """Begin to ask the ancestor at `through` for a tunnel to `peer` at `path`, unless a dial succeeds first."""
+        """Request a tunnel to `peer` at `path` from the ancestor at `through`, unless a direct dial succeeds first."""
         if peer not in self._opening:
             self._opening.add(peer)
             ends = TunnelEnds(self._host.name, self._tree().view.path, peer, path)
@@ -68,7 +69,7 @@ class TreeRelays:
             task.add_done_callback(lambda _: self._opening.discard(peer))
 
     def waiting_for(self, peer: ProcessId) -> tuple[ProcessId, ...]:
-        """Return the nodes whose tunnels wait here for `peer`."""
+        """Return the nodes that have opened half a tunnel to this node, and wait for `peer` to open the other half."""
         return tuple(origin for origin, target in self._halves if target == peer)
 
     async def _open(self, ends: TunnelEnds, through: Address, after_s: float) -> None:
@@ -76,11 +77,11 @@ class TreeRelays:
         peer = ends.target
         if self._mesh.is_connected(peer):
             return
-        # The search asks again, and the link reports why the peer cannot be reached.
+        # Errors can be ignored: the search retries, and the link reports why the peer cannot be reached.
         with contextlib.suppress(LinkError, TimeoutError):
             async with self._extended(ends, through) as rpc:
                 if rpc.peer == peer:
-                    # This is a new root, which asks to join as if it had dialled.
+                    # The peer is a new root, which asks to join through the tunnel as if it had dialled.
                     self._watch(self._mesh.accept_through(rpc, peer, through.host))
                 else:
                     is_below = is_within(ends.origin_path, ends.target_path)
@@ -110,7 +111,7 @@ class TreeRelays:
             self._watch(mesh.dial_through(rpc, peer, address.host))
 
     async def serve(self, rpc: Rpc, ends: TunnelEnds, upward: Address | None) -> None:
-        """Be the end of the caller's tunnel, or lead it on, if need be to the ancestor at `upward`.
+        """Terminate the caller's tunnel here, join it with its other half, or extend it to the ancestor at `upward`.
 
         Raises `LinkError` and `TimeoutError`.
         """
@@ -137,7 +138,7 @@ class TreeRelays:
         return caller == ends.origin or is_within(origin_path, caller_path)
 
     async def _meet(self, rpc: Rpc, ends: TunnelEnds) -> None:
-        """Join `rpc` with the half that comes from its target, or wait for that half."""
+        """Splice the tunnel half `rpc` with the half from its target node, or wait for that half to arrive."""
         if (other := self._halves.pop((ends.target, ends.origin), None)) is not None:
             rpc.send(Chunk())
             other.send(Chunk())
@@ -154,7 +155,7 @@ class TreeRelays:
                 del self._halves[key]
 
     def _watch(self, connection: TunnelConnection) -> None:
-        """For as long as `connection` lasts, try to replace it by a direct one."""
+        """For as long as the tunnelled `connection` lasts, try to replace it by a direct connection."""
         task = self._mesh.spawn(self._await_direct_way(connection))
         connection.closed.add_done_callback(lambda _: task.cancel())
 

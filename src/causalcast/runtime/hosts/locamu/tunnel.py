@@ -27,9 +27,12 @@ if TYPE_CHECKING:
     from causalcast.runtime.transport.connection import ConnectionOwner
 
 CHUNK_BYTES: Final = 4 * 2**10
-"""A chunk is passed on only when it is whole, so even a slow line must carry one before its peer counts as silent."""
+"""The most bytes in a tunnel's chunk.
+
+A chunk is forwarded only when it is whole, so even a slow link must carry one before its peer counts as silent.
+"""
 WINDOW_BYTES: Final = 256 * 2**10
-"""So many bytes may be under way before the other end has read them."""
+"""The most bytes that one end of a tunnel may send before the other end has read them."""
 
 
 class Chunk(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -43,7 +46,7 @@ CHUNK: Final = msgspec.msgpack.Decoder(Chunk)
 
 
 class ChunkReader(Protocol):
-    """Whoever gets the chunks of one RPC."""
+    """The consumer of the tunnel chunks that arrive on one RPC."""
 
     def take(self, chunk: Chunk) -> None:
         """Process the next chunk."""
@@ -56,16 +59,16 @@ class Splice:
     """One direction of a tunnel at a node in between."""
 
     def __init__(self, onward: Rpc, end: Callable[[Rpc], None]) -> None:
-        """`end` closes an RPC behind what it has sent."""
+        """`end` closes an RPC after the data that is already queued on it."""
         self._onward = onward
         self._end = end
 
     def take(self, chunk: Chunk) -> None:
-        """Pass `chunk` on. It tells nothing of this node, and so need not wait for its disk."""
+        """Forward `chunk` at once. It reveals nothing of this node's state, so it need not wait for the journal."""
         self._onward.send(chunk, early=True)
 
     def abort(self) -> None:
-        """End the other RPC too."""
+        """End the onward RPC, because the incoming RPC has ended."""
         self._end(self._onward)
 
 
@@ -83,7 +86,7 @@ class TunnelConnection(Connection[MemberLink]):
         self._traffic = ByteCounts()  # the RPC counts these bytes
 
     def require_name(self, peer: ProcessId) -> None:
-        """Raises `LinkError` unless the tunnel was opened for `peer`. The node next to it has seen its certificate."""
+        """Raise `LinkError` unless the tunnel was opened for `peer`, whose first relay has checked its certificate."""
         if peer != self.peer:
             raise LinkError(f"{peer!r} sends through a tunnel that was opened for {self.peer!r}", REFUSED)
 
@@ -92,7 +95,7 @@ class Tunnel(asyncio.Transport):
     """One end of a tunnel: the transport of `connection`."""
 
     def __init__(self, rpc: Rpc, end: Callable[[Rpc], None], connection: TunnelConnection, peer_host: str) -> None:
-        """`end` closes an RPC behind what it has sent. `peer_host` stands for the other end's IP address."""
+        """`end` closes an RPC after its queued data. `peer_host` is reported as the other end's IP address."""
         super().__init__({"peername": (peer_host, 0)})
         self._rpc = rpc
         self._end = end
@@ -124,7 +127,7 @@ class Tunnel(asyncio.Transport):
 
     def _send(self) -> None:
         while not self._is_closing and (size := min(len(self._unsent), self._credit, CHUNK_BYTES)):
-            # The connection has waited for the disk already.
+            # The tunnelled connection has already waited for the journal, so the chunk can leave at once.
             self._rpc.send(Chunk(bytes(self._unsent[:size])), early=True)
             del self._unsent[:size]
             self._credit -= size

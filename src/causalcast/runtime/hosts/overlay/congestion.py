@@ -50,7 +50,7 @@ _REMEMBERED: Final = 1024
 
 @dataclass(slots=True)
 class _LinkBacklog:
-    """One link's backlog. Times are those of the event loop."""
+    """The age and the credit of one link's backlog, in times of the event loop's clock."""
 
     since: float
     paid_until: float

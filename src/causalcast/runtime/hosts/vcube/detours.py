@@ -1,8 +1,8 @@
 """A bus on VCube-PS stops waiting for a member whose connection has been gone for a second, as after a kill.
 
-Only the waves take the detour. The member is not silent until the failure detector says so. Until then its frames stay
-queued, a full link blocks the senders, a close waits for it, and nobody can take over its name. So a member behind a
-proxy that restarts loses nothing, and the detour only costs copies.
+Only the waves take the detour. The member is not suspected until the failure detector times out. Until then its frames
+stay queued, a full link blocks the senders, a close waits for it, and nobody can take over its name. So a member behind
+a proxy that restarts loses nothing, and the detour only costs copies.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 
 class Detours:
-    """The members around which the waves of one process go. Each member has at most one timer."""
+    """Tracks the disconnected members that this process's waves route around. Each member has at most one timer."""
 
     def __init__(self, host: VCubeHost) -> None:
         self._host = host
@@ -29,7 +29,7 @@ class Detours:
         self._timers: dict[ProcessId, asyncio.TimerHandle] = {}
 
     def watch(self, peers: Iterable[ProcessId]) -> None:
-        """Begin to count for those of `peers` that have run, and should have a connection but have none."""
+        """Start a bypass timer for each of `peers` that has been connected before but is disconnected now."""
         host = self._host
         if not (host.settings.policy.bypasses_unconnected and host.membership.is_running):
             return
@@ -50,14 +50,17 @@ class Detours:
             host.perform(Suspected(peer))
 
     def met(self, peer: ProcessId) -> None:
-        """End the detour around a member that has connected. If it was silent, the failure detector does that."""
+        """Stop routing around `peer`, which has connected.
+
+        If it was suspected, the failure detector does so instead.
+        """
         was_bypassed = peer in self.bypassed
         self.forget(peer)
         if was_bypassed and peer not in self._host.liveness.detector.silent:
             self._host.perform(Trusted(peer))
 
     def forget(self, peer: ProcessId) -> None:
-        """Stop watching `peer`."""
+        """Cancel the bypass timer of `peer`, and forget that it is bypassed."""
         self.bypassed.discard(peer)
         if (timer := self._timers.pop(peer, None)) is not None:
             timer.cancel()

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 
 class VCubeFlow(FixedFlow):
-    """The send window of one member."""
+    """The send window of one VCube-PS member."""
 
     _host: VCubeHost
     paces_topics = True
@@ -42,7 +42,7 @@ class VCubeFlow(FixedFlow):
         return f"{names}, or subscribers behind them, to acknowledge earlier messages"
 
     def _full_link_of_suspect(self) -> DurableLink | None:
-        # A peer that has just come back is still suspected until the detector's next look.
+        # A peer that has just come back is still suspected until the failure detector's next poll.
         silent = (link for link in self.full if link.full and link.peer in self._host.liveness.detector.silent)
         return min((link for link in silent if not link.connected), key=lambda link: link.peer, default=None)
 

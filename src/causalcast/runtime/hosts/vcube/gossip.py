@@ -2,7 +2,7 @@
 
 The host routes `Holders` messages to `hear_holders`, and any part calls `review_soon` after a change. The review runs
 in a later iteration of the event loop, because gossip arrives in the middle of an input and acting on it is an input
-too. Each peer is told each fact once per connection. A group whose founders all stay has no gossip.
+too. Each peer is told each fact once per connection. A group whose initial members all stay has no gossip.
 """
 
 from __future__ import annotations
@@ -22,14 +22,14 @@ if TYPE_CHECKING:
 
 
 class Gossip:
-    """What one member has heard and told about the holders of names."""
+    """Exchanges with the peers which incarnation holds each name, and which incarnations have ended."""
 
     def __init__(self, host: VCubeHost) -> None:
         self._host = host
         self._heard: dict[tuple[ProcessId, Holder], None] = {}
-        """What others have said, and this member has not acted on."""
+        """The gossip that has been received but not yet acted on."""
         self._told: dict[ProcessId, dict[ProcessId, Holder]] = {}
-        """What each peer was told on its present connection."""
+        """The holders of names that each peer has been sent on its current connection."""
         self._is_review_due = False
 
     @property
@@ -38,7 +38,7 @@ class Gossip:
         return host.succession.epoch > 0 or any(link.epoch for link in host.links.values())
 
     def hear_holders(self, sender: ProcessId, message: Holders) -> None:
-        """Note the gossip of `sender`. Raises `ProtocolViolationError` if it names no member."""
+        """Queue the gossip of `sender`. Raises `ProtocolViolationError` if it mentions a name outside the roster."""
         host = self._host
         if strangers := message.by_name.keys() - host.roster.slots.keys():
             raise ProtocolViolationError(f"{sender!r} refers to {min(strangers)!r}, which is not a member")
@@ -47,13 +47,13 @@ class Gossip:
 
     def review_soon(self) -> None:
         """Have the gossip reviewed in the next iteration of the event loop."""
-        # Not at once: gossip comes in the middle of an input.
+        # Defer the review, since gossip arrives in the middle of an input, and acting on it is another input.
         if not self._is_review_due:
             self._is_review_due = True
             self._host.loop.call_soon(self._review)
 
     def _review(self) -> None:
-        """Act on the gossip that has come, and tell the peers what they were not told yet."""
+        """Act on the received gossip, and send each peer the facts that it has not been sent yet."""
         host = self._host
         self._is_review_due = False
         if not host.membership.is_running or host.membership.is_evicted or host.failure is not None:
@@ -73,7 +73,7 @@ class Gossip:
     def _subjects(self) -> Iterable[DurableLink]:
         host = self._host
         links = host.links.values()
-        # In a large group, rumours tell of the founders that still run.
+        # In a large group, the module `rumours` reports on the initial members that still run.
         return links if host.liveness.rumours is None else (link for link in links if link.epoch or link.fate)
 
     def _audience(self) -> list[ProcessId]:
@@ -103,6 +103,6 @@ class Gossip:
         return True
 
     def tell_again(self, peer: ProcessId) -> None:
-        """Tell a peer that has connected everything, since it may have restarted before it acted on earlier gossip."""
+        """Resend all gossip to a peer that has connected, since it may have restarted before it acted on any."""
         self._told.pop(peer, None)
         self.review_soon()

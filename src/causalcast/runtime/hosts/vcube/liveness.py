@@ -1,4 +1,4 @@
-"""The liveness of VCube-PS reports peers by identity, and leaves out those that have left or were evicted.
+"""The liveness of VCube-PS reports peers by identity, and leaves out peers that have left or were evicted.
 
 The failure detector is that of fixed members, and works with names. The lag of a peer also counts the publications that
 wait in the protocol for a slow subscriber, see `slow_subscribers`. No suspicion is announced before a successor's own
@@ -63,7 +63,8 @@ class VCubeLiveness(FixedLiveness):
     @property
     def watched(self) -> Collection[ProcessId]:
         host = self._host
-        # A suspect may be heard on a connection that ends at once, and the application must still be told it is back.
+        # A suspected peer may answer on a connection that ends at once. Keep watching it, so that the application is
+        # still told that it is back.
         announced = self.peers.announced.intersection(host.membership.identities(host.links))
         return announced.union(host.membership.identities(super().watched))
 
@@ -101,9 +102,10 @@ class VCubeLiveness(FixedLiveness):
         self.detector.silent.pop(peer, None)
         self._host.detours.forget(peer)
         self._unstarted.discard(peer)
-        # An ended incarnation is never called back. Its entry would keep the successor watched without a connection.
+        # An ended incarnation is never announced as back. Its entry would keep its successor watched even without a
+        # connection.
         self.peers.announced.discard(self._host.membership.identity_of(peer))
 
     def knows_who_is_there(self) -> bool:
-        # A link that was ended reopens, so it does not matter which side is the minority.
+        # An ended link can reopen, so it is harmless if this member is in the minority partition.
         return True

@@ -1,11 +1,12 @@
 """The membership of VCube-PS: the names are fixed, and the incarnations that hold them come and go.
 
 Links and trees know a peer by its name. The application sees its identity, which adds the incarnation's epoch. A
-process without a state first claims its name, and becomes a founder or a successor, see `pubsub.claim`.
+process without a state first claims its name, and becomes either the name's first holder (an initial member) or a
+successor, see `protocols.vcube.recovery.claim`.
 
 The host calls this part at the start, and for the inputs that end or reopen a link. A link ends in one of two ways. A
 silent peer whose resend buffer is full stays a member, and its link reopens when it returns. An incarnation that has
-left, was evicted or has a successor is refused for good. In both cases frames are lost, so `VCubePS.lapsed` begins a
+left, was evicted or has a successor is refused permanently. In both cases frames are lost, so `VCubePS.lapsed` begins a
 repair. The members need no agreement for any of this: the larger epoch always wins.
 
 A replacement starts in about a second after a crash, and otherwise waits until the previous process has been
@@ -37,7 +38,7 @@ if TYPE_CHECKING:
     from causalcast.runtime.hosts.vcube.host import VCubeHost
 
 _ASK_AGAIN_S: Final = 0.5
-"""The pause before a claim is repeated."""
+"""The pause before a starting process repeats the claim to its name."""
 
 
 class VCubeMembership(FixedMembership):
@@ -48,7 +49,7 @@ class VCubeMembership(FixedMembership):
     def __init__(self, host: VCubeHost) -> None:
         super().__init__(host)
         self.claim: Claim | None = None
-        """It is set while this process does not know whether it is a founder."""
+        """The pending claim to this member's name, until the process knows whether it is the name's first holder."""
         self.is_running = False
         """Whether the host has started, and has not begun to close."""
 
@@ -86,7 +87,7 @@ class VCubeMembership(FixedMembership):
         host.liveness.announce_suspicions()
 
     async def _claim_name(self, claim: Claim) -> None:
-        """Become a founder or a successor. Raises `JoinError`."""
+        """Claim this member's name, as its first holder or as a successor with a new epoch. Raises `JoinError`."""
         host = self._host
         deadline = host.loop.time() + JOIN_S
         while claim.objection() and not self.is_evicted:
@@ -121,14 +122,15 @@ class VCubeMembership(FixedMembership):
         deadline = host.loop.time() + SUSPECT_S
         while absent and host.pubsub.is_joining and not self.is_evicted and host.loop.time() < deadline:
             for peer in absent:
-                # Gossip of a successor makes it trusted again, although that successor is the one that has died.
+                # Suspect the peer repeatedly, since gossip about its successor makes it trusted again, even if that
+                # successor is the process that has died.
                 if not (host.links[peer].connected or host.links[peer].departed):
                     host.mesh.expect_nothing(peer)
                     host.liveness.detector.suspect(peer)
             await host.until(lambda: not host.pubsub.is_joining, _ASK_AGAIN_S / 2)
 
     def known_peers(self) -> set[ProcessId]:
-        """Return the other members, without spare names. A member that has met nobody cannot tell these apart."""
+        """Return the other members, without unused spare names. Before any peer is met, all names are returned."""
         links = self._host.links.values()
         met = [link for link in links if link.incarnation]
         return {link.peer for link in met or links if not link.fate}
@@ -167,11 +169,11 @@ class VCubeMembership(FixedMembership):
         return origin_of(column_of(host.roster.slot(peer), host.links[peer].epoch), host.roster)
 
     def name_of(self, identity: ProcessId) -> ProcessId:
-        """Return the name of an identity."""
+        """Return the roster name in `identity`, without the incarnation's suffix."""
         return identity if identity in self._host.links else member_name(identity)
 
     def identities(self, peers: Collection[ProcessId]) -> list[ProcessId]:
-        """Return the identities of those `peers` that have neither left nor been evicted."""
+        """Return the identities of the `peers` that have neither left nor been evicted."""
         return [self.identity_of(peer) for peer in peers if not self._host.links[peer].fate]
 
     @property
@@ -183,10 +185,10 @@ class VCubeMembership(FixedMembership):
         return tuple(sorted((self.identity, *self.identities(self._host.links))))
 
     def follow(self, peer: ProcessId, epoch: int, incarnation: int) -> None:
-        """Give the link to a successor, and trust that one until it is found silent."""
+        """Reassign the link for `peer` to a new incarnation, which is trusted until it is found silent."""
         host = self._host
         if host.links[peer].incarnation and not host.links[peer].epoch:
-            # The link is about to forget its founder.
+            # Store the incarnation of the name's first holder now, since the link is about to forget it.
             host.succession.complete_founders()
             host.succession.store_founders()
         host.mesh.disconnect(peer, LinkError(f"{host.name} knows another incarnation of {peer}", OUTDATED))
@@ -197,7 +199,7 @@ class VCubeMembership(FixedMembership):
         host.gossip.review_soon()
 
     def end(self, peer: ProcessId, fate: Literal["left", "evicted"]) -> None:
-        """End the present incarnation of `peer` for good."""
+        """Permanently end the current incarnation of `peer`, which has left or was evicted."""
         host = self._host
         host.mesh.disconnect(peer, LinkError("it has left" if fate == "left" else "it was evicted", OUTDATED))
         host.liveness.forget_silence(peer)
@@ -244,7 +246,7 @@ class VCubeMembership(FixedMembership):
         if was_used or cast("StackProcess", host.process).rules < (0, 7):
             host.send((peer,), FramesLost())
         host.pubsub.repairer.lapsed(slot, epoch=epoch, is_replaced=is_successor)
-        # Only now, so that the first holder of a spare name causes no repair.
+        # Clear the spare flag only now, so that the first holder of a spare name causes no repair.
         host.succession.set_spares(host.pubsub.spares.members & ~(1 << slot))
 
     def stop(self) -> None:

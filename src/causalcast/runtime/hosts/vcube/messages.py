@@ -10,7 +10,7 @@ from causalcast.protocols import WireMessage
 
 
 class Holder(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """The latest incarnation that is known to have a name. The fields are those of the link to it."""
+    """The latest incarnation that is known to hold a member's name, and whether it has left or was evicted."""
 
     epoch: Annotated[int, msgspec.Meta(ge=0)]
     incarnation: Annotated[int, msgspec.Meta(ge=0)]
@@ -18,31 +18,34 @@ class Holder(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class Holders(WireMessage, frozen=True, array_like=True, gc=False, tag=194):
-    """Gossip about who has which name. The larger epoch wins, and within an epoch the end."""
+    """Gossip about which incarnation holds each name.
+
+    The larger epoch wins, and within an epoch a leave or eviction.
+    """
 
     by_name: dict[str, Holder]
 
 
 class FramesLost(WireMessage, frozen=True, array_like=True, gc=False, tag=195):
-    """The first frame of a link that has opened again."""
+    """The first frame on a reopened link, which tells the receiver that earlier frames were dropped."""
 
 
 class AskReceipt(WireMessage, frozen=True, array_like=True, gc=False, tag=196):
-    """The question of a member that wants to leave, with the number of its publications in each topic."""
+    """A flushing or leaving member's request for acknowledgement, with its number of publications in each topic."""
 
     nonce: int
     counters: dict[str, int]
 
 
 class Receipt(WireMessage, frozen=True, array_like=True, gc=False, tag=197):
-    """The answer to `AskReceipt`: the topics in which the sender awaits none of those publications."""
+    """The answer to `AskReceipt`: the topics in which the answering member has all of the asker's publications."""
 
     nonce: int
     topics: list[str]
     has_left: bool = False
     """Whether the sender's own leave is final."""
     has_backlog: bool = False
-    """If it has left: whether it still has publications for other members."""
+    """Whether the sender, if it has left, still has unacknowledged publications for other members."""
     is_closing: bool = False
     """Whether the sender is about to shut down."""
 

@@ -1,8 +1,10 @@
-"""`SlowSubscribers` tells for whom a publisher's queue waits. No link shows that age, since each has only one wave.
+"""`SlowSubscribers` identifies the subscribers that hold up a publisher's queue on VCube-PS.
+
+The links do not show the queue's delay, since each carries only one wave at a time.
 
 A child acknowledges a wave only when all subscribers behind it have, so any of them may be the slow one. A slow member
 shows itself on the publisher's own link to it: frames stay unacknowledged there, or the echo of a probe waits in the
-queue of that member's line. The child is examined first, since a slow relay delays all behind it.
+queue of that member's network link. The child is examined first, since a slow relay delays all behind it.
 """
 
 from __future__ import annotations
@@ -22,21 +24,21 @@ if TYPE_CHECKING:
     from causalcast.runtime.links.mesh import Mesh
 
 _SLOW_SHARE: Final = 1 / 4
-"""A member is slow if its link has shown that in this share of the recent samples."""
+"""A member counts as slow if its link was congested in more than this fraction of the recent samples."""
 _WEIGHT: Final = 1 / 16
-"""The weight of a sample in that share, once there are enough of them."""
+"""The weight of a new sample in the moving average of a link's congestion, once there are enough samples."""
 _PROBED_SUBSCRIBERS: Final = 64
-"""At most so many subscribers behind one child are probed, each over a connection of its own."""
+"""The most subscribers behind one child to probe, each over a connection of its own."""
 
 
 class SlowSubscribers:
-    """The recent evidence about the members for which own waves have waited."""
+    """Samples the links to the members that delay this publisher's waves, to find out which of them are slow."""
 
     def __init__(self) -> None:
         self._shares: dict[ProcessId, tuple[float, int, float]] = {}
-        """By member: the share of the samples in which it was slow, their number, and the time of the last."""
+        """For each member: the fraction of samples in which it was slow, their count, and the last sample's time."""
         self._marks: dict[str, tuple[int, float]] = {}
-        """By topic: a publication that is still unacknowledged, and when it was first seen."""
+        """For each topic, the number of a still unacknowledged publication, and when it was first sampled."""
 
     def probe(self, pubsub: VCubePS, mesh: Mesh) -> None:
         """Sample the links to the members for which own publications have waited for a while."""
@@ -46,7 +48,7 @@ class SlowSubscribers:
         for topic, queued, children in _queues(pubsub):
             mark = self._marks.get(topic)
             marks[topic] = mark if mark is not None and mark[0] in queued else (queued[-1], now)
-            # Publications that are acknowledged in time are worth no probe.
+            # Probe only if the publication has been unacknowledged for `SUSPECT_S`.
             if now - marks[topic][1] >= SUSPECT_S:
                 for child in children:
                     self._examine(child, pubsub.inventory.behind(child, topic), mesh, now)
@@ -55,7 +57,7 @@ class SlowSubscribers:
     def unacknowledged(
         self, pubsub: VCubePS, identity_of: Callable[[ProcessId], ProcessId]
     ) -> Iterator[Unacknowledged]:
-        """Yield the own publications that are on their way or wait for their turn, by topic."""
+        """Yield, for each topic, this member's publications that are in flight or queued, and the slow members."""
         for topic, queued, children in _queues(pubsub):
             slow = [peer for child in children for peer in self._slow_of(child, pubsub.inventory.behind(child, topic))]
             yield Unacknowledged(topic, queued[-1], len(queued), tuple(map(identity_of, slow)))
@@ -69,7 +71,7 @@ class SlowSubscribers:
                 self._sample_link(peer, mesh, now)
 
     def _slow_of(self, child: ProcessId, behind: list[ProcessId]) -> list[ProcessId]:
-        """Return the slow ones of `child` and those `behind` it. Without evidence, that is the child."""
+        """Return the slow members among `child` and the subscribers `behind` it. Without evidence, blame the child."""
         if child not in self._shares or self._is_slow(child):
             return [child]
         return (behind if len(behind) == 1 else [*filter(self._is_slow, behind)]) or [child]
@@ -78,7 +80,7 @@ class SlowSubscribers:
         return peer in self._shares and self._shares[peer][0] > _SLOW_SHARE
 
     def _sample_link(self, peer: ProcessId, mesh: Mesh, now: float) -> None:
-        """Add a sample of the link to `peer`, and probe it for the next one."""
+        """Sample whether the link to `peer` is congested, and send a probe for the next sample."""
         share, count, then = self._shares.get(peer, (0.0, 0, -1.0))
         link = mesh.links[peer]
         if then != now and (link.connected or link.unacknowledged):
