@@ -111,6 +111,25 @@ def test_a_connection_that_arrives_in_any_turn_before_the_close_ends_without_a_t
     assert not faults
 
 
+def test_a_control_request_that_is_cancelled_at_exit_closes_its_connection_without_a_traceback(run):
+    faults = []
+
+    async def main(folder, caller):
+        asyncio.get_running_loop().set_exception_handler(lambda _, context: faults.append(context))
+        async with control_socket(folder) as address:
+            earlier = asyncio.all_tasks()
+            caller.connect(address)
+            await until(lambda: asyncio.all_tasks() - earlier)
+            await asyncio.sleep(0)
+            (handler,) = asyncio.all_tasks() - earlier
+            handler.cancel()  # as `asyncio.run` does with the tasks that are left
+            await until(lambda: has_ended(caller))
+
+    with tempfile.TemporaryDirectory() as folder, socket.socket(socket.AF_UNIX) as caller:
+        run(main(Path(folder), caller))
+    assert not faults
+
+
 def test_an_address_of_another_machine_has_its_error_number(run):
     async def main():
         with pytest.raises(OSError, match="ssign requested address") as raised:

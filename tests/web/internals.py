@@ -56,9 +56,9 @@ def record_packets(server, packets):
     server._send_eio_packet = record_async if server.is_asyncio_based() else record
 
 
-def finish_job(layer):
-    """Do what a child of `multiprocessing` does at its end."""
-    member_of(layer)._finish_job()
+def run_exit_handler(layer):
+    """Run the handler of `atexit` by which the member hands its jobs over before its bus closes."""
+    member_of(layer)._withdraw()
 
 
 def is_receiving(layer, channel):

@@ -301,12 +301,17 @@ def test_a_write_that_has_returned_survives_the_sudden_end_of_its_process(tmp_pa
         assert replica["n"] == 4
 
 
-def test_a_child_of_multiprocessing_hands_its_writes_over_at_its_end():
+@pytest.mark.parametrize("in_late_thread", [False, True])
+def test_a_child_of_multiprocessing_hands_its_writes_over_at_its_end(in_late_thread):
     with SyncReplica(datatypes.open("parent", listen=ANY_PORT)) as parent:
         address = parent.group.address
 
         def write():
-            SyncReplica(datatypes.open("child", listen=ANY_PORT, join=address)).counter("n").increment()
+            counter = SyncReplica(datatypes.open("child", listen=ANY_PORT, join=address)).start().counter("n")
+            if in_late_thread:
+                threading.Timer(0.3, counter.increment).start()
+            else:
+                counter.increment()
 
         child = multiprocessing.get_context("fork").Process(target=write)
         child.start()
