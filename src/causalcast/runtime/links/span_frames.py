@@ -2,7 +2,7 @@
 
 Its body is `SPAN_MARK`, the count of the frames in two bytes, and content that only the host understands. Its header
 has the first of the numbers. So the numbers on a link do not depend on which messages have travelled together, and the
-replay of a journal, which makes single frames, arrives at the same numbers.
+replay of a journal, which makes single frames, assigns identical numbers.
 """
 
 from __future__ import annotations

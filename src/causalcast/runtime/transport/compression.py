@@ -41,7 +41,7 @@ class Deflater:
         return zlib.compressobj(_FASTEST, wbits=-zlib.MAX_WBITS)
 
     def pack(self, data: bytes | memoryview) -> bytes:
-        """Return the records for `data`."""
+        """Return `data` as length-prefixed records, which are compressed where that pays."""
         parts: list[bytes | memoryview] = []
         for start in range(0, len(data), RECORD_BYTES):
             body = data[start : start + RECORD_BYTES]

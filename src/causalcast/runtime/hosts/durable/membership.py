@@ -30,7 +30,7 @@ class DurableMembership(Membership):
 
     @property
     def may_have_old_peers(self) -> bool:
-        """Whether the journal has peers, and was last written by a release that this one refuses."""
+        """Whether the journal has peers, and was last written by a release too old to connect to this release."""
         host = self._host
         has_run = host.storage.recorder is not None and host.storage.recorder.journal.generation > 1
         return has_run and bool(host.links) and host.replay.release < OLDEST_RELEASE

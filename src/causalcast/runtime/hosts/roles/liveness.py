@@ -83,7 +83,7 @@ class Liveness(ABC):
         return False
 
     def is_between_links(self, peer: ProcessId) -> bool:
-        """Return whether `peer` has not left, and no link shows what it lacks, as while an overlay replaces one."""
+        """Return whether `peer` is a member with no link that shows its lag, as while an overlay replaces a link."""
         return False
 
     def _raw_link_states(self) -> tuple[LinkState, ...]:

@@ -15,11 +15,11 @@
 | `departure` | `handover`, `lost` | say what a leaver waits for, and list what an eviction has lost |
 
 Only TCB has `acknowledgements` with `ack_requests` and `ack_waiters`, `calls`, `multicast` and `holding`. `timers` and
-`deferral` let phantoms wait for a heartbeat. `rpc_server` passes each request of another process to the part that owns
-its subject. `outgoing` gathers a burst into one frame. `snapshots` decides when the journal gets a snapshot, and
+`deferral` let phantoms wait for a heartbeat. `rpc_server` passes each request of another process to the component that
+handles it. `outgoing` gathers a burst into one frame. `snapshots` decides when the journal gets a snapshot, and
 `recovery` resumes a journal.
 
-A part may query the protocol, but changes it only with an input that the journal keeps, mostly through
-`TCBHost.perform`. Many parts see the host as a `core.MemberCore`. The roles, and the parts that begin, end or store an
-incarnation, get the whole host, because a narrower interface would only turn its attributes into callbacks.
+A component may query the protocol, but changes it only with an input that the journal records, mostly through
+`TCBHost.perform`. Many components see the host as a `core.MemberCore`. The roles, and the components that begin, end or
+store an incarnation, get the whole host, because a narrower interface would only turn its attributes into callbacks.
 """

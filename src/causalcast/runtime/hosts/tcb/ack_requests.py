@@ -1,16 +1,16 @@
-"""A member that waits for the acknowledgement of a message asks for it, and so need not wait for the phantoms' timer.
+"""A member that waits for the acknowledgement of a message requests it, and so need not wait for the phantom timer.
 
 A request is an `ASK_TAKEN` frame that names the message. Its receiver answers as soon as its application has consumed
 that message, with a phantom to the asker alone. The timer still sends the usual phantom to all. So a wait costs
 O(members) frames, and a request that is lost or cannot be sent costs only time. Only the answer is an input for the
 journal.
 
-The waiters of one iteration of the event loop share one request, for the last of their messages. It leaves in the same
-write as that message. All requests that are due at once share one answer.
+The waiters of one iteration of the event loop share one request, for the last of their messages. The request is sent in
+one write with that message. All requests that are due at once share one answer.
 
-A member whose last phantom still waits here for its causes is not asked, because a newer phantom replaces a waiting
-one. For example, tokyo's messages reach paris 20 ms later than they reach london. If paris asked london every 5 ms,
-each answer would name a message of tokyo that is still under way, and none would ever count.
+A member is not asked while its last phantom still waits here for its causal predecessors, because a newer phantom
+replaces a waiting one. For example, tokyo's messages reach paris 20 ms later than they reach london. If paris asked
+london every 5 ms, each answer would name a message of tokyo that is still in flight, and no answer would ever count.
 """
 
 from __future__ import annotations
@@ -31,28 +31,28 @@ if TYPE_CHECKING:
 
 
 class AckRequests:
-    """Both sides of the requests at one member."""
+    """Sends one member's requests for prompt acknowledgements, and answers the requests of its peers."""
 
     def __init__(self, host: MemberCore, *, change: Callable[[], Awaitable[None]], hurry: Callable[[], None]) -> None:
-        """`change` waits for the host's next input. `hurry` exempts the next output from the pace of syncs."""
+        """`change` waits for the host's next input. `hurry` makes the journal sync at once for the next output."""
         self._host = host
         self._mesh = host.mesh
         self._change = change
         self._hurry = hurry
         self.unsent: dict[ProcessId, int] = {}
-        """By origin, the counter of the request that waits for `push`."""
+        """For each origin, the counter of the message whose acknowledgement request has not been sent yet."""
         self._hold: asyncio.TimerHandle | None = None
         self._asked: dict[tuple[ProcessId, ProcessId], int] = {}
-        """By peer and origin, the highest counter that was asked for since the last tick."""
+        """For each peer and origin, the highest message whose acknowledgement was requested since the last tick."""
         self._unanswered: dict[tuple[ProcessId, ProcessId], set[int]] = {}
-        """By peer and origin, the counters that the peer has asked for. No set is empty."""
+        """For each peer and origin, the messages whose acknowledgement the peer has requested. No set is empty."""
         self._answering: asyncio.Task[None] | None = None
         self._mesh.on_ask_taken = self._receive
 
     def ask(self, origin: ProcessId, counter: int, *, more_follow: bool = False) -> None:
         """With the next write, ask the members that have not acknowledged a message. This costs O(1).
 
-        If `more_follow`, the request waits for the last of them, but no longer than `ACK_REQUEST_HOLD_S`.
+        If `more_follow`, the request waits for the last message of the burst, but no longer than `ACK_REQUEST_HOLD_S`.
         """
         self.unsent[origin] = max(counter, self.unsent.get(origin, 0))
         if not more_follow:
@@ -63,7 +63,7 @@ class AckRequests:
     def ask_one(self, counter: int) -> bool:
         """Ask the nearest member to acknowledge an own message, and return whether one could be asked.
 
-        A member that still owes an answer may hang, and is passed over. This costs O(members).
+        A member that has not answered an earlier request may be hung, and is skipped. This costs O(members).
         """
         me = self._host.name
         counts = self._host.protocol.acknowledged_counts(me)
@@ -79,12 +79,12 @@ class AckRequests:
         return peer is not None
 
     def ask_the_rest(self, origin: ProcessId, counter: int) -> None:
-        """`ask` if a member is due that could not be asked before. This costs O(members)."""
+        """Request acknowledgements of a message from members that could not be asked before. This costs O(members)."""
         if self._hold is None and origin not in self.unsent and self._peers_to_ask(origin, counter):
             self.ask(origin, counter)
 
     def push(self) -> None:
-        """Hand the `unsent` requests to the links, which are about to write."""
+        """Queue the pending acknowledgement requests on the links, which are about to be flushed."""
         if self._hold is not None:
             return
         for origin, counter in self.unsent.items():
@@ -95,7 +95,7 @@ class AckRequests:
         self._hurry()
 
     def tick(self) -> None:
-        """Let the waiters ask again, since a request ends with its connection."""
+        """Allow acknowledgement requests to be repeated, since a request is lost if its connection ends."""
         self._asked.clear()
 
     def _release(self) -> None:
@@ -121,7 +121,7 @@ class AckRequests:
             self._answering = self._mesh.spawn(self._answer())
 
     async def _answer(self) -> None:
-        """Answer each request when its message is taken, until none is left."""
+        """Answer each acknowledgement request once its message is consumed, until no request is left."""
         host = self._host
         while True:
             if (askers := self._pop_due()) and host.membership.is_member:

@@ -1,6 +1,6 @@
-"""The callers of `replicated` and `stored` sleep here until the acknowledgements of their own message change.
+"""The callers of `replicated` and `stored` wait here until the acknowledgements of their own message change.
 
-One task follows the host's inputs for all of them. Otherwise each input would wake each waiter to count its holders,
+One task watches the host's inputs for all waiters. Otherwise each input would wake each waiter to count its holders,
 and with many waiters that costs more than their messages do. For example, when tokyo's count of this member's messages
 rises from 5 to 8, only the waiters for the messages 6 to 8 wake.
 
@@ -26,15 +26,15 @@ _COUNTER: Final = itemgetter(0)
 
 
 class _OriginWaiters:
-    """The waiters for messages of one origin."""
+    """The tasks that wait for acknowledgements of the messages of one origin."""
 
     def __init__(self, counts: dict[ProcessId, int]) -> None:
         self.waiters: list[tuple[int, asyncio.Future[None]]] = []
-        """Each with the counter of its message, and sorted by that."""
+        """Pairs of a message's counter and the future that waits for its acknowledgements, sorted by counter."""
         self._counts = counts
 
     def follow(self, counts: dict[ProcessId, int]) -> None:
-        """Wake the waiters that the new `counts` concern. These say how many messages each member has taken."""
+        """Wake the waiters whose messages are newly acknowledged. `counts` has how many each member has consumed."""
         before = self._counts
         self._counts = counts
         if counts.keys() != before.keys():
@@ -46,7 +46,7 @@ class _OriginWaiters:
                 self.wake(first, bisect_right(self.waiters, count, key=_COUNTER))
 
     def wake(self, first: int = 0, end: int | None = None) -> None:
-        """Wake and drop the waiters at these positions."""
+        """Wake and remove the waiters in the slice `first:end` of the sorted list."""
         for _, waiter in self.waiters[first:end]:
             if not waiter.done():
                 waiter.set_result(None)
@@ -54,10 +54,10 @@ class _OriginWaiters:
 
 
 class AckWaiters:
-    """The waiters of one member. An input costs O(members) for each origin that is waited for."""
+    """The tasks of a member that wait for acknowledgements. An input costs O(members) for each awaited origin."""
 
     def __init__(self, host: MemberCore, requests: AckRequests, *, change: Callable[[], Awaitable[None]]) -> None:
-        """`change` waits for the host's next input."""
+        """`change` is a coroutine function that waits for the host's next input."""
         self._host = host
         self._requests = requests
         self._change = change
@@ -78,7 +78,7 @@ class AckWaiters:
         return waiter
 
     def wake_all(self) -> None:
-        """Have every waiter look again."""
+        """Wake every task that waits for acknowledgements, so that it checks its condition again."""
         for each in self._by_origin.values():
             each.wake()
         self._by_origin.clear()

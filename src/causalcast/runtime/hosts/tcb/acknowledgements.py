@@ -1,4 +1,4 @@
-"""This part tells the application which members have consumed a message, and lets it wait for more of them.
+"""This module tells the application which members have consumed a message, and lets it wait for more members.
 
 `Group.holders`, `replicated`, `disks` and `stored` call it. It owns the `requests` for prompt acknowledgements and the
 `waiters`. The counts come from the protocol, so nothing here is journalled or replayed.
@@ -33,7 +33,7 @@ class TCBAcknowledgements:
     def count_receivers(self, tag: Tag) -> int:
         host = self._host
         host.grants.end()
-        # A member that has lost its state is here under two identities until the first is evicted.
+        # Count names, not identities: a member that has lost its state has two identities until the first is evicted.
         return len(set(map(member_name, host.protocol.multicast.acknowledged_by(tag))))
 
     def watch(self, tag: Tag) -> None:
@@ -46,7 +46,8 @@ class TCBAcknowledgements:
         self.requests.ask(tag.origin, tag.counter, more_follow=more_follow)
 
     def change(self, tag: Tag) -> Awaitable[None]:
-        self._host.reachability.look_soon()  # the tick repeats a lost request
+        # Schedule an early tick, which repeats the acknowledgement request if it was lost.
+        self._host.reachability.look_soon()
         return self.waiters.add(tag.origin, tag.counter)
 
     def disks(self, tag: Tag | None) -> frozenset[str]:

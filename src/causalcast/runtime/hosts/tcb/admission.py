@@ -1,13 +1,16 @@
-"""This module is the contact's side of a join: it answers questions, streams the state to joiners, and admits them.
+"""This module admits new members: it answers their queries, and streams the state to them.
+
+The member that does so for a joiner is the joiner's contact.
 
 A joiner copies the state before it is a member, so that no message waits for the copy to become stable. It is admitted
-at a moment when the application has consumed all that was delivered. In the same step its copy stops following the
-changes. That is safe because the copy then has the effects of exactly the messages that the joiner will not be sent. So
-that such a moment comes under load, the links are not read while the application drains its queue.
+at a moment when the application has consumed all that was delivered. In that step its copy also stops following the
+changes. That is safe because the copy then has the effects of exactly the messages that the joiner will not be sent. To
+reach such a moment under load, the links are not read while the application drains its queue.
 
 A member without a state has nothing to copy, and admits a joiner at once, however busy its application is.
 
-The RPC server calls this part for each request of a joiner, and the host after each input while a joiner waits.
+The RPC server calls this module for each request of a joiner, and the host calls it after each input while a joiner
+waits.
 """
 
 from __future__ import annotations
@@ -36,7 +39,7 @@ if TYPE_CHECKING:
 
 
 class Admission:
-    """Answers questions, streams the state, and decides when waiting joiners are admitted.
+    """Answers joiners' queries, streams the state to them, and decides when waiting joiners are admitted.
 
     A transfer is kept from a joiner's first fetch until it `expires`. Its copy is open until the joiner is admitted,
     and is closed in any case when the transfer is dropped.
@@ -44,9 +47,9 @@ class Admission:
 
     def __init__(self, host: TCBHost) -> None:
         self.pausing = False
-        """Whether broadcasts wait, so that the application can bring the state of `give_state` up to date."""
+        """Whether broadcasts are paused, so that the application can update the state that it gives a joiner."""
         self.draining = False
-        """Whether the links of members are not read, so that the queue becomes empty for a joiner."""
+        """Whether reading from members is paused, so that the event queue drains and a joiner can be admitted."""
         self._host = host
         self._mesh = host.mesh
         self._settings = host.settings
@@ -54,35 +57,35 @@ class Admission:
         self._forks = host.forks
         self._last_heard = host.reachability.last_heard
         self._taken = 0
-        """How many events were taken while a joiner waited. The joiner sees this as `PeerAnswer.progress`."""
+        """How many events were consumed while a joiner waited. The joiner sees this as `PeerAnswer.progress`."""
         self._took_at = 0.0
         self._due: asyncio.Handle | None = None
         self._transfers: dict[tuple[ProcessId, int], StateTransfer] = {}
         """The state transfers, by identity and incarnation of their joiner."""
 
     def took(self) -> None:
-        """Note that the application takes an event while a joiner waits."""
+        """Record that the application consumes an event while a joiner waits for admission."""
         self._taken += 1
         self._took_at = time.monotonic()
 
     def consider(self) -> None:
-        """Look at the waiting joiners once the application's present step is over."""
+        """Schedule a check of whether waiting joiners can be admitted, after the application's current step."""
         if self._due is None:
             self._due = asyncio.get_running_loop().call_soon(self._consider)
 
     def tick(self) -> None:
-        """Drop the transfers whose joiners have not come back in time."""
+        """Drop the state transfers whose joiners have not reconnected in time."""
         for joiner, transfer in list(self._transfers.items()):
             if time.monotonic() > transfer.expires and not self._host.protocol.waits(joiner[0]):
                 self._transfers.pop(joiner).copy.close()
 
     def stop(self) -> None:
-        """Admit nobody any more."""
+        """Cancel the scheduled check for joiners to admit."""
         if self._due is not None:
             self._due.cancel()
 
     def _consider(self) -> None:
-        """Admit the waiting joiners if the queue is worked off, and otherwise stop reading so that it will be."""
+        """Admit the waiting joiners if the event queue is drained. Otherwise pause reading, so that it drains."""
         host = self._host
         self._due = None
         paused = self.pausing
@@ -97,7 +100,7 @@ class Admission:
             elif not host.busy:
                 self.pausing = True
                 self._due = asyncio.get_running_loop().call_later(SETTLE_S, self._consider)
-        # An application that takes nothing may be waiting for something that only reading brings.
+        # Keep reading if the application consumes nothing, since it may be waiting for a message from the network.
         draining = bool(host.protocol.gauges.joiners) and (self.pausing or self._is_taking_events())
         if draining != self.draining:
             self.draining = draining
@@ -106,7 +109,7 @@ class Admission:
             host.notify()
 
     def _may_admit_ahead(self) -> bool:
-        """Return whether the next joiners need not wait for the application."""
+        """Return whether the next joiners can be admitted before the application has consumed its queued events."""
         links = (self._mesh.links.get(name) for name in islice(self._host.protocol.gauges.joiners, ADMITTED_AT_ONCE))
         return not self._settings.gives and all(link and link.hello for link in links)
 
@@ -114,10 +117,10 @@ class Admission:
         return time.monotonic() - self._took_at < DRAIN_S
 
     def _admit(self) -> None:
-        """Admit the first waiting joiners and end their copies, in one step. Refuse those whose copy is of no use.
+        """Admit the first waiting joiners and freeze their state copies in one step. Refuse any with a stale copy.
 
         Each admission costs O(members squared), and nothing is read or written during a step. So a step admits at most
-        `ADMITTED_AT_ONCE`, lest the joiners take their contact for dead. `consider` is called again for the rest.
+        `ADMITTED_AT_ONCE`, or the joiners would consider this member dead. `consider` is called again for the rest.
         """
         host = self._host
         host.flush_application()
@@ -166,7 +169,7 @@ class Admission:
         """Send one part of the state to a joiner, from where its last connection broke. Raises `LinkError`."""
         host = self._host
         joiner = (rpc.peer, rpc.hello.incarnation)
-        # A member that comes back answers callers for a moment before its application has started.
+        # A restarted member answers RPCs for a moment before its application has loaded the state.
         if self._table.awaits_load and not await host.until(lambda: not self._table.awaits_load, HANDSHAKE_S):
             raise LinkError(f"{host.name} has not loaded its state yet")
         if joiner not in self._transfers and fetch.part == "rows" and host.membership.is_member:
@@ -192,7 +195,10 @@ class Admission:
                 transfer.expires = time.monotonic() + kept_for
 
     def answer(self, rpc: Rpc, question: Question) -> PeerAnswer:
-        """Return what this process is, and what it knows of the caller. Raises `LinkError` to refuse a claim."""
+        """Return this process's membership status, and what it knows of the caller.
+
+        Raises `LinkError` to refuse the caller's claim of a name.
+        """
         if question.member:
             self._forks.called_by(rpc, question)
         answer = self._answer(rpc, question)
@@ -212,14 +218,14 @@ class Admission:
             me.incarnation,
             "busy" if has_group else "seeking",
             send_only=self._settings.send_only,
-            # A founder that is leaving still waits to hand its messages to one that starts late.
+            # An initial member that is leaving still waits to pass its messages to an initial member that starts late.
             expects=self._expects(question.name) and not host.membership.state_rank,
             state_rank=host.membership.state_rank,
             may_found=host.bootstrap.may_found,
         )
 
     def _expects(self, name: ProcessId) -> bool:
-        """Return whether `name` is a founder of this group that has not appeared yet."""
+        """Return whether `name` is an initial member of this group that has not connected yet."""
         protocol = self._host.protocol
         if not protocol.accepts(name):
             return False
@@ -233,7 +239,7 @@ class Admission:
         protocol = host.protocol
         me = mesh.me
         name = question.name
-        # These are read before a claim evicts anybody.
+        # Read the membership before a claim of the name evicts its earlier holders.
         expects = self._expects(name)
         present = protocol.present()
         # A member asks under its identity, which may have a suffix.

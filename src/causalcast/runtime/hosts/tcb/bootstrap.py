@@ -1,15 +1,15 @@
 """This module makes a process without a usable journal a member of TCB: it bootstraps a group, or joins one.
 
-The membership role calls `enter` once. The process asks every address that it was given, again and again. If a member
-answers, the process joins there. Otherwise `peers` are founders together, and of a `join` list `protocols.founding`
-chooses the founder. The list may be one DNS name, see `JoinList`. A member that is not on the list may call meanwhile,
-see `rivals`.
+The membership role calls `enter` once. The process repeatedly asks every address that it was given. If a member
+answers, the process joins there. Otherwise the `peers` bootstrap the group together, or `protocols.founding` chooses
+the process of a `join` list that bootstraps it. The list may be one DNS name, see `JoinList`. A member that is not on
+the list may call meanwhile, see `rivals`.
 
 A join has these steps, each of which may fail and leave the group as it was:
 
 * Claim the name at the contact, which evicts earlier holders. Take a new identity if the group has seen the name.
 * With `apply`, copy the contact's rows, and then their changes while these become fewer.
-* Open a link to the contact, ask to be let in, and wait for the admission.
+* Open a link to the contact, request admission, and wait for it.
 * Fetch the rest of the state: what had changed up to the moment of the admission. The welcomes come meanwhile.
 
 The joiner picks the member with the fewest waiting events as its contact. It waits for its admission for as long as
@@ -68,49 +68,52 @@ if TYPE_CHECKING:
     from causalcast.runtime.hosts.tcb.host import TCBHost
 
 Replies: TypeAlias = dict[Address, PeerAnswer | LinkError]
-"""By address, the answer of whoever listens there, or why there is none."""
+"""For each address, the answer of the process that listens there, or the error that explains why there is none."""
 _REMEMBERED_WAITS: Final = 16
-"""So many reasons for waiting are not logged again, since the errors of one address can alternate."""
+"""How many recent reasons for waiting to remember, so that alternating errors are not logged again."""
 
 
 class Bootstrap:
-    """One attempt to become a member. A new attempt needs a new host, and so a new `Bootstrap`."""
+    """One attempt to join or bootstrap a group. A new attempt needs a new host, and so a new `Bootstrap`."""
 
     def __init__(self, host: TCBHost, *, asked_before: bool) -> None:
         self.forced = host.settings.store.founding
         """Whether the operator has said to bootstrap the group without the addresses that do not answer."""
         self._asked_before = asked_before
-        """Whether an earlier attempt has asked to be let in. Its contact may have admitted it and told nobody yet."""
+        """Whether an earlier attempt has requested admission, which a member may have granted and not announced."""
         self.waiting = ""
-        """What the process waits for now, for `status`."""
+        """A description of what the joining process is waiting for, shown by `status`."""
         self.may_found = True
-        """False while this process knows that another is to bootstrap the group, or that it is not on its own list."""
+        """Whether this process is a candidate to bootstrap the group.
+
+        It is false while another process is known to be chosen, or if this process is not on its own `join` list.
+        """
         self._host = host
         self._has_unreachable_caller = False
-        """Whether a member has called this process as its seed, and has not answered since."""
+        """Whether a member has called this process as its seed, and could not be reached since."""
         self._mesh = host.mesh
         self.lines = ContactLines(host.mesh)
         self._settings = host.settings
         self._name = host.name
         self._began = time.monotonic()
         self._said: deque[tuple[str, int]] = deque(maxlen=_REMEMBERED_WAITS)
-        """The text and level of the last line that `wait_for` has logged."""
+        """The text and log level of the latest reasons for waiting that `wait_for` has logged."""
         self._resumes_at: Address | None = None
         """The contact's address, if the contact can resume a state transfer that has broken."""
         self._copy_began = 0.0
         self._is_copy_current = False
-        """See `RowChunk.is_current`."""
+        """Whether the last chunk of state said that too few rows have changed to justify fetching the changes."""
         self._fetches = 0
-        """The number of the present fetch."""
+        """The sequence number of the current request for a part of the state."""
         self._received = 0
-        """How many chunks of the state have come, in all fetches."""
+        """How many chunks of the state have been received, over all requests."""
 
     def force(self) -> None:
         """Bootstrap the group without the addresses that do not answer, as an operator has said."""
         self.forced = True
 
     async def enter(self) -> None:
-        """Return as a member that has the group's state. Raises `JoinError`."""
+        """Join or bootstrap the group, and return once this member has the group's state. Raises `JoinError`."""
         self.lines.takes_offers = True
         try:
             await self._found_or_join()
@@ -159,7 +162,8 @@ class Bootstrap:
             if members:
                 waits_for_restarts = host.waits_for_restarts and host.departure.leaves
                 if waits_for_restarts and time.monotonic() - self._began < RESTART_S:
-                    # By joining a group that is about to end, it would miss the first messages of the next group.
+                    # Wait before joining: the running group may be about to end, and this member would then miss the
+                    # first messages of the next group.
                     self.wait_for("the other initial members may be restarting too")
                 elif self._is_name_free(members):
                     preferred = donor or winner
@@ -167,9 +171,10 @@ class Bootstrap:
                     break
             elif not replies or (all_are_seeking and listed):
                 has_listened = listening_s >= least_s or not (replies or self._may_be_called)
-                # Two rounds with the same processes prove a moment at which none of them was a member.
+                # Two polls that find an identical set of processes prove that at some moment none of them was a member.
                 is_founder = founding.founds and (seekers == before or starts_without_absentees)
-                # The one that is to bootstrap the group may be no bus, and wait for an address for ever.
+                # A bus bootstraps after `JOIN_S` anyway, since the chosen process may not be a bus, and wait forever
+                # for an address.
                 if has_listened and (not replies or is_founder or (starts_without_absentees and listening_s > JOIN_S)):
                     has_missed_some = len(answers) < len(replies) or self._has_unreachable_caller
                     host.membership.note_bootstrap(
@@ -191,12 +196,12 @@ class Bootstrap:
 
     @property
     def _may_be_called(self) -> bool:
-        """Whether running members may have this process for a seed. None can know a port that was just chosen."""
+        """Whether running members may list this process as a seed. They cannot know an ephemeral port."""
         return bool(self._settings.listen.port or self._settings.advertise) and not self.forced
 
     @property
     def _patience_s(self) -> float:
-        """How long a round of questions lasts at most."""
+        """The timeout of one round of queries to all addresses."""
         if self._mesh.listed or self.forced:
             return ASK_S
         return self._settings.policy.discovery_round_s
@@ -224,7 +229,7 @@ class Bootstrap:
         }
 
     async def _members_among_callers(self) -> dict[Address, PeerAnswer]:
-        """Return the related members that have lately called this process as their seed, if their state fits."""
+        """Return this deployment's members that recently called this process as a seed, and have a usable state."""
         rivals = self._host.forks.rivals
         callers = [] if self._settings.store.founding else rivals.take_callers()
         replies = await self.ask_all(callers, None) if callers else {}
@@ -248,7 +253,7 @@ class Bootstrap:
         return all(seed in answers for seed in self._host.membership.seeds)
 
     async def _answer_of(self, address: Address) -> PeerAnswer | LinkError:
-        """Ask what the process at `address` is. Only a member's connection is kept, since it may become the contact."""
+        """Query the process at `address`. Keep the connection only to a member, since it may admit this process."""
         try:
             answer = await self._ask(address)
         except LinkError as error:
@@ -258,7 +263,7 @@ class Bootstrap:
         return answer
 
     def _candidates(self, answers: Iterable[PeerAnswer]) -> list[Seeker]:
-        """Return those that may bootstrap the group. A bus that has run before is one, whatever its list says."""
+        """Return the processes that may bootstrap the group. A rejoining bus member counts even if it is not listed."""
         seekers = [*map(self._seeker, answers)]
         if self._settings.way_back is not None and not any(each.is_me for each in seekers):
             seekers.append(Seeker(self._name, is_me=True, incarnation=self._mesh.me.incarnation))
@@ -278,16 +283,18 @@ class Bootstrap:
             is_expected = any(answer.expects for answer in answers)
             was_member = any(answer.knows and not answer.expects for answer in answers)
             return nobody_objects or (is_expected and not was_member)
-        # A process that has been a member knows that there was a group.
+        # A process that has been a member knows that there was a group, so it bootstraps only if all its peers are new
+        # too.
         all_new = bool(self._mesh.listed) and len(answers) == len(host.membership.seeds)
-        # A founder that is preparing tells everybody that it is busy, itself too.
+        # Ignore this process's own answer, since it answers "busy" even to itself while it prepares the initial state.
         others = [answer for answer in answers if answer.incarnation != self._mesh.me.incarnation]
         return (self.forced or all_new) and all(answer.stage == "seeking" for answer in others)
 
     def _found(self, *, is_expected: bool = False) -> None:
-        """Bootstrap the group. Founders that list each other all derive the same id from their names."""
+        """Bootstrap the group. Initial members that list each other all derive one group id from their names."""
         host = self._host
-        if not is_expected:  # by a running member, which accepts this one
+        # The check is needless if a running member expects this process, and so accepts it.
+        if not is_expected:
             host.membership.check_bootstrap()
         founders = [BookEntry(name, *address, 0) for name, address in self._mesh.listed.items()]
         group_id = roster_digest(Roster((self._name, *self._mesh.listed))) if founders else secrets.token_hex(16)
@@ -296,17 +303,17 @@ class Bootstrap:
         host.log(logging.INFO, "bootstraps the group" + (f" with {', '.join(self._mesh.listed)}" if founders else ""))
 
     def _assume(self, identity: str, group_id: str, founders: list[BookEntry], gone: dict[str, int]) -> None:
-        """Take an identity in a group. A plain name gets a suffix for its ids, since another group may have had it."""
+        """Adopt `identity` in a group. A plain name gets a message-id suffix, as another group may have used it."""
         self._host.perform(Assumed(identity, group_id, founders, gone, self._settings.apply is not None))
         if identity == self._name:
             self._host.perform(SuffixDrawn(new_suffix()))
 
     def _is_name_free(self, members: dict[Address, PeerAnswer]) -> bool:
-        """Return whether no other holder of the name is connected. Raises `JoinError` if one keeps answering."""
+        """Return whether no other process with this name is connected. Raises `JoinError` if one stays active."""
         heard = [answer.namesake for answer in members.values() if answer.namesake is not None]
         if not heard:
             return True
-        # The connection of a machine that has stopped seems to stand until it is silent for long enough.
+        # The connection of a crashed machine looks alive until it has been silent for `SUSPECT_S`.
         if time.monotonic() - self._began > min(SUSPECT_S, JOIN_S) and min(heard) < SUSPECT_S:
             raise self._error(
                 f"the name {self._name!r} is another member's, which is running; stop that one, or take another name",
@@ -348,7 +355,7 @@ class Bootstrap:
         self.waiting = f"{members[address].identity} to admit it"
         has_predecessor = host.membership.lifecycle.rejoin_state != RejoinState() or self._asked_before
         is_name_used = has_predecessor or any(answer.knows for answer in members.values())
-        # Dots are numbered by identity, so one that may have sent anything must never be used again.
+        # Dots are numbered per identity, so an identity that may have sent anything must never be used again.
         identity = new_identity(self._name) if is_name_used else self._name
         if not is_name(identity):
             raise self._error("its name was used before and leaves no room for a suffix of 9 bytes; shorten it")
@@ -363,10 +370,12 @@ class Bootstrap:
                 await self._copy(address)
             contact = await self._persist(address, partial(self.lines.open_link, address, answer))
             if self._mesh.book.incarnation(contact) != answer.incarnation:
-                # The former members of the answer are those of the contact's predecessor, and may be running.
+                # Another process now has the contact's address. The former members in the earlier answer may be
+                # running, so start over.
                 raise LinkError(f"{contact} has taken the place of {answer.identity}")
             host.perform(AskedToJoin(contact, bool(self._settings.takes and answer.state)))
-            # Welcomes come by the links, which must be read although nobody takes events yet.
+            # The members' welcome messages arrive on the links, so read these although the application consumes no
+            # events yet.
             host.inbox.add_waiting(1)
             await self._be_admitted(address)
             if host.membership.lifecycle.takes_state:
@@ -388,9 +397,9 @@ class Bootstrap:
         return answer
 
     async def _persist[T](self, address: Address, step: Callable[[], Awaitable[T]]) -> T:
-        """Run `step`, and repeat it whenever its connection breaks. Raises `LinkError`.
+        """Run a step of the join, and retry it whenever its connection breaks. Raises `LinkError`.
 
-        It gives up when no chunk has come for as long as the transfer has taken, since beginning anew is then no
+        The retries stop when no chunk has arrived for as long as the transfer has taken, since starting over is then no
         slower.
         """
         received = -1
@@ -413,8 +422,8 @@ class Bootstrap:
             await backoff.pause()
 
     def _choose(self, members: dict[Address, PeerAnswer]) -> Address:
-        """Return the contact: of the members whose kind of state fits, the one with the fewest untaken events."""
-        # Two groups of buses settle that by themselves.
+        """Return the address to join through: the member with a compatible state and the fewest unconsumed events."""
+        # Refuse to choose between two groups, unless they are buses, which resolve a split brain by themselves.
         if len({answer.group_id for answer in members.values()}) > 1 and not self._settings.policy.resolves_split_brain:
             names = ", ".join(f"{answer.identity} of {answer.group_id[:8]}" for answer in members.values())
             raise self._error(f"there are two groups of this name ({names}); stop one and remove its journals")
@@ -446,7 +455,8 @@ class Bootstrap:
             try:
                 answer = await self._persist(address, partial(self._ask, address))
             except LinkError as error:
-                # The question only looks for progress. A busy contact may fail it, and admit this process all the same.
+                # This query only checks for progress. A busy contact may fail to answer it, and still admit this
+                # process.
                 is_contact_busy = self._mesh.is_connected(contact) and error.code != REFUSED
                 if self._is_admitted() or (is_contact_busy and time.monotonic() - moved < BUSY_CONTACT_S):
                     pause = ASK_S
@@ -469,7 +479,10 @@ class Bootstrap:
         self._raise_if_failed()
 
     async def _be_welcomed(self) -> None:
-        """Wait for the welcomes of a majority, or go ahead after `welcome_s`. Raises as `_be_admitted` does."""
+        """Wait until a majority has welcomed this joiner, or go on after `welcome_s`.
+
+        Raises `JoinError`, or `LinkError` if the group does not admit this process.
+        """
         host = self._host
         patience_s = self._settings.policy.welcome_s
         while not await host.until(lambda: host.protocol.is_member or self._has_failed(), ASK_AGAIN_S):
@@ -492,9 +505,10 @@ class Bootstrap:
             raise LinkError(host.protocol.refusal or "the group does not admit it: its contact has left or failed")
 
     async def _copy(self, address: Address) -> None:
-        """Fetch the rows, and then their changes for as long as those become much fewer."""
+        """Fetch the state's rows, and then their changes for as long as each round at least halves them."""
         mesh = self._mesh
-        # The joiner has promised nothing yet, and heartbeats that wait for a slow disk would end the transfer.
+        # Do not make output wait for disk syncs. The joiner has acknowledged no message yet, and heartbeats that wait
+        # for a slow disk would end the transfer.
         barrier = mesh.barrier
         mesh.barrier = None
         try:
@@ -508,7 +522,7 @@ class Bootstrap:
             mesh.barrier = barrier
 
     async def _fetch(self, address: Address, part: Literal["rows", "changes", "rest"]) -> int:
-        """Load a part of the state, and bring it to the disk; returns its size in bytes."""
+        """Fetch one part of the contact's state, save it to disk, and return its size in bytes."""
         pieces: list[bytes] = []
         size = 0
         saved = 0
@@ -551,7 +565,10 @@ class Bootstrap:
                 raise self._error(f"it cannot load the state that it was given: {error}") from error
 
     def wait_for(self, what: str) -> None:
-        """Show `what` in the status, and log it unless it was logged lately. After `JOIN_S` it is a warning."""
+        """Show the reason `what` for waiting in the status, and log it unless it was logged recently.
+
+        After `JOIN_S` it is logged as a warning.
+        """
         self.waiting = what
         level = logging.WARNING if time.monotonic() - self._began > JOIN_S else logging.INFO
         if (what, level) not in self._said:

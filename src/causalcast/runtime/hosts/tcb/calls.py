@@ -1,20 +1,22 @@
-"""This module carries calls: a request from one member to one other, and its reply.
+"""This module carries calls: a request from one member to one other member, and its reply.
 
-A call has no dot, is in no journal and no backlog, and reaches nobody else. So it is in no order with messages, and it
-is lost with its connection. Calls travel on a *line*: an RPC that stays open. A line is used only while the link to its
-member is up, so whoever is barred from the one cannot use the other.
+A call has no dot, is in no journal and no backlog, and reaches nobody else. So it is not ordered with messages, and it
+is lost with its connection. Calls travel on a *call connection*, which is an RPC that stays open. It is used only while
+the durable link to its member is up, so a peer that is barred from the link cannot make calls either.
 
-There are two *lanes* to each member, each with a line of its own: one for bulk calls, and one for all others. So a
-small call waits neither behind messages nor behind a large call. The price is a connection for each lane that is used.
+There are two *lanes* to each member, each with a connection of its own: one for bulk calls, and one for all others. So
+a small call waits neither behind messages nor behind a large call. The price is a connection for each lane that is
+used.
 
-Either end of a line may call. A member that needs a line dials. If its peer has dialled their link, it also *rings*,
-which asks the peer to dial, since the peer may be behind NAT. The first line that opens is used.
+Either end of a connection may call. A member that needs a connection dials. If its peer has dialled their link, it also
+sends a `RING` frame, which asks the peer to dial, since the peer may be behind NAT. The first connection that opens is
+used.
 
-A *patient* call outlasts its line. The callee keeps the reply until that is acknowledged, and the caller asks for it on
-the next line. The request itself is never sent again, so the handler runs at most once.
+A *patient* call survives the loss of its connection. The callee keeps the reply until that is acknowledged, and the
+caller asks for it on the next connection. The request itself is never sent again, so the handler runs at most once.
 
-Like all output, a request and its reply wait until their member's journal is on the disk. Those of an *early* call do
-not, unless they are behind others on the line that do.
+Like all output, a request and its reply wait until their member's journal is synced to disk. The request and reply of
+an *early* call do not wait, unless they are queued behind other output that does.
 """
 
 from __future__ import annotations
@@ -45,7 +47,7 @@ if TYPE_CHECKING:
 
     Handler: TypeAlias = Callable[[ProcessId, bytes], Awaitable[bytes]]
     Lane: TypeAlias = tuple[ProcessId, bool]
-    """A member, and whether the lane is the one for bulk calls."""
+    """The key of a connection for calls: the peer, and whether the connection is for bulk calls."""
 
 logger = logging.getLogger("causalcast")
 
@@ -54,63 +56,66 @@ class _CallPart(msgspec.Struct, array_like=True, gc=False):
     """A request or its reply. Without a body, the caller has cancelled, or the callee has refused."""
 
     number: int
-    """Positive for a call by the end that has dialled the line, and negative for one by the other end."""
+    """The call's number: positive if the caller has dialled the connection, and negative if it has accepted it."""
     body: bytes | None = None
     failed: bool = False
-    """Whether the handler has raised."""
+    """In a reply: whether the callee's handler has raised an exception."""
     early: bool = False
-    """Whether the reply to this request may leave before the journal is on the disk."""
+    """Whether the reply to this request may be sent before the journal is synced to disk."""
     patient: bool = False
-    """Whether the reply is to be kept. Without a body, the caller asks for the kept reply of a line that broke."""
+    """Whether the callee must keep its reply. Without a body, asks for the reply kept from a broken connection."""
 
 
 _PART: Final = msgspec.msgpack.Decoder(_CallPart)
 _RING_BITS: Final = {False: 1, True: 2}
-"""By whether a lane is for bulk calls, its bit in a ring."""
+"""The flag in a `RING` frame that asks the peer to dial a connection for bulk calls (`True`) or for other calls."""
 
 
 class _CallLine:
-    """One end of an open line."""
+    """One end of an open connection for calls, with the calls in progress in both directions."""
 
     def __init__(self, rpc: Rpc, *, dialled: bool) -> None:
         self.rpc = rpc
         self.sign = 1 if dialled else -1
-        """The sign of the numbers of this end's calls."""
+        """The sign of this end's call numbers: 1 if this end has dialled the connection, and otherwise -1."""
         self.turn = asyncio.Lock()
-        """Keeps the order of the requests that wait for room."""
+        """A lock that keeps the order of the requests that wait for the send window."""
         self.replies: dict[int, asyncio.Future[_CallPart]] = {}
         """The calls that wait for their reply, by number."""
         self.handlers: dict[int, asyncio.Task[None]] = {}
-        """The calls of the other end that are being answered, by number."""
+        """The running handlers of the peer's calls, by call number."""
         self.kept: deque[tuple[int, int]] = deque()
-        """For each kept reply that was sent here, the number of its frame and of its call."""
+        """For each reply that is kept until acknowledged: the sequence number of its frame, and its call number."""
 
 
 class _Opening:
-    """An attempt to get a line for a lane."""
+    """An attempt to open a connection for calls to a member."""
 
     def __init__(self) -> None:
         self.over = asyncio.Event()
-        """Set once the lane has a line, or the attempt has failed."""
+        """Set once the connection for calls is open, or the attempt has failed."""
         self.reason = "the connection was closed"
         self.is_outdated = False
-        """Whether the link has come up anew since the attempt began, so that its failure says nothing about now."""
+        """Whether the member's link has reconnected since this attempt began, so that a failure justifies a retry."""
 
 
 class CallLines:
-    """The lines of one member. A lane has at most one line that this member has dialled."""
+    """A member's connections for request-reply calls. It dials at most one per peer and kind (bulk or not)."""
 
     def __init__(self, mesh: DynamicMesh) -> None:
         self._handler: Handler | None = None
         self._mesh = mesh
         self._lines: dict[Lane, list[_CallLine]] = {}
-        """The lines on which this member may call. It uses the first of a lane, so that its calls keep their order."""
+        """The open connections by peer and kind of call.
+
+        Only the first of each list is used, to keep calls in order.
+        """
         self._openings: dict[Lane, _Opening] = {}
-        """The lanes for which this member dials, or has dialled a line that is still open."""
+        """The connections for calls that this member is dialling, or has dialled and are still open."""
         self._numbers = itertools.count(1 + secrets.randbits(62))
-        """A callee may have missed this member's restart, and still keep a reply under a number of the earlier run."""
+        """Call numbers start at random, since a callee may still keep replies under the numbers of an earlier run."""
         self._kept: dict[tuple[ProcessId, int], bytes | None] = {}
-        """By caller and number, the replies to patient calls that may not have arrived; the oldest first.
+        """The replies kept for callers that may not have received them, by caller and call number, oldest first.
 
         `None` marks a call whose caller was told that it has no reply, so that it must not run any more.
         """
@@ -151,7 +156,7 @@ class CallLines:
 
     @staticmethod
     async def _exchange(line: _CallLine, request: _CallPart) -> _CallPart:
-        """Send `request`, and return its reply. Raises `CallError` if the line breaks."""
+        """Send `request`, and return its reply. Raises `CallError` if the connection breaks."""
         rpc = line.rpc
         if rpc.error is not None:
             raise CallError(f"{rpc.peer} has not replied: {rpc.error.reason}", delivered=True)
@@ -165,9 +170,10 @@ class CallLines:
                 rpc.send(_CallPart(request.number), early=request.early)
 
     async def _ask_again(self, lane: Lane, number: int) -> bytes | None:
-        """Return the kept reply of a patient call whose line has broken, or `None` if there is none to be had.
+        """Fetch the reply that the callee has kept after a call's connection broke, or return `None` if there is none.
 
-        After a silence the link may take long to return. A line that broke otherwise has mostly lost its process.
+        After a silence, the link may take long to reconnect. A connection that broke otherwise usually means that the
+        peer's process has ended.
         """
         member, _ = lane
         mesh = self._mesh
@@ -186,7 +192,7 @@ class CallLines:
         return None
 
     def restarted(self, member: ProcessId) -> None:
-        """End the lines to the earlier run of `member`. If its address has changed, nothing else would for a while."""
+        """Close the call connections to the previous run of `member`, which would linger if its address has changed."""
         self._kept = {call: reply for call, reply in self._kept.items() if call[0] != member}
         self._outdate_openings(member)
         for bulk in (False, True):
@@ -194,20 +200,21 @@ class CallLines:
                 self._mesh.end_rpc(line.rpc, f"{member} was started again")
 
     def reconnected(self, member: ProcessId) -> None:
-        """Send something on each line to `member`, so that a dead line breaks now, and not under the next call.
+        """Write to each call connection to `member`, so that a dead one fails now, and not during the next call.
 
-        A member tells of its restart only on its first connection, which this end may never have seen open.
+        A member reports its restart only on its first connection, which this end may never have seen open.
         """
         self._outdate_openings(member)
         for bulk in (False, True):
             for line in self._lines.get((member, bulk), ()):
                 if line.rpc.error is None:
-                    line.rpc.send(_CallPart(0), early=True)  # this cancels a call that nobody has made
+                    # Cancelling the nonexistent call 0 has no effect at the peer.
+                    line.rpc.send(_CallPart(0), early=True)
 
-    # ------------------------------------------------------------------ opening a line
+    # ------------------------------------------------------------------ opening a connection
 
     async def _line_for(self, lane: Lane) -> _CallLine:
-        """Return the line of `lane`, and open one if needed. Raises `CallError`."""
+        """Return the call connection for a peer and kind of call, and open one if needed. Raises `CallError`."""
         member, bulk = lane
         may_try_again = True
         while True:
@@ -216,7 +223,8 @@ class CallLines:
             if lane in self._lines:
                 return self._lines[lane][0]
             opening = self._openings.get(lane)
-            if opening is None or opening.over.is_set():  # one whose line has ended takes a moment to go
+            # An attempt whose connection has ended stays registered for a moment, so replace it.
+            if opening is None or opening.over.is_set():
                 opening = self._open(lane, has_rung=self._mesh.ring(member, _RING_BITS[bulk]))
             await opening.over.wait()
             if lane in self._lines:
@@ -248,7 +256,7 @@ class CallLines:
         return opening
 
     async def _dial(self, lane: Lane, opening: _Opening, *, has_rung: bool) -> None:
-        """Dial a line, and use it until it breaks. If the dial fails, give the peer the time to answer a ring."""
+        """Dial a call connection and serve it until it breaks. If the dial fails, give the peer time to dial back."""
         member, bulk = lane
         mesh = self._mesh
         try:
@@ -268,19 +276,20 @@ class CallLines:
                     await opening.over.wait()
 
     async def serve(self, rpc: Rpc, request: OpenCallLine) -> None:
-        """Use a line that another member has dialled until it ends, which raises `LinkError`."""
+        """Serve a call connection that another member has dialled until it ends, which raises `LinkError`."""
         if not self._mesh.is_linked(rpc):
             raise LinkError(f"{self._mesh.me.name} has no link to {rpc.peer}")
         rpc.keep_open()
         rpc.send(_CallPart(0))
         await self._use(_CallLine(rpc, dialled=False), (rpc.peer, request.bulk) if request.both_ways else None)
 
-    # ------------------------------------------------------------------ an open line
+    # ------------------------------------------------------------------ an open connection
 
     async def _use(self, line: _CallLine, lane: Lane | None) -> None:
-        """Answer requests and pass on replies until the line breaks. With a `lane`, this member may call on it."""
+        """Answer requests and pass on replies until the connection breaks. With a `lane`, also use it for own calls."""
         rpc = line.rpc
-        if self._mesh.predates_restart(rpc):  # the last bytes of the earlier run were late
+        # The connection may lead to the peer's previous run, whose last bytes arrived late.
+        if self._mesh.predates_restart(rpc):
             raise LinkError(f"{rpc.peer} was started again")
         rpc.acknowledges_at_once = False
         if lane is not None:
@@ -308,7 +317,8 @@ class CallLines:
             if (reply := line.replies.pop(part.number, None)) is not None and not reply.done():
                 reply.set_result(part)
         elif part.body is None and part.patient:
-            if call in self._patient_handlers:  # this end has yet to notice that the first line broke
+            # The caller asks again before this end has noticed that the first connection broke, so cancel the handler.
+            if call in self._patient_handlers:
                 self._patient_handlers[call].cancel()
             self._reply_and_keep(line, part, self._kept.get(call))
         elif part.body is None:
@@ -347,7 +357,7 @@ class CallLines:
 
     @staticmethod
     def _fail_calls(line: _CallLine) -> None:
-        """End the calls in both directions of a line that has ended."""
+        """Cancel the handlers and fail the pending calls of a connection that has ended."""
         for task in line.handlers.values():
             task.cancel()
         reason = "the connection was closed" if line.rpc.error is None else line.rpc.error.reason

@@ -1,11 +1,11 @@
-"""A joiner sends its requests to one address over one connection, for as long as that lasts.
+"""A joiner sends all its requests to one address over one connection, for as long as that connection lasts.
 
 A new connection costs two round trips before its request, and a join has five requests in a row. The other end may
 disconnect between two requests: it waits only `HANDSHAKE_S`. So a request that gets no reply on a used connection is
 repeated on a new one. Questions and fetches may be repeated.
 
-A member that has called this process as its seed is not dialled, since it may be behind NAT. It opens all connections
-itself, see `seed_lines`.
+A member that has called this process as its seed is not dialled, since it may be behind NAT. That member opens all
+connections itself, see `seed_lines`.
 """
 
 from __future__ import annotations
@@ -26,24 +26,24 @@ if TYPE_CHECKING:
     from causalcast.runtime.transport.address import Address
 
 _OFFERING_VERSION: Final = 12
-"""The first `Hello.version` of a member that offers connections."""
+"""The first wire version in which a member opens reverse connections for a seed that joins through it."""
 
 
 class ContactLines:
-    """The connections of one joiner, at most one to each address, and at most one request on each."""
+    """The RPC connections of a joining process: at most one to each address, and at most one request on each."""
 
     def __init__(self, mesh: DynamicMesh) -> None:
         self._mesh = mesh
         self._lines: dict[Address, Rpc] = {}
         self._offers: dict[Address, Rpc | None] = {}
-        """The latest members that open the connections themselves, each with its connection until that is used."""
+        """The latest members that open reverse connections to this joiner, each with its unused connection, if any."""
         self.takes_offers = False
-        """Whether this process is looking for a group, or joining one."""
+        """Whether this process accepts reverse connections from members, as it does while it finds or joins a group."""
 
     async def request(self, address: Address, request: Question | Fetch | DialJoiner) -> Rpc:
-        """Send `request`, and return the RPC once its first reply is there. Raises `LinkError`.
+        """Send `request`, and return the RPC once its first reply has arrived. Raises `LinkError`.
 
-        The caller reads all replies, or else calls `hang_up`.
+        The caller must read all replies, or else call `hang_up`.
         """
         try:
             if (rpc := self._lines.get(address)) is not None and self._is_usable(rpc):
@@ -58,7 +58,8 @@ class ContactLines:
             raise
 
     def _is_usable(self, rpc: Rpc) -> bool:
-        # The contact keeps a transfer under the identity that the hello has given.
+        # Do not reuse a connection after this process has changed its identity, because the contact keys a state
+        # transfer by the identity in the hello.
         return rpc.error is None and rpc.own_name == self._mesh.me.name
 
     async def open_link(self, address: Address, contact: PeerAnswer) -> ProcessId:
@@ -84,7 +85,7 @@ class ContactLines:
     # ------------------------------------------------------------------ members that dial
 
     def expect_offer(self, call: Rpc) -> bool:
-        """Return whether the member that has made this call to its seed is to offer a connection."""
+        """Return whether the member that has called this process as its seed should open a reverse connection."""
         address = self._mesh.address_of_caller(call)
         if not self.takes_offers or address is None or call.hello.version < _OFFERING_VERSION:
             return False
@@ -94,7 +95,7 @@ class ContactLines:
         return True
 
     async def keep_offer(self, rpc: Rpc) -> None:
-        """Reply to an `OfferLine`. If the connection is accepted, wait for its end. Raises `LinkError`."""
+        """Accept or decline a member's reverse connection, and if accepted, wait for its end. Raises `LinkError`."""
         address = self._mesh.address_of_caller(rpc)
         is_accepted = self.expect_offer(rpc)
         rpc.send(is_accepted)
@@ -106,7 +107,7 @@ class ContactLines:
             await self._mesh.wait_for_end(rpc)
 
     async def _next_offer(self, address: Address) -> Rpc:
-        """Return the next connection from `address`. If none comes, it is dialled from now on."""
+        """Wait for the next reverse connection from `address`. If none comes, raise, and dial the address in future."""
         deadline = time.monotonic() + ASK_S
         while await poll_until(lambda: self._offers.get(address), every_s=QUICK_POLL_S, deadline=deadline):
             rpc = self._offers[address]
@@ -130,7 +131,7 @@ class ContactLines:
             self._mesh.end_rpc(self._lines.pop(address))
 
     def close(self) -> None:
-        """End all connections, and decline further offers."""
+        """Close all connections of the join, and decline further reverse connections."""
         self.takes_offers = False
         for address in [*self._lines, *self._offers]:
             self.hang_up(address)

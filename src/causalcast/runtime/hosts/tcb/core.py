@@ -1,4 +1,4 @@
-"""This module declares the narrow view of TCB's host. A part with this view gets all else from its constructor."""
+"""This module declares a narrow interface to TCB's host. Its users get all other dependencies as arguments."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 
 class MemberCore(Protocol):
-    """A part reads the protocol, and changes it only by `perform`, so that the journal can replay the change."""
+    """The view of a TCB host for its components, which change the protocol only by the journalled `perform`."""
 
     @property
     def name(self) -> ProcessId:
@@ -30,7 +30,7 @@ class MemberCore(Protocol):
 
     @property
     def protocol(self) -> TCBProtocol:
-        """The protocol's process. A join or a recovery replaces it, so a part does not keep it."""
+        """The TCB state machine. A join or a recovery replaces the object, so do not keep a reference to it."""
 
     @property
     def mesh(self) -> DynamicMesh:
@@ -38,7 +38,7 @@ class MemberCore(Protocol):
 
     @property
     def membership(self) -> TCBMembership:
-        """Where this member stands in its group."""
+        """This member's membership role: its identity, and whether it is joining, a member, leaving or evicted."""
 
     @property
     def liveness(self) -> TCBLiveness:
@@ -46,19 +46,19 @@ class MemberCore(Protocol):
 
     @property
     def storage(self) -> Storage:
-        """The journal."""
+        """The member's storage, which writes its journal if it has one."""
 
     def perform(self, entry: AnyInput) -> None:
-        """Act on an input now, and record it so that a replay repeats it."""
+        """Apply an input now, and record it in the journal so that a replay repeats it."""
 
     def log(self, level: int, text: str, error: BaseException | None = None) -> None:
         """Write one line that names the member and its group."""
 
     def log_news(self, text: str) -> None:
-        """Write one line about another member."""
+        """Log one line about a change of another member's status."""
 
     def notify(self) -> None:
-        """Wake everyone in `until`."""
+        """Wake all tasks that wait in `until`, so that they check their conditions again."""
 
     async def until(self, condition: Callable[[], bool], seconds: float) -> bool:
         """Wait until `condition()` is true, for at most `seconds`, and return whether it is."""

@@ -1,8 +1,8 @@
 """While no application in the group uses stability, a member defers its phantom until a heartbeat is due anyway.
 
-A phantom acknowledges what the application has consumed. It normally leaves after `phantom_delay_ns`, from all to all,
-which makes most of the writes under a light load. Each member says in its hello whether it `defers`. A member defers
-only if all its peers have said so, so one that uses stability keeps the timing for all.
+A phantom acknowledges what the application has consumed. It is normally sent after `phantom_delay_ns`, by every member
+to every other, which makes most of the writes under a light load. Each member says in its hello whether it `defers`. A
+member defers only if all its peers have said so, so one member that uses stability keeps the usual delay for all.
 
 Phantoms also free memory, reveal lost messages and complete changes of members. So the usual delay applies:
 
@@ -11,7 +11,7 @@ Phantoms also free memory, reveal lost messages and complete changes of members.
 * once the group multicasts, since holders wait for each other's acknowledgements;
 * without `stable=False`, to the first `PROMPT_PHANTOMS` after a peer has connected. So a program that sends, pauses and
   then calls `holders` gets a current count, unless it has sent for long without ever asking;
-* for good, once an application calls `holders` or `disks` without `stable=False`. Its member sends `PROMPT`.
+* permanently, once an application calls `holders` or `disks` without `stable=False`. Its member sends `PROMPT`.
 
 `replicated`, `stored` and a sender with a full send window do not wait for a deferred phantom, see `ack_requests`. To
 the protocol and the journal, a deferred phantom is a timer that fires late.
@@ -31,7 +31,9 @@ if TYPE_CHECKING:
 
 
 class Deferral:
-    """Stands in for the phantom's timer while `is_on`. A heartbeat costs O(members), and all else O(1).
+    """Replaces the phantom timer while phantoms are deferred to heartbeats. A heartbeat costs O(members).
+
+    All other calls cost O(1).
 
     Invariant: a phantom waits here only while `is_on`, and then the host has no timer for it.
     """
@@ -44,19 +46,19 @@ class Deferral:
     def __init__(
         self, host: MemberCore, last_heard: LastHeard, *, set_timer: Callable[[int], None], fire: Callable[[], None]
     ) -> None:
-        """`set_timer` sets the phantom's real timer, and `fire` has the phantom sent now."""
+        """`set_timer` starts the real phantom timer, and `fire` sends the phantom now."""
         self.is_on = False
-        """Whether phantoms are deferred. Only a heartbeat turns this on."""
+        """Whether phantoms are currently deferred to heartbeats. Only `beat` sets this to true."""
         self._host = host
         self._last_heard = last_heard
         self._set_timer = set_timer
         self._fire = fire
         self._beats_left = 0
-        """The heartbeats until the waiting phantom leaves; 0 if none waits."""
+        """How many heartbeats remain until the deferred phantom is sent, or 0 if none is deferred."""
         self._delay_ns = 0
-        """The delay for which the protocol has asked."""
+        """The delay that the protocol has requested for the deferred phantom."""
         self._is_pressed = False
-        """Whether the next phantom gets the usual delay."""
+        """Whether the next phantom must be sent after the usual delay, instead of being deferred."""
         self._prompt_left = 0
         """How many more phantoms must be sent before any is deferred."""
 
@@ -68,7 +70,7 @@ class Deferral:
         return HEARTBEAT_S * (COLLECTED_DEFERRAL_BEATS + 1 if self._host.protocol.spared else DEFERRAL_BEATS)
 
     def schedule(self, delay_ns: int) -> None:
-        """Have the phantom sent after `delay_ns`, or with a heartbeat."""
+        """Schedule the next phantom after `delay_ns`, or defer it to a later heartbeat."""
         if self.is_on and not self._is_pressed:
             self._delay_ns = delay_ns
             self._beats_left = COLLECTED_DEFERRAL_BEATS if self._host.protocol.spared else DEFERRAL_BEATS
@@ -82,19 +84,19 @@ class Deferral:
         self._beats_left = 0
 
     def press(self) -> None:
-        """Give the waiting phantom the usual delay, or else the next one."""
+        """Send the deferred phantom, or else the next phantom, after the usual short delay."""
         self._is_pressed = True
         if self._beats_left:
             self._beats_left = 0
             self.schedule(self._delay_ns)
 
     def interrupt(self) -> None:
-        """Defer nothing until a heartbeat finds the group in order."""
+        """Stop deferring phantoms until a heartbeat finds the membership steady and all peers reachable."""
         self.is_on = False
         self.press()
 
     def met(self) -> None:
-        """React to a peer that has connected. Its program may be about to call `holders`."""
+        """Stop deferring phantoms because a peer has connected, whose application may soon call `holders`."""
         self.interrupt()
         if self._host.settings.stable:
             self._prompt_left = PROMPT_PHANTOMS

@@ -1,8 +1,9 @@
-"""TCB's departure waits until another member has this member's messages, their causes and their payloads.
+"""TCB's departure waits until another member has this member's messages, their causal predecessors and payloads.
 
 `Group` and `Bus` call it to flush, leave and close. The host calls `judge_losses` periodically after a rejoin, to
 report which messages of the evicted incarnation the group lacks. The count of acknowledged messages never decreases,
-even if the member that acknowledged them is evicted. `handover` has the rule for causes, and `lost` that for losses.
+even if the member that acknowledged them is evicted. `handover` has the rule for causal predecessors, and `lost` has
+the rule for losses.
 """
 
 from __future__ import annotations
@@ -33,14 +34,14 @@ if TYPE_CHECKING:
 
 
 class TCBDeparture(Departure):
-    """The end of a TCB member."""
+    """Flushes, leaves and closes a TCB member without losing messages, and reports the losses of an eviction."""
 
     _host: TCBHost
 
     def __init__(self, host: TCBHost) -> None:
         super().__init__(host)
         self._shared = 0
-        """How many own messages another member is known to have, also one that is no member any more."""
+        """How many of this member's messages some other member, current or former, is known to have received."""
 
     def _report(self, losses: tuple[Lost, ...]) -> None:
         """Log the messages that an earlier incarnation has lost, and queue them for the application."""
@@ -57,7 +58,7 @@ class TCBDeparture(Departure):
         await wait_for_handover(host, host.forks, host.flow.absent)
 
     def count_acknowledged(self) -> int:
-        """Return how many own messages another member is known to have, by its link or by its tags."""
+        """Return how many of this member's messages another member has acknowledged, on its link or in its tags."""
         host = self._host
         host.grants.end()
         host.outgoing.push()
@@ -90,7 +91,7 @@ class TCBDeparture(Departure):
         def is_over() -> bool:
             return not host.membership.is_member or is_acknowledged() or is_futile()
 
-        # Each answer wakes a process, and one is enough.
+        # Ask only one member first, since each answer wakes a process and one acknowledgement is enough.
         if not (is_over() or (host.acknowledgements.requests.ask_one(sent) and await host.until(is_over, RECEIPT_S))):
             host.acknowledgements.requests.ask(host.name, sent)
             if await host.reachability.wait_for_listener(unless=is_over):
@@ -99,7 +100,8 @@ class TCBDeparture(Departure):
         return self.count_acknowledged() >= sent
 
     def serves_latecomer(self, *, was_running: bool) -> bool:
-        return bool(self._host.settings.peers)  # the first holder of a name among the `peers` has no floor
+        # The first process to use a name among the `peers` receives all messages, even if it starts late.
+        return bool(self._host.settings.peers)
 
     def is_known_to_leave(self, peer: ProcessId) -> bool:
         host = self._host
@@ -113,11 +115,14 @@ class TCBDeparture(Departure):
         had = self._host.protocol.column(origin)
         has = group.column(origin)
         if had is None or has is None:
-            return had is not None  # an origin that both have forgotten is older than any split
+            # An origin that both groups have forgotten predates any split, so its messages are not missing.
+            return had is not None
         if has.runs and suffix_of(has.runs) == suffix_of(had.runs):
-            # It may only be late. But the successor's messages do not depend on it, and so would overtake it.
+            # The message may only be late. It still counts as missing, since the rejoined member's messages do not
+            # depend on it and would overtake it.
             return counter > has.count
-        # Another founder may have had the same name. Of a member that was evicted long ago, only the count is known.
+        # An initial member of another group may have had this name. Of a member that was evicted long ago, only the
+        # count of messages is known.
         return bool(has.runs) or counter > has.count
 
     def is_leave_heard(self, *, has_finished: bool) -> bool:
@@ -129,9 +134,10 @@ class TCBDeparture(Departure):
         return host.membership.stage is not MemberStage.MEMBER
 
     async def finish(self) -> None:
-        """Leave the group if closing is for good, and wait until the others have what was sent."""
+        """Leave the group if closing is permanent, and wait until the other members have this member's messages."""
         host = self._host
-        # While this member is away, the others could free nothing that it has not acknowledged.
+        # Send the deferred phantom now, since while this member is down, the others cannot free messages that it has
+        # not acknowledged.
         host.deferral.send_now()
         host.deferral.interrupt()
         if host.membership.is_evicted or not self.leaves or not host.membership.lifecycle.entered:
@@ -156,12 +162,12 @@ class TCBDeparture(Departure):
         unshared = host.protocol.multicast.unshared
         links = host.mesh.links
         await host.until(lambda: not unshared(), FAREWELL_S)
-        # A recipient whose application takes nothing has the payloads that its link has acknowledged.
+        # A recipient whose application consumes nothing still has the payloads that its link has acknowledged.
         while not host.membership.has_ended and any(self._lacks(links[name]) for name in links.keys() & unshared()):
             await host.change()
 
     async def _leave_causes(self) -> None:
-        """Give the reachable members time to fetch what only this member has, see `handover`."""
+        """Give the reachable members time to fetch the messages that only this member has, see `handover`."""
         host = self._host
         if len(host.flow.absent()) < len(host.protocol.present()):
             with contextlib.suppress(TimeoutError):
@@ -174,20 +180,21 @@ class TCBDeparture(Departure):
         return bool(link.unacknowledged) or (link.peer in host.protocol.parked and not host.membership.has_ended)
 
     def _is_owed(self, link: DurableLink) -> bool:
-        """Return whether a leaver waits for a peer that has no connection.
+        """Return whether this member must wait for a disconnected peer before it finishes leaving.
 
-        A peer that was met before is not waited for while another member is connected, since it gets the rest from
-        there.
+        A peer that was connected before is not waited for while another member is connected, since it can fetch the
+        remaining messages from that member.
         """
         host = self._host
         if host.settings.policy.flushes_before_close:
-            return False  # a bus has waited already, in `wait_until_acknowledged`
+            # A bus has already waited for acknowledgements, in `wait_until_acknowledged`.
+            return False
         if host.membership.has_ended or not host.process.unstable or not host.protocol.listens_to(link.peer):
             return False
         return not (link.incarnation and any(other.connected for other in host.links.values()))
 
     def last_event(self) -> MembershipChanged | None:
-        """Return the event of this member's own leave if it was not taken, also if the leave is not complete yet."""
+        """Return the event of this member's own leave if it was not consumed, even if the leave is incomplete."""
         host = self._host
         if host.protocol.is_leaving:
             return MembershipChanged(left=(host.name,))
@@ -195,7 +202,7 @@ class TCBDeparture(Departure):
         return event if isinstance(event, MembershipChanged) and host.membership.has_ended else None
 
     def judge_losses(self) -> None:
-        """Report the losses of the evicted predecessor, once the group has decided which of its messages count."""
+        """Report the messages that this member lost in its eviction, once the group has decided which it keeps."""
         host = self._host
         rejoin_state = host.membership.lifecycle.rejoin_state
         has_losses_to_judge = rejoin_state != RejoinState() and not host.holding.preparing
@@ -208,15 +215,15 @@ class TCBDeparture(Departure):
         self.leaves = self._host.protocol.is_leaving
 
     def record_end(self) -> None:
-        """Record in the journal whether this member closes for good. The host calls this before it closes its links."""
+        """Journal whether this member leaves permanently. The host calls this before it closes its links."""
         host = self._host
         if host.storage.recorder is not None and host.is_live:
             if host.failure is None and (host.membership.is_evicted or host.membership.lifecycle.is_half_joined):
-                # An evicted member, or one whose join broke off, is not to be expected back.
+                # An evicted member, or one whose join was interrupted, will not return, so close permanently.
                 self.leaves = True
             if self.leaves:
                 host.storage.record(inputs.Ended())
-                # A snapshot may still replace the log while the links close.
+                # Also update the state in memory, since a snapshot may still replace the log while the links close.
                 host.membership.lifecycle.close_for_good()
             if host.is_atomic and not host.storage.commit() and host.failure is None:
                 path = host.storage.recorder.journal.path

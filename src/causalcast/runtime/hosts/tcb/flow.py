@@ -6,7 +6,7 @@ backlog, and the times at which members were parked.
 A member is *behind* when its link is full, or when it has not consumed `UNSTABLE_MESSAGES` of this sender's messages.
 If it is still reachable, the sender waits. If it is unreachable, as `LastHeard.is_heard` defines that, it is *parked*:
 it is sent no more broadcasts, what it lacks goes to the backlog, and it fetches that later. So a member whose machine
-hangs delays a sender once, by `ABSENT_S`, and only if the sender is that far ahead by then.
+hangs delays a sender once, by `ABSENT_S`, and only if the sender has filled its send window by then.
 
 Once a parked member is reachable again, the sender may go `UNSTABLE_MESSAGES` further, plus a share of what that member
 consumes. The member's backlog may grow by `RESEND_BYTES`, as much as a link holds. So a member that returns catches up
@@ -17,8 +17,8 @@ Replicated state must stay writable, so a slow member must cost it no more than 
 holds the sender up. Fetching adds up to a second of delay, so a link first gets `_DRAIN_S` to take a short burst. It
 holds at most twice `RESEND_BYTES` meanwhile.
 
-A member with `peers` and no journal also buffers for the peers that it has never met, and blocks if it has no
-connection and those buffers are full.
+A member with `peers` and no journal also buffers messages for peers that have never connected. It blocks if it has no
+connection and these buffers are full.
 
 If a member's machine hangs, senders that are far ahead pause once for about 4 s.
 """
@@ -43,20 +43,20 @@ if TYPE_CHECKING:
     from causalcast.runtime.links.link import DurableLink
 
 _LOOK_S: Final = 0.1
-"""How often a member that is behind is looked at, to see whether it has become absent."""
+"""The interval at which a lagging member is polled, to see whether it has become unreachable."""
 _DRAIN_S: Final = 0.5
-"""With replicated state, how long the link of a member that is heard may be full before that member is parked."""
+"""With replicated state: how long a reachable member's link may be full before its messages go to the backlog."""
 
 
 class _Return(NamedTuple):
-    """How things stood when a parked member was heard again."""
+    """The counters at the moment when a member whose messages go to the backlog became reachable again."""
 
     sent: int
-    """How many messages this member had sent."""
+    """How many messages this member had sent when the peer became reachable again."""
     taken: int
-    """How many messages of others the parked member had taken."""
+    """How many of the other members' messages the peer had consumed when it became reachable again."""
     backlog_bytes: int
-    """How much of the backlog it lacked."""
+    """How many bytes of the backlog the peer lacked when it became reachable again."""
 
 
 class TCBFlow(DurableFlow):
@@ -75,13 +75,13 @@ class TCBFlow(DurableFlow):
         self._waits_for_the_slow = not host.settings.replicates_state
         self._parked_at: dict[ProcessId, float] = {}
         self._link_full_at: dict[ProcessId, float] = {}
-        """For each link that was full at the last look, since when it is."""
+        """For each link whose resend buffer was full at the last poll, the time since which it has been full."""
         self._returned: dict[ProcessId, _Return] = {}
-        """The parked members that are heard again."""
+        """The members that are reachable again, but still catch up from the backlog."""
         self._backlog_ceiling = 0.0
-        """While the backlog is smaller, no member of `_returned` can be too far behind."""
+        """A backlog size below which no member that is catching up can be too far behind. It saves a full check."""
         self._full_since: float | None = None
-        """Since when the backlog is at its bound while a member is silent."""
+        """The time since which the backlog has been at its limit while a member is unreachable, or `None`."""
         self._soon: asyncio.TimerHandle | None = None
 
     @property
@@ -91,18 +91,19 @@ class TCBFlow(DurableFlow):
 
     @property
     def is_out_of_room(self) -> bool:
-        """Whether what is kept for other members has reached its bound."""
+        """Whether the backlog of messages for lagging members has reached its limit, or was declared full."""
         protocol = self._host.protocol
         is_at_limit = protocol.backlog_bytes >= self.backlog_limit and not protocol.is_releasing_backlog
         return is_at_limit or self.is_declared_full
 
     def allowances(self) -> dict[ProcessId, int]:
-        """Return, for each member that is waited for, how many more messages may be sent. This changes nothing."""
+        """Return how many more messages may be sent before each member blocks the sender. No state changes."""
         protocol = self._host.protocol
         allowed = dict.fromkeys(protocol.gauges.neighbours, UNSTABLE_MESSAGES)
         allowed.update((name, UNSTABLE_MESSAGES - lag) for name, lag in protocol.lags().items() if name in allowed)
         if not self._waits_for_the_slow:
-            # The broadcast that uses up an allowance parks its member.
+            # Never block on a member that can be moved to the backlog, since the broadcast that exhausts its allowance
+            # moves it there.
             return {name: max(count, 1) if self._may_park(name) else count for name, count in allowed.items()}
         for name, (sent, taken, _) in self._returned.items():
             if name in protocol.parked:
@@ -111,11 +112,11 @@ class TCBFlow(DurableFlow):
         return allowed
 
     def passes_over(self, full: Iterable[DurableLink]) -> bool:
-        """Return whether a broadcast may go although these links are full. It may then park their members."""
+        """Return whether a broadcast may proceed despite the `full` links, by using the backlog for their members."""
         return not self._waits_for_the_slow and all(self._may_park(link.peer) for link in full)
 
     def outrun(self) -> list[ProcessId]:
-        """Return the returned members whose backlog has grown by `RESEND_BYTES`. This mostly costs O(1)."""
+        """Return the reconnected members whose backlog has since grown by `RESEND_BYTES`. This mostly costs O(1)."""
         protocol = self._host.protocol
         if protocol.backlog_bytes < self._backlog_ceiling or not self._waits_for_the_slow:
             return []
@@ -125,7 +126,7 @@ class TCBFlow(DurableFlow):
         return [name for name, size in room.items() if size <= 0]
 
     def park_those_behind(self) -> None:
-        """Park the members that are behind and are not waited for, and look again soon if another one remains."""
+        """Switch lagging members that must not block the sender to the backlog, and poll again soon if others lag."""
         protocol = self._host.protocol
         loop = asyncio.get_running_loop()
         lagging = {name for name, lag in protocol.lags().items() if lag >= UNSTABLE_MESSAGES}
@@ -139,13 +140,14 @@ class TCBFlow(DurableFlow):
                 self._soon = loop.call_later(_LOOK_S, self._look_again)
 
     def tick(self) -> None:
-        """Notice members that have gone or returned."""
+        """Switch unreachable members to the backlog, and note the members that are reachable again."""
         protocol = self._host.protocol
         self.park_those_behind()
         for name in sorted(self._reachability.unheard.intersection(protocol.gauges.neighbours)):
-            # Such a member gets the messages by a relay. Its link would bring them all again when it returns.
+            # A disconnected member with a relay gets the messages that way. Its link would resend them all on
+            # reconnecting.
             is_relayed = not self._mesh.is_connected(name) and self._reachability.supplier_of(name)
-            # A member that sends nothing itself keeps the others' messages too.
+            # Check the retained messages too, since even a member that sends nothing keeps the others' messages.
             if is_relayed or protocol.excess_weight > 0:
                 self._park(name)
         self._parked_at = {name: self._parked_at.get(name, 0.0) for name in protocol.parked}
@@ -161,7 +163,7 @@ class TCBFlow(DurableFlow):
         self._full_since = (self._full_since or time.monotonic()) if stuck else None
 
     def stop(self) -> None:
-        """Cancel the next look."""
+        """Cancel the next poll of lagging members."""
         if self._soon is not None:
             self._soon.cancel()
 
@@ -170,12 +172,12 @@ class TCBFlow(DurableFlow):
         return tuple(name for name in self._host.protocol.present() if not self._last_heard.is_heard(name))
 
     def raise_if_stuck(self) -> None:
-        """Raise `NoRoomError` if a silent member has filled the backlog, and no majority has evicted it in time."""
+        """Raise `NoRoomError` if the backlog for an unreachable member is full, and it was not evicted in time."""
         if self._full_since is not None and time.monotonic() - self._full_since > VOTING_S and self.is_out_of_room:
             raise NoRoomError(f"{self._host.name} has no room to send: it waits for {self.full_backlog()}")
 
     def full_backlog(self) -> str:
-        """Return what a broadcast waits for while the backlog is at its bound, in words."""
+        """Return a description of the members that block broadcasts while the backlog is full, and of the remedy."""
         protocol = self._host.protocol
         sizes = protocol.backlog_sizes() or {name: protocol.lag(name) for name in protocol.present()}
         last = [name for name, size in sizes.items() if size == max(sizes.values())]
@@ -190,11 +192,11 @@ class TCBFlow(DurableFlow):
         return f"{limit}; {remedy}, evict it, or raise backlog_limit"
 
     def describe(self, names: Iterable[ProcessId]) -> str:
-        """Return the `names` for a message, each with the time since which it is absent."""
+        """Return the members' `names` as text for an error, each with how long it has been unreachable."""
         return ", ".join(f"{name}{self._absence(name)}" for name in sorted(names))
 
     def _is_present(self, name: ProcessId) -> bool:
-        """Return whether a member is heard, and has been since any absence for which it was parked."""
+        """Return whether a member is reachable, and has been confirmed back since it was switched to the backlog."""
         is_still_away = self._waits_for_the_slow and name in self._parked_at.keys() - self._returned
         return self._last_heard.is_heard(name) and not is_still_away
 
@@ -208,13 +210,14 @@ class TCBFlow(DurableFlow):
         return f" (silent for {seconds:.0f} s, since {since})"
 
     def _may_drain(self, name: ProcessId) -> bool:
-        """Return whether a member's full link may be taking only a short burst."""
+        """Return whether a member's link may be full only because of a short burst, and so gets time to drain."""
         full_s = asyncio.get_running_loop().time() - self._link_full_at[name]
         return full_s < _DRAIN_S and self._mesh.links[name].resend_bytes < 2 * RESEND_BYTES
 
     def _may_park(self, name: ProcessId) -> bool:
         mesh = self._mesh
-        # The only copy would end with this process, so a founder that has yet to start is waited for.
+        # Keep waiting for an initial member that has not started, if the only copy of the messages would end with this
+        # process.
         alone = self._host.departure.leaves and not any(map(mesh.is_connected, mesh.links))
         is_awaited_founder = (
             alone and not mesh.book.incarnation(name) and not self._host.settings.policy.starts_without_absentees
@@ -233,12 +236,13 @@ class TCBFlow(DurableFlow):
 
     def has_room(self) -> bool:
         host = self._host
-        # This is one expression because it runs for every send. `obstacle` tells its parts apart.
+        # Keep this one expression, because it runs for every send. `obstacle` reports which condition fails.
         return (
             (not self.full or self.passes_over(self.full))
             and (self.allowance > 0 or self.renew_allowance())
             and not host.admission.pausing
-            # With `apply` a step cannot be refused in its middle, so none begins while the journal is unwritable.
+            # With `apply`, a transaction cannot be refused halfway, so do not begin one while the journal is
+            # unwritable.
             and not (host.storage.recorder is not None and host.storage.recorder.obstacle and host.is_atomic)
             # A backlog that is at a bound, or cannot be written, must not grow.
             and not (host.pages.table and (self.is_out_of_room or host.pages.trouble or self.outrun()))
@@ -274,7 +278,7 @@ class TCBFlow(DurableFlow):
     @property
     def obstacle(self) -> str:
         host = self._host
-        # The member's own disk comes first: no remedy for another obstacle helps before the disk works.
+        # Report the member's own disk first, since no other remedy helps before the disk works.
         if host.storage.unwritable:
             return host.storage.unwritable
         if host.pages.trouble:
@@ -297,9 +301,9 @@ class TCBFlow(DurableFlow):
         return "backlog" if self.is_out_of_room else "other"
 
     def spend_granted(self, count: int) -> None:
-        """Count messages that were sent under a grant, which always leaves some room."""
+        """Charge `count` messages that were sent as a batch to the send window, which a batch never exhausts."""
         self.allowance -= count
 
     def wait_only_for(self, members: Collection[ProcessId]) -> None:
-        """Stop waiting for the full links of all but these members."""
+        """Stop blocking broadcasts on full links, except for the links to `members`."""
         self.full = {link for link in self.full if link.peer in members}

@@ -6,14 +6,15 @@ whoever answers there. It compares with every member after a start, when the pro
 when nothing has become stable for a while although all members are reachable or its own join is among the unstable
 dots.
 
-A comparison has one of four verdicts. If the two agree, their link stays. A member that must resynchronize ends as an
-evicted member does. A member that prevails bars the link to the other, which then counts as unreachable and delays
-nobody. In a conflict both bar the link, until an operator decides, or a bus rejoins. If the two agree but the other
-does not know this member, as after a deploy during a partition, this member introduces itself.
+A comparison has one of four verdicts. If the two members agree, their link stays. A member that must resynchronize ends
+as an evicted member does. A member that prevails bars the link to the loser, which then counts as unreachable and
+delays nobody. In a conflict both bar the link, until an operator decides, or a bus rejoins. If the histories agree but
+the peer does not know this member, as after a deploy during a partition, this member introduces itself.
 
-A standstill is compared after 3 s, and again at doubling intervals of up to a minute. Except after a start or a
-mismatch, the detector asks six addresses every 3 s, in turn, so that the questions do not keep an overloaded group
-overloaded. A missing member is also looked for at the seeds of the other members, at doubling intervals.
+When stability stalls, histories are compared after 3 s, and again at doubling intervals of up to a minute. Except after
+a start or a mismatch, the detector asks six addresses every 3 s, round-robin, so that the queries do not keep an
+overloaded group overloaded. A missing member is also looked for at the seeds of the other members, at doubling
+intervals.
 """
 
 from __future__ import annotations
@@ -57,11 +58,11 @@ if TYPE_CHECKING:
 
 
 class Examination(msgspec.Struct, frozen=True):
-    """The reply to a `Compare`: the history of the member that replies, and what it has found against itself."""
+    """The reply to a request to compare histories: the responder's history, and the evidence that it has diverged."""
 
     summary: HistorySummary
     findings: Findings
-    """What the caller's history shows against the member that replies."""
+    """The evidence in the caller's history that the responder's history is outdated or forked."""
 
 
 _EXAMINATION: Final = msgspec.msgpack.Decoder(Examination)
@@ -75,9 +76,9 @@ class HistoryComparison(NamedTuple):
     other: HistorySummary
     """The other member's history."""
     mine: Findings
-    """What speaks against this member."""
+    """The evidence that this member's history is outdated or forked."""
     theirs: Findings
-    """What speaks against the other member."""
+    """The evidence that the other member's history is outdated or forked."""
     verdict: ForkVerdict
 
     @property
@@ -87,23 +88,23 @@ class HistoryComparison(NamedTuple):
 
 
 class Dispute(NamedTuple):
-    """What is known of a member with which this member cannot go on."""
+    """The record of a member whose history has diverged from this member's, so that the two cannot stay linked."""
 
     address: Address
     seen: float
-    """When a comparison last confirmed the dispute."""
+    """When a comparison of histories last confirmed the divergence."""
     conflict_since: float | None
-    """When the conflict was first seen. It is `None` if the other member has to yield."""
+    """When a conflict without a winner was first seen. It is `None` if the other member must resync."""
     incarnation: int
     since: float
-    """When the present series of confirmations began, all from that incarnation and less than `RIVAL_S` apart."""
+    """Since when the divergence has been confirmed for this incarnation, at intervals shorter than `RIVAL_S`."""
 
 
 class ForkDetector:
-    """One member's questions to the others, and its disputes with them.
+    """Detects forked histories by querying other processes, and tracks the members that have diverged.
 
-    At most one question to an address is under way. A link is barred only while there is a dispute with its peer. All
-    state here is a cache: a restart finds every dispute again by comparing.
+    At most one query to an address is in progress. A link is barred only while its peer has diverged. All state here is
+    a cache: a restart finds every divergence again by comparing histories.
     """
 
     def __init__(
@@ -118,12 +119,12 @@ class ForkDetector:
         look_soon: Callable[[], None],
         offer_line: Callable[[Address], None],
     ) -> None:
-        """The callbacks return what the host has under their names, and how late another member may acknowledge."""
+        """The callbacks give access to the host. `phantom_wait_s` returns how long a peer may delay its phantom."""
         self._phantom_wait_s = phantom_wait_s
         self._look_soon = look_soon
         self._offer_line = offer_line
         self._is_searching = False
-        """Whether the last search has had an address to ask."""
+        """Whether the last search for missing members and other groups had any address to query."""
         self._decided = decided
         self._seeds = seeds
         self._former_members = former_members
@@ -133,54 +134,54 @@ class ForkDetector:
         self.rivals = Rivals(host, holds_a_seed=self._holds_a_seed, ask_seeds=self._ask_seeds)
         self._disputes: dict[ProcessId, Dispute] = {}
         self._alarmed: set[ProcessId] = set()
-        """The members with which a conflict has lasted `RECHECK_S`. A third member ends most conflicts before that."""
+        """The members whose history conflict has lasted `RECHECK_S` and is reported. Most conflicts end sooner."""
         self._unchecked: set[ProcessId] = set()
         """The members whose history is to be compared as soon as they answer."""
         self._outdated: dict[ProcessId, str] = {}
-        """For each peer whose link shows that this member has lost state, how it shows that."""
+        """For each peer whose handshake shows that this member has lost state, a description of the evidence."""
         self._expelled: set[ProcessId] = set()
-        """The peers whose link says that this member is evicted, and that were not asked since."""
+        """The peers that have said that this member is evicted, and that have not been queried since."""
         self._unlinked: set[ProcessId] = set()
-        """Members that have answered while their link was down."""
+        """The members that have answered a query while their durable link was down."""
         self._expected_by: dict[Address, ProcessId] = {}
-        """By address, the unknown member that has answered that it counts this one as a member."""
+        """For each address, the unknown member there that has answered that this process is in its group."""
         self._unknown_at: dict[Address, tuple[float, float]] = {}
-        """Where a member does not know this one: since when, and when this one is to introduce itself next."""
+        """For each address whose member does not know this member: since when, and when to introduce it next."""
         self._replaced_since: dict[ProcessId, float] = {}
-        """For each silent member that holds up an eviction, when its successor was first heard."""
+        """For each silent member that blocks an eviction, when a new process with its name was first seen."""
         self._at_seeds: dict[Address, ProcessId] = {}
         """For each seed, the member that has answered there last. It is empty for a process outside this group."""
         self._searches: dict[Address, asyncio.Task[None]] = {}
         self._last_in_turn: Address | None = None
         self._searched = time.monotonic()
         self._moved = self._searched
-        """When stability last made progress, or when all were last compared because it made none."""
+        """When stability last made progress, or when histories were last compared because it had stalled."""
         self._patience = SEARCH_S
         self._missing: set[ProcessId] = set()
-        """The members that were missing at the last search."""
+        """The members that were disconnected at the last search for forks."""
         self._missing_since = self._searched
         self._seeds_asked: dict[Address, float] = {}
-        """When each seed of a connected member was last asked, since `_missing` has changed."""
+        """When each seed address was last queried, since the set of disconnected members last changed."""
         self._missed_at: dict[Address, None] = {}
-        """At a bus: the addresses of the latest members that were missing, and have not come back."""
+        """On a bus: the addresses of the latest members that became unreachable, and have not reconnected."""
         self._mismatches = 0
         self._standstill: object = None
 
     @property
     def conflict(self) -> str:
-        """What only an operator can settle; empty if there is nothing."""
+        """A description of the split brains that only an operator can resolve, or empty if there is none."""
         return self.rivals.conflict or "; ".join(map(self._describe, sorted(self._alarmed)))
 
     @property
     def waiting(self) -> str:
-        """The members that have long gone without this one's join, in words that follow "it waits for"."""
+        """A description of the members that have long not learnt of this member's join, to follow "it waits for"."""
         now = time.monotonic()
         behind = sorted(str(where) for where, (since, _) in self._unknown_at.items() if now - since > SEARCH_S)
         return f"the members at {', '.join(behind)} to learn of its join" if behind and self._is_join_unstable() else ""
 
     @property
     def has_work(self) -> bool:
-        """Whether `tick` has somebody to ask again, or a standstill to time."""
+        """Whether `tick` has an address to query again, or must time a stall of stability."""
         stands_still = (
             self._standstill is not None and time.monotonic() - self._moved > self._phantom_wait_s() + RECHECK_S
         )
@@ -190,33 +191,33 @@ class ForkDetector:
         return any(joiner == self._host.name for _, joiner in self._host.protocol.unstable_joins())
 
     def is_settled(self, name: ProcessId) -> bool:
-        """Return whether a start need not wait for `name`: it has not answered, is disputed, or is connected."""
+        """Return whether a start need not wait for `name`, because it is unresponsive, diverged, or connected."""
         return name in self._unchecked or name in self._disputes or self._mesh.is_connected(name)
 
     # ------------------------------------------------------------------ reasons to ask
 
     def check_all(self) -> list[asyncio.Task[None]]:
-        """Compare with every member now, or as soon as it answers. Returns the questions that are under way."""
+        """Compare histories with every member now, or as soon as it answers. Return the queries in progress."""
         self._unchecked.update(self._host.protocol.present())
         return self._search(most=None)
 
     def outdated(self, peer: ProcessId, reason: str) -> None:
-        """Ask `peer`, whose link shows that this member has lost state. The comparison decides who yields."""
+        """Query `peer`, whose link shows that this member has lost state. Their histories decide who must resync."""
         self._outdated[peer] = reason
         self._ask_soon(self._mesh.address_of(peer))
 
     def expelled(self, peer: ProcessId) -> None:
-        """Ask `peer`, whose link says that this member is evicted. It may be `peer` that has lost state."""
+        """Query `peer`, which says that this member is evicted, because it may be `peer` that has lost state."""
         self._expelled.add(peer)
         self._ask_soon(self._mesh.address_of(peer))
 
     def connected(self, peer: ProcessId) -> None:
-        """Forget what an earlier connection has shown, since the link to `peer` is up again."""
+        """Forget the evidence of lost state or of a missing link for `peer`, since its link is up again."""
         self._outdated.pop(peer, None)
         self._unlinked.discard(peer)
 
     def called_by(self, rpc: Rpc, question: Question) -> None:
-        """Take note of a caller that takes itself for a member."""
+        """Check a caller that considers itself a member for signs of a split brain, or of a replaced member."""
         host = self._host
         address = self._mesh.address_of_caller(rpc)
         if address is not None and question.standing is not None:
@@ -229,7 +230,7 @@ class ForkDetector:
             self.rivals.met(rpc.peer, address)
 
     def _evict_predecessors_of(self, identity: ProcessId) -> None:
-        """Evict the silent members with the name of the running member `identity`, if its join cannot be learnt here.
+        """Evict silent earlier holders of the name of the running member `identity`, if its join cannot be fetched.
 
         For example, c' has joined through b in place of c, and b has died before a heard of that. When a evicts b, it
         waits for the report of the dead c, and meanwhile accepts no join of b from an unknown member. So c is evicted
@@ -251,7 +252,7 @@ class ForkDetector:
                 host.perform(Suspected(each))
 
     def tick(self, unheard: set[ProcessId]) -> None:
-        """Compare with all members if there is a reason, and otherwise search when that is due.
+        """Compare histories with all members if there is a sign of a fork, or else query addresses that are due.
 
         Only the `unheard` members may lack a connection.
         """
@@ -259,7 +260,8 @@ class ForkDetector:
         now = time.monotonic()
         self.rivals.tick()
         all_heard = all(map(self._mesh.is_connected, unheard.intersection(protocol.present())))
-        # Members that never got this one's join tell it of no eviction, so it would wait for the absent ones for ever.
+        # Members that never received this member's join do not report evictions to it, so it would wait forever for the
+        # unreachable members.
         expects_progress = all_heard or self._is_join_unstable()
         standstill = protocol.standstill(all_heard=expects_progress)
         if standstill is None or standstill != self._standstill:
@@ -278,10 +280,11 @@ class ForkDetector:
             self._search(most=SEARCHED_ADDRESSES)
 
     def _search(self, most: int | None) -> list[asyncio.Task[None]]:
-        """Forget stale disputes, ask the addresses that need it, and return the questions that are under way.
+        """Forget stale divergences, query the addresses that are due, and return the queries in progress.
 
-        Of the seeds and the missing or unchecked members, at most `most` are asked. In an overloaded group all members
-        miss each other and nothing becomes stable. A question from each to each would keep the group overloaded.
+        Of the seeds and the missing or unchecked members, at most `most` are queried. In an overloaded group all
+        members seem unreachable to each other and nothing becomes stable. Queries between all pairs would keep the
+        group overloaded.
         """
         host = self._host
         mesh = self._mesh
@@ -296,7 +299,7 @@ class ForkDetector:
                 self._end_dispute(name)
         missing = present - ({name for name, link in mesh.links.items() if link.connected} - host.protocol.awaited)
         seeds = self._seeds()
-        # The addresses behind a name change with every new pod.
+        # Forget former seed addresses, since the addresses behind a DNS name change with every new pod.
         self._at_seeds = {seed: self._at_seeds[seed] for seed in seeds if seed in self._at_seeds}
         routine = set(seeds) - {seed for seed, name in self._at_seeds.items() if name in present or name == host.name}
         for name in host.protocol.listened():
@@ -317,7 +320,7 @@ class ForkDetector:
         return list(self._searches.values())
 
     def _former_addresses(self, missing: set[ProcessId]) -> Collection[Address]:
-        """Return where a bus looks for a side that it has evicted, while no seed can bring the two together."""
+        """Return the addresses at which a bus looks for an evicted partition, while no seed can reunite the two."""
         mesh = self._mesh
         self._missed_at.update(dict.fromkeys(filter(None, map(mesh.address_of, sorted(missing)))))
         if self._missed_at:
@@ -327,7 +330,7 @@ class ForkDetector:
         return self._missed_at if self._missed_at and self._seeds() and not self._holds_a_seed() else ()
 
     def _holds_a_seed(self) -> bool:
-        """Return whether this member, or one to which it is connected, is known to listen at a seed."""
+        """Return whether this member, or a member connected to it, is known to listen at a seed address."""
         mesh = self._mesh
         if any(name == self._host.name or mesh.is_connected(name) for name in self._at_seeds.values()):
             return True
@@ -340,8 +343,9 @@ class ForkDetector:
     def _seeds_for(self, missing: set[ProcessId], now: float) -> list[Address]:
         """Return the seeds at which the `missing` members are to be looked for now.
 
-        One may have taken another member's address, which then ends that member's connection and so changes `missing`.
-        Or a seed's name stands for several machines. The pause is as long as the members have been missing.
+        A missing member may have taken another member's address, which ends that member's connection and so changes
+        `missing`. Or a seed's name may stand for several machines. The pause between queries grows with the time for
+        which the members have been missing.
         """
         if missing != self._missing:
             self._missing = missing
@@ -355,9 +359,9 @@ class ForkDetector:
         return list(filter(is_due, self._seeds())) if missing else []
 
     def _next_in_turn(self, addresses: Iterable[Address], most: int | None) -> list[Address]:
-        """Return the `most` of `addresses` that follow the one whose turn was last, in circular order.
+        """Return the next `most` of `addresses` in round-robin order, continuing after the last one returned.
 
-        Each member begins after its own address, so that not all ask the same members at the same time.
+        Each member begins after its own address, so that the members do not all query one member at once.
         """
         last = self._last_in_turn or self._mesh.address
         chosen = sorted(addresses, key=lambda address: (address <= last, address))[:most]
@@ -373,12 +377,13 @@ class ForkDetector:
 
     def _end_search(self, address: Address) -> None:
         del self._searches[address]
-        self._look_soon()  # the answer may have begun a dispute
+        # Schedule an early tick, since the answer may have revealed a divergence.
+        self._look_soon()
 
     # ------------------------------------------------------------------ asking
 
     async def _ask(self, address: Address) -> None:
-        """Ask whoever listens at `address`, compare histories if needed, and act on the result."""
+        """Query the process at `address`, compare histories with it if needed, and act on the result."""
         host = self._host
         mesh = self._mesh
         is_seed = address in self._seeds()
@@ -400,9 +405,10 @@ class ForkDetector:
                 is_fellow = mesh.book.incarnation(answer.identity) == answer.incarnation
                 would_oust = answer.excluded or self._discarded_join(answer) is not None
                 if is_fellow and would_oust and self.rivals.outnumbers(answer):
-                    # The comparison then finds a conflict, in which the smaller side yields.
+                    # Suspect the peer, so that the comparison finds a conflict, which the smaller partition loses.
                     host.perform(Suspected(answer.identity))
-                with contextlib.suppress(LinkError):  # the next search asks again
+                # Ignore a failed comparison, since the next search repeats it.
+                with contextlib.suppress(LinkError):
                     comparison = await self.compare(address, answer) if self._needs_comparison(answer) else None
                     is_conflict = comparison is not None and comparison.verdict is ForkVerdict.CONFLICT
                     if host.membership.is_member and is_conflict and await self.rivals.settle(address, answer):
@@ -417,7 +423,7 @@ class ForkDetector:
                 host.perform(Expelled(peer))
 
     def _learn_from(self, address: Address, answer: PeerAnswer) -> None:
-        """Update what is known of `address`. A dispute or a second group there ends when somebody else answers."""
+        """Record who answers at `address`, and forget any divergence or second group of an earlier process there."""
         name = answer.identity if answer.stage == "member" else ""
         is_rival = answer.group_id not in ("", self._mesh.me.roster)
         if not is_rival:
@@ -446,7 +452,7 @@ class ForkDetector:
         return HistoryComparison(reply.summary, mine, reply.findings, verdict(host.name, mine, name, reply.findings))
 
     async def delivered_at(self, name: ProcessId, seconds: float) -> dict[str, int]:
-        """Return by column how many dots the member `name` has delivered; nothing if it does not say in `seconds`."""
+        """Return the version vector of the member `name`, or an empty one if it does not answer within `seconds`."""
         address = self._mesh.address_of(name)
         if address is None:
             return {}
@@ -460,7 +466,7 @@ class ForkDetector:
         return {}
 
     def _summary(self, reader: ProcessId, incarnation: int, also: Iterable[str] = ()) -> HistorySummary:
-        """Return this member's history for `reader`, marked if this member counts that incarnation as evicted."""
+        """Return this member's history for the peer `reader`, marked if that `incarnation` counts as evicted here."""
         summary = self._host.protocol.summary(reader, also)
         columns = summary.columns
         decided = {name: count for name, count in self._decided().items() if name in columns}
@@ -472,12 +478,12 @@ class ForkDetector:
         return summary
 
     def _examine(self, other: HistorySummary) -> Findings:
-        """Return what the history `other` shows against this member."""
+        """Return the evidence in the peer's history `other` that this member's history is outdated or forked."""
         findings = self._host.protocol.examine(other)
         return replace(findings, behind=True) if other.name in self._outdated else findings
 
     def _act(self, address: Address, answer: PeerAnswer, comparison: HistoryComparison | None) -> None:
-        """Carry out the verdict on the member that gave `answer`: dispute with it, yield to it, or link to it."""
+        """Act on a comparison of histories: bar the member that gave `answer`, resync from it, or link to it."""
         host = self._host
         name = answer.identity
         self._unchecked.discard(name)
@@ -485,8 +491,9 @@ class ForkDetector:
         if ruling in (ForkVerdict.CONFLICT, ForkVerdict.PREVAIL):
             self._dispute(address, answer, is_conflict=ruling is ForkVerdict.CONFLICT)
         elif (reason := self._reason_to_give_way(answer, comparison)) is not None:
-            # Among buses, the smaller side yields once a member of this one has evicted one of its members.
-            # That never happens if this side has bootstrapped the group again, and has never reached the other.
+            # Among buses, the smaller partition resyncs once a member of this partition has evicted one of its members.
+            # That never happens if this partition has bootstrapped the group again, and has never reached the other
+            # partition.
             has_predecessor = answer.holder not in (0, self._mesh.me.incarnation)
             if has_predecessor or not self.rivals.outnumbers(answer):
                 host.perform(Ousted(reason, name, (address.host, address.port)))
@@ -498,7 +505,7 @@ class ForkDetector:
         host.notify()
 
     def _introduce(self, address: Address, answer: PeerAnswer) -> None:
-        """Have the member that gave `answer` fetch this member's join, at doubling intervals while it lacks that.
+        """Ask the member that gave `answer` to fetch this member's join, with backoff, while it lacks the join.
 
         The first answer only starts the clock, since the join is usually on its way.
         """
@@ -515,9 +522,9 @@ class ForkDetector:
     def _relink(self, address: Address, answer: PeerAnswer) -> None:
         """Dial a member that has answered twice without a connection.
 
-        It may not dial, if its clone has done that. Or it cannot, because this member is behind NAT. Then only such a
-        link may tell this member of a join: if all other founders were replaced before this one started, or if the
-        only seed has rejoined through another member behind NAT.
+        The peer may not dial, if a clone of it has already done so. Or it cannot dial, because this member is behind
+        NAT. Then only this link may tell this member of a join: if all other initial members were replaced before this
+        member started, or if the only seed has rejoined through another member behind NAT.
         """
         mesh = self._mesh
         name = answer.identity
@@ -533,19 +540,21 @@ class ForkDetector:
             self._expected_by[address] = name
 
     def _reason_to_give_way(self, answer: PeerAnswer, comparison: HistoryComparison | None) -> str | None:
-        """Return why this member ends: empty for a plain eviction, and `None` if it goes on."""
+        """Return why this member must end and rejoin: empty for a plain eviction, or `None` if it may continue."""
         host = self._host
         name = answer.identity
         if join := self._discarded_join(answer):
             return f"{join[0]} was evicted before the group knew that it had admitted {join[1]}"
         is_trusted = name not in self._former_members() and not host.protocol.is_evicting(name)
         if answer.excluded and is_trusted:
-            # A founder that nobody vouches for may have numbered messages as an earlier one of its name did.
+            # An initial member that nobody has confirmed may have reused the message numbers of an earlier holder of
+            # its name.
             vouched = bool(host.protocol.contact) or not self._mesh.listed
             same = answer.holder == self._mesh.me.incarnation if answer.holder else vouched
             if same:
                 return self._outdated.get(name, "")
-            # Two deployments with the same names in `peers` have the same group id.
+            # Two deployments with identical names in `peers` have one group id, so the answer may be about another
+            # process.
             return None if self.rivals.has_a_name_twice(answer) else f"{name} knows {host.name} as a former member"
         if comparison is None or comparison.verdict is ForkVerdict.AGREE:
             return None if answer.stage == "member" else self._outdated.get(name)
@@ -557,9 +566,9 @@ class ForkDetector:
         return f"{host.name} holds other messages than {name} under the same numbers, since a journal was rolled back"
 
     def _discarded_join(self, answer: PeerAnswer) -> tuple[ProcessId, ProcessId] | None:
-        """Return contact and joiner of a join that is delivered here, and never will be at the other member.
+        """Return contact and joiner of a join that is delivered here, but never will be at the answering member.
 
-        That is so if the other member has evicted the contact without ever hearing of the joiner.
+        That happens if the answering member has evicted the contact without ever learning of the joiner.
         """
         ended = answer.gone.keys() - answer.members
         known = {*answer.gone, *answer.members}
@@ -569,7 +578,7 @@ class ForkDetector:
     # ------------------------------------------------------------------ disputes
 
     def _dispute(self, address: Address, answer: PeerAnswer, *, is_conflict: bool) -> None:
-        """Record a dispute, bar the link, and report a conflict that has lasted."""
+        """Record that a member's history has diverged, bar its link, and report the conflict if it has lasted."""
         host = self._host
         name = answer.identity
         now = time.monotonic()
@@ -593,7 +602,7 @@ class ForkDetector:
             host.log(logging.ERROR, self._describe(name))
 
     def _has_outstayed(self, answer: PeerAnswer) -> bool:
-        """Return whether the member that gave `answer` has had to rejoin for `RIVAL_S`, and has not done so."""
+        """Return whether the member that gave `answer` lost a split brain `RIVAL_S` ago, and still has not rejoined."""
         dispute = self._disputes.get(answer.identity)
         return dispute is not None and dispute.conflict_since is None and dispute.seen - dispute.since >= RIVAL_S
 
@@ -618,7 +627,10 @@ class ForkDetector:
         )
 
     async def resync(self, name: str) -> None:
-        """Resynchronize from `name`, with all that are in the same conflict with it. Raises `NotAMemberError`."""
+        """Resync from the member `name`, and tell connected members with this conflict to resync too.
+
+        Raises `NotAMemberError`.
+        """
         host = self._host
         mesh = self._mesh
         present = {each: address for each in host.protocol.present() if (address := mesh.address_of(each))}
@@ -631,9 +643,9 @@ class ForkDetector:
         self._resync_from(address, answer.identity)
 
     async def find(self, name: str, addresses: Iterable[Address]) -> tuple[Address, PeerAnswer]:
-        """Return address and answer of the other member `name`, which is at one of `addresses`.
+        """Search `addresses` for the other member `name`, and return its address and its answer.
 
-        Raises `NotAMemberError` if it is at none.
+        Raises `NotAMemberError` if the member answers at none of the addresses.
         """
 
         async def ask(address: Address) -> tuple[Address, PeerAnswer | LinkError]:
@@ -675,7 +687,7 @@ class ForkDetector:
     # ------------------------------------------------------------------ being asked
 
     async def serve(self, rpc: Rpc, request: Compare | Resync | AskRival) -> None:
-        """Reply to the request of another member. Raises `LinkError`."""
+        """Handle another member's request to compare histories, resync or check an address. Raises `LinkError`."""
         host = self._host
         mesh = self._mesh
         if not host.membership.is_member or rpc.hello.roster != mesh.me.roster:

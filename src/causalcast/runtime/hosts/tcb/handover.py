@@ -1,11 +1,14 @@
-"""A leaver stays until another member has the causes of its messages, if their origins cannot send them any more.
+"""A leaving member waits until another member has the causal predecessors of its messages.
+
+This concerns only predecessors whose origins cannot send them any more.
 
 For example, tokyo's last message reaches only paris before tokyo dies, and paris answers it and leaves. London's link
 acknowledges the answer, but london cannot deliver it. It fetches the cause from paris a second or two later. If paris
 had closed by then, both messages would be lost.
 
-A phantom shows only what an application has consumed. So the leaver also asks what is delivered, and a slow consumer
-does not hold it up. Nothing is asked or waited for while all origins are reachable. The departure role calls this.
+A phantom shows only what an application has consumed. So the leaving member also asks what is delivered, and a slow
+consumer does not delay it. Nothing is asked or waited for while all origins are reachable. The departure role calls
+this module.
 """
 
 from __future__ import annotations
@@ -26,7 +29,7 @@ if TYPE_CHECKING:
 
 
 async def wait_for_handover(host: MemberCore, forks: ForkDetector, absent: Callable[[], Collection[ProcessId]]) -> None:
-    """Wait until some member has all that was taken here of `absent` and former members, or no other member is left."""
+    """Wait until a peer has all messages of `absent` and former members that were consumed here, or no peer is left."""
     protocol = host.protocol
     turns = itertools.count()
     while host.membership.is_member and protocol.present():

@@ -1,8 +1,8 @@
-"""This module lets a member of TCB begin to multicast, and hold and drop topics.
+"""This module lets a TCB member enable multicasts, and start (hold) or stop (drop) storing a topic's rows.
 
-A new holder copies the topic's rows from a *giver* over one RPC, while the giver keeps changing them. For the last
-round the new holder pauses the topic, and gets the giver's cut with the last changes. The cut says which messages the
-rows contain, so each multicast is either in the rows or applied afterward, and never both.
+A new holder copies the topic's rows from an existing holder, the *giver*, over one RPC, while the giver keeps changing
+them. For the last round the new holder pauses the topic, and gets the giver's causal cut with the last changes. The cut
+says which messages the rows contain, so each multicast is either in the rows or applied afterward, and never both.
 
 If anything goes wrong, the new holder ends the pause, deletes what it has, and asks another holder. A call of `hold` or
 `drop` does not outlast its process: the next start undoes what was half done.
@@ -45,21 +45,21 @@ if TYPE_CHECKING:
 
 
 class Round(msgspec.Struct, frozen=True):
-    """The new holder asks for the rows that have changed since the last round."""
+    """A request, by a member that is copying a topic, for the rows that have changed since the last round."""
 
     needed: dict[str, int] | None = None
-    """Set in the last round, when the new holder has paused: it asks for a cut that covers these dots."""
+    """Set in the last round, when the topic is paused: the dots that the source's consistent cut must cover."""
 
 
 ASKED_AT_ONCE: Final = 128
-"""How many names of topics fit into one `Question`."""
+"""The most topic names to send in one `Question`."""
 
 _ROUND: Final = msgspec.msgpack.Decoder(Round)
 _CUT: Final[msgspec.msgpack.Decoder[TopicCut | None]] = msgspec.msgpack.Decoder(TopicCut | None)
 
 
 class Holding:
-    """The topics of one member. The `check` argument of a method raises once the member has stopped.
+    """Manages which topics one member stores. A method's `check` argument raises once the member has stopped.
 
     One call at a time holds or drops a topic, and one topic at a time is paused.
     """
@@ -80,15 +80,16 @@ class Holding:
         """For each topic, the lock that a call of `hold` or `drop` takes."""
         self._pausing = asyncio.Lock()
         self._waits: list[str] = []
-        """What the present calls wait for, in words."""
+        """Descriptions of what the running calls of `hold` and `drop` wait for, shown in the status."""
         self.unreachable_sender: ProcessId = ""
-        """The sender of the payload that events wait for, once no linked member has had it for `ABSENT_S`."""
+        """The unreachable sender of a multicast payload that has blocked delivery for `ABSENT_S`, or empty."""
         self._awaited: tuple[object, float] = None, 0.0
-        """The payload that events waited for at the last tick, and since when."""
+        """The dot of the missing payload that blocked delivery at the last tick, and since when it has."""
         self.preparing = 0
-        """How many blocks of `prepare` are open.
+        """How many `prepare` blocks are open, in which the application acquires its topics.
 
-        `Lost` events wait while there is one, because only a holder can tell what is void and send it again as before.
+        `Lost` events wait while a block is open, because only a holder of a topic can tell which multicasts are void,
+        and resend them.
         """
 
     @property
@@ -98,7 +99,7 @@ class Holding:
 
     @property
     def waiting(self) -> str:
-        """What the member's events, or a call of `hold` or `drop`, wait for."""
+        """A description of what blocks the delivery of events, or a call of `hold` or `drop`."""
         if (dot := self.multicast.wants.state.first) is None:
             return "; ".join(self._waits)
         waits = f"its events wait for the payload of {dot[0]}:{dot[1]}"
@@ -110,7 +111,7 @@ class Holding:
         return f"{waits}; it has no link to {dot[0]}" if self.unreachable_sender else waits
 
     def tick(self) -> None:
-        """Bring `unreachable_sender` up to date."""
+        """Check whether delivery has long been blocked on a payload from an unreachable sender."""
         now = time.monotonic()
         awaited = self.multicast.wants.state.first
         if awaited != self._awaited[0]:
@@ -122,7 +123,7 @@ class Holding:
 
     @property
     def held(self) -> Collection[str]:
-        """The topics that this member holds, as of the events taken."""
+        """The topics whose rows this member stores, as of the last event that the application has consumed."""
         return self.multicast.held
 
     def holdings(self) -> dict[str, tuple[ProcessId, ...]]:
@@ -135,7 +136,7 @@ class Holding:
         return self.multicast.is_mine(topic, to)
 
     def take_up(self) -> None:
-        """After a start, take back the pause, and each `hold` and `drop` that was half done."""
+        """After a restart, end any pause of a topic, and roll back each unfinished `hold` and `drop`."""
         multicast = self.multicast
         if multicast.paused:
             self._host.perform(HoldingStep("pause", ""))
@@ -152,7 +153,7 @@ class Holding:
 
     @contextlib.contextmanager
     def prepare(self) -> Iterator[None]:
-        """Count a block in `preparing`."""
+        """Delay `Lost` events for the duration of the block, by counting it in `preparing`."""
         self.preparing += 1
         try:
             yield
@@ -178,7 +179,7 @@ class Holding:
     # ------------------------------------------------------------------ beginning
 
     async def begin(self, check: Callable[[], None]) -> None:
-        """Let the group multicast, once every member has answered."""
+        """Enable multicasts in the group, once every member has answered a query."""
         able: set[ProcessId] = set()
         while not self.multicast.is_on:
             check()
@@ -192,7 +193,7 @@ class Holding:
                     await self._host.until(lambda: self.multicast.is_on, ASK_AGAIN_S)
 
     async def _ask(self, name: ProcessId) -> PeerAnswer | None:
-        """Return what the member `name` says of itself, if it answers soon."""
+        """Query the member `name` for its status, and return `None` if it does not answer soon."""
         address = self._mesh.address_of(name)
         answer = None
         with contextlib.suppress(TimeoutError):
@@ -201,11 +202,11 @@ class Holding:
         return answer if isinstance(answer, PeerAnswer) and answer.identity == name else None
 
     async def _is_able(self, name: ProcessId) -> bool:
-        # One that does not answer may be behind NAT.
+        # A member that does not answer may be behind NAT, so it is enough that its messages arrive.
         return await self._ask(name) is not None or self._reachability.has_way_from(name)
 
     async def wait_for_holders(self, topic: str) -> None:
-        """Give news of a first holder time to come, and a pause of `topic` time to end."""
+        """Wait briefly until `topic` has a known holder, and until any handover of the topic has ended."""
         multicast = self.multicast
         multicast.holders.check(topic)
         if not multicast.holders.of(topic):
@@ -216,7 +217,7 @@ class Holding:
     # ------------------------------------------------------------------ the new holder
 
     async def hold(self, topic: str, check: Callable[[], None], *, anew: bool) -> None:
-        """Announce that this member comes to hold `topic`, copy its rows, and wait until `Held` is taken."""
+        """Announce this member as a new holder of `topic`, copy its rows, and wait until `Held` is consumed."""
         multicast = self.multicast
         holders = self.multicast.holders
         holders.check(topic)
@@ -235,7 +236,7 @@ class Holding:
             await self._settled(topic, check)
 
     async def _settled(self, topic: str, check: Callable[[], None]) -> None:
-        """Wait until the application has taken the `Held` or `Dropped` that matches this member's role in `topic`."""
+        """Wait until the application has consumed the `Held` or `Dropped` event for this member's role in `topic`."""
 
         def is_told() -> bool:
             return (topic in self.multicast.held) == (self.multicast.holders.role(topic) >= HOLDING)
@@ -249,9 +250,9 @@ class Holding:
     ) -> None:
         """Make one attempt to copy `topic` from a holder, or to begin it without rows if it has none.
 
-        A copy needs a link and a new connection. `undialled` has the holders that run and allow only one of these or
-        none, as behind NAT, each with the time since when. They are given `SILENCE_S`. A holder that is away is
-        waited for, since it may come back.
+        A copy needs both a link and a new connection. `undialled` has the running holders that lack one or both, as
+        behind NAT, each with the time since when. They are given `SILENCE_S`. A holder that is down is waited for,
+        since it may come back.
         """
         host = self._host
         holders = self.multicast.holders
@@ -297,7 +298,10 @@ class Holding:
     async def _copy(
         self, topic: str, giver: ProcessId, check: Callable[[], None], on_answer: Callable[[], object]
     ) -> None:
-        """Copy the rows from `giver`, then their changes while these become fewer, then the cut. Raises `LinkError`."""
+        """Copy a topic's rows from `giver`, then their changes while these shrink, and last a consistent cut.
+
+        Raises `LinkError`.
+        """
         if (address := self._mesh.address_of(giver)) is None:
             raise LinkError(f"the address of {giver} is not known")
         async with self._mesh.rpc(address, FetchTopic(topic)) as rpc:
@@ -320,7 +324,7 @@ class Holding:
             raise LinkError("it has gone, or holds the topic no longer")
 
     async def _finish(self, rpc: Rpc, topic: str, check: Callable[[], None]) -> bool:
-        """Pause the topic, ask for the last changes and their cut, and return whether the topic is held with them."""
+        """Pause the topic, fetch its last changes with their causal cut, and return whether the copy is complete."""
         host = self._host
         multicast = self.multicast
         check()
@@ -341,9 +345,10 @@ class Holding:
                 host.perform(HoldingStep("pause", ""))
 
     async def _until_stalled(self, condition: Callable[[], bool]) -> bool:
-        """Wait for `condition`, which messages bring about, and return whether it holds.
+        """Wait for a `condition` that depends on incoming messages, and return whether it holds.
 
-        The wait ends `CUT_S` after all that was under way has come, since a timeout means copying the topic again.
+        The wait ends only `CUT_S` after all messages in flight have arrived, since a timeout means copying the topic
+        again.
         """
         host = self._host
         if await host.until(condition, ASK_AGAIN_S):
@@ -356,7 +361,7 @@ class Holding:
         return await host.until(condition, CUT_S)
 
     async def _load(self, rpc: Rpc, topic: str, check: Callable[[], None]) -> int:
-        """Take the rows of one round; returns their size."""
+        """Receive one round of a topic's rows into the table, and return their size in bytes."""
         pieces: list[bytes] = []
         size = 0
         last = False
@@ -374,7 +379,7 @@ class Holding:
     # ------------------------------------------------------------------ the giver
 
     async def serve(self, rpc: Rpc, topic: str) -> None:
-        """Give the rows of `topic`, and a cut, until the caller ends the RPC, which raises `LinkError`."""
+        """Send the rows of `topic` and their causal cut to a new holder. The end of the RPC raises `LinkError`."""
         host = self._host
         multicast = self.multicast
 
@@ -398,10 +403,11 @@ class Holding:
                     await rpc.write(cut)
 
     async def _cut(self, topic: str, needed: dict[str, int]) -> TopicCut | None:
-        """Return the cut of the rows of `topic` once it covers `needed`, or `None` if that takes too long."""
+        """Return the causal cut of the topic's rows once it covers the dots `needed`, or `None` on a timeout."""
         host = self._host
         multicast = self.multicast
-        # Two members that have paused could wait for each other, and a payload may be long in coming.
+        # Bound the wait, because two members that have paused could wait for each other, and a payload may be slow to
+        # arrive.
         await host.until(lambda: multicast.has_taken(needed) or multicast.may_be_stuck, CUT_S)
         self._flush_application()
         return multicast.cut(topic) if multicast.has_taken(needed) else None
@@ -419,9 +425,10 @@ class Holding:
         return sorted(topic for topic in self.multicast.held if not self.multicast.holders.heirs(topic))
 
     async def kept_without(self, name: ProcessId, topics: Collection[str]) -> tuple[str, ...]:
-        """Return those of `topics` that a member other than `name` shows to hold now.
+        """Return the `topics` that some member other than `name` is confirmed to store now.
 
-        A connection proves nothing: the holder at its other end may have yielded too, and be asking the same.
+        A connection proves nothing: the holder at its other end may have lost the split brain too, and be asking this
+        very question.
         """
         multicast = self.multicast
         me = self._host.name
@@ -452,7 +459,7 @@ class Holding:
         return None
 
     async def drop(self, topic: str, check: Callable[[], None], *, force: bool) -> None:
-        """Hand `topic` over to another holder, unless `force`. Then drop it, and wait until `Dropped` is taken."""
+        """Hand `topic` over to another holder unless `force`, drop it, and wait until `Dropped` is consumed."""
         async with self._turns[topic]:
             await self._settled(topic, check)
             if topic in self.multicast.held:
@@ -462,7 +469,7 @@ class Holding:
                 await self._settled(topic, check)
 
     async def prepare_leave(self, check: Callable[[], None], seconds: float) -> None:
-        """Wait until others have all that only this member may have. Raises `LastHolderError`."""
+        """Wait until other members have all data that only this member may have. Raises `LastHolderError`."""
         multicast = self.multicast
         if not multicast.is_on or not self._host.protocol.present():
             return
@@ -482,7 +489,7 @@ class Holding:
             ) from None
 
     async def _hand_over(self, topics: Collection[str], check: Callable[[], None]) -> None:
-        """Return once another holder of each topic has all that this one has. Raises `LastHolderError`."""
+        """Wait until another holder of each topic has all of this member's data for it. Raises `LastHolderError`."""
         holders = self.multicast.holders
 
         def is_done() -> bool:
@@ -493,7 +500,8 @@ class Holding:
                 )
             return all(map(holders.is_handed_over, topics))
 
-        is_done()  # raises before anything has changed
+        # Raise `LastHolderError` now, before anything has changed.
+        is_done()
         try:
             for topic in topics:
                 self._host.perform(HoldingStep("go", topic))

@@ -1,7 +1,7 @@
 """TCB's liveness reports what the `reachability` package has found out, in the terms that all protocols share.
 
 A peer is reachable over its own link or through a relay. Its lag counts the messages that its application has not
-consumed, which the protocol's ledger knows, and not the frames in its link. This part has no state of its own.
+consumed, which the protocol's ledger knows, and not the frames in its link. This role has no state of its own.
 """
 
 from __future__ import annotations
@@ -44,13 +44,15 @@ class TCBLiveness(DurableLiveness):
         return tuple(described(each, host, host.reachability, sizes.get(each.peer, 0)) for each in host.mesh.states())
 
     def unacknowledged(self, counts: Mapping[type, int]) -> Iterator[Unacknowledged]:
-        # The ledger also knows of messages that wait on the disk, take another way, or wait for the peer's application.
+        # Use the protocol's lag, which unlike the link's also counts messages that are in the backlog, are relayed, or
+        # wait for the peer's application.
         for peer, lag in self._host.protocol.lags().items():
             yield Unacknowledged("own messages", counts[Tag], lag, (peer,))
 
     def is_behind_on(self, peer: ProcessId) -> bool:
         host = self._host
-        # An acknowledgement also waits for its causes, which may come over any link.
+        # Check all links, because an acknowledgement also waits for its causal predecessors, which may arrive over any
+        # link.
         return any(map(host.mesh.is_behind_on, host.links))
 
     def link_health(self, peer: ProcessId) -> LinkHealth:
@@ -61,7 +63,7 @@ class TCBLiveness(DurableLiveness):
     @property
     def suspects(self) -> dict[ProcessId, float]:
         host = self._host
-        # The detector's last look may be older than an eviction.
+        # Omit former members, because the failure detector's last poll may be older than an eviction.
         return {name: seconds for name, seconds in host.reachability.silent.items() if host.protocol.accepts(name)}
 
     @property
@@ -78,5 +80,6 @@ class TCBLiveness(DurableLiveness):
     def announce_suspicions(self, unstarted: Collection[ProcessId] = ()) -> MembershipChanged | None:
         host = self._host
         if self.suspects and host.storage.recorder is None:
-            host.departure.count_acknowledged()  # an eviction erases what the suspect has acknowledged
+            # Count acknowledgements now, because an eviction erases what the suspect has acknowledged.
+            host.departure.count_acknowledged()
         return super().announce_suspicions(unstarted)

@@ -7,11 +7,13 @@ digests, and again when the old identity's eviction is decided, since nothing mo
 A remaining message is *lost* if the group has fewer messages of its origin, or another digest or run under its dot.
 Otherwise it is *unproven* if the histories had forked, and kept if they had not.
 
-An own multicast whose header is kept may still be void. A next incarnation that holds its topic knows which. For any
-other the multicast is unproven, unless recipients were known to have consumed it.
+A multicast of this member whose header is kept may still be void, which means that its payload is lost. A next
+incarnation that holds the topic knows whether it is. For any other incarnation the multicast is unproven, unless
+recipients were known to have consumed it.
 
 A verdict holds only for the history against which it was found. If the member resynchronizes again before the list is
-decided, the next history may well have a message that the last one has refuted. So the list is then judged anew.
+decided, the next history may well have a message that the previous history has refuted. So the list is then judged
+again.
 
 A member that must resynchronize stops at once, so that its list cannot grow while it copies the state.
 """
@@ -35,7 +37,10 @@ if TYPE_CHECKING:
     from causalcast.runtime.journal.lifecycle import RejoinState
 
 REFUTED: Final = -1
-"""A listed message has `REFUTED - run` for its run if the group was seen to have another message under the same dot."""
+"""The marker for a discarded message whose dot the group uses for another message.
+
+The run of such a message is stored as `REFUTED - run`.
+"""
 
 
 def with_unconfirmed(
@@ -46,10 +51,10 @@ def with_unconfirmed(
     *,
     outdated: bool,
 ) -> RejoinState:
-    """Return `rejoin_state` with the messages of this incarnation added that the donor may lack.
+    """Return `rejoin_state` plus this incarnation's messages that the member it rejoins through may lack.
 
-    `comparison` is that with the donor, if there was one. `outdated` says that this member has lost state, so that it
-    may have used a dot twice.
+    `comparison` is the comparison of histories with that member, if there was one. `outdated` says that this member has
+    lost state, so that it may have used a dot twice.
     """
     counts = protocol.counts()
     if comparison is None:
@@ -58,8 +63,8 @@ def with_unconfirmed(
     else:
         mine = comparison.mine
         theirs = comparison.theirs
-        # Only a copy of a running process makes other messages in the same run. That is not suspected of other origins
-        # where this member's own journal, or a newer run, explains the fork.
+        # Only a clone of a running process sends different messages within one run. Other origins are not suspected of
+        # that if this member's own journal, or a newer run, explains the fork.
         if not comparison.is_forked:
             uncertain = set()
         elif mine.behind or mine.newer:
@@ -93,9 +98,9 @@ def _listed(
     me: ProcessId = "",
     gone: Collection[ProcessId] = (),
 ) -> Iterator[tuple[Lost, int]]:
-    """Yield each unstable message above the counters `after`, and each own multicast that may become void.
+    """Yield each unstable message above the counters `after`, and each own multicast whose payload may be lost.
 
-    Each comes with the run in which it was sent. Messages of `uncertain` origins are marked as not certain.
+    Each message comes with the run in which it was sent. Messages of `uncertain` origins are marked as not certain.
     """
     own = {me: 0} if me and protocol.multicast.is_on else {}
     for each, run in protocol.unstable_messages({**after, **own}):
@@ -110,14 +115,14 @@ def _listed(
 
 
 def _runs(rejoin_state: RejoinState) -> tuple[int, ...]:
-    """Return the run of each listed message. Earlier releases stored none, which gives 0."""
+    """Return the sender's run for each unconfirmed message, or 0 if an earlier release has stored none."""
     return rejoin_state.runs or (0,) * len(rejoin_state.unconfirmed)
 
 
 def _fates(rejoin_state: RejoinState, protocol: TCBProtocol) -> list[tuple[Lost, int, Fate]]:
-    """Return the listed messages that are not known to be kept, each with its run and its fate.
+    """Return the unconfirmed messages that the group is not known to have, each with its run and its fate.
 
-    A matching digest proves the earlier messages of the same origin and run too.
+    A matching digest also proves that the group has the earlier messages of that origin and run.
     """
     fates = [
         (each, run, Fate.LOST if run <= REFUTED else protocol.fate(each.dot, each.stamp, run))
@@ -142,7 +147,7 @@ def _is_own_multicast(each: Lost, rejoin_state: RejoinState) -> bool:
 
 
 def narrowed(rejoin_state: RejoinState, protocol: TCBProtocol) -> RejoinState:
-    """Return `rejoin_state` without the messages that the group has. Those that it contradicts become `REFUTED`."""
+    """Return `rejoin_state` without the messages that the group has, and mark contradicted ones as `REFUTED`."""
     counts = protocol.counts()
     fates = _fates(rejoin_state, protocol)
     runs = [
@@ -155,10 +160,11 @@ def narrowed(rejoin_state: RejoinState, protocol: TCBProtocol) -> RejoinState:
 
 
 def is_decided(rejoin_state: RejoinState, protocol: TCBProtocol) -> bool:
-    """Return whether none of the listed messages can arrive any more."""
+    """Return whether none of the evicted incarnation's unconfirmed messages can still reach the group."""
     if not rejoin_state.unconfirmed:
         return True
-    if protocol.multicast.may_be_stuck:  # a payload may be about to become void
+    # Wait, because a multicast's payload may be about to be declared lost.
+    if protocol.multicast.may_be_stuck:
         return False
     return (
         not protocol.evicts_anybody
@@ -167,7 +173,7 @@ def is_decided(rejoin_state: RejoinState, protocol: TCBProtocol) -> bool:
 
 
 def losses(rejoin_state: RejoinState, protocol: TCBProtocol) -> tuple[Lost, ...]:
-    """Return the `Lost` events for the application. Call this once the list `is_decided`."""
+    """Return the `Lost` events for the application. Call this once `is_decided` is true."""
     return tuple(
         replace(each, certain=fate is Fate.LOST)
         for each, _, fate in _fates(rejoin_state, protocol)

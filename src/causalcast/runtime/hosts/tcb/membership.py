@@ -45,22 +45,22 @@ class TCBMembership(DurableMembership):
         super().__init__(host)
         self.lifecycle = Lifecycle()
         self.violation = ""
-        """What was wrong with the last message of this joiner's contact, if anything was."""
+        """The protocol violation in the last message from the member that admits this joiner, or empty."""
         self._is_stopped = False
-        """Whether the host has failed, or has closed for good."""
+        """Whether the host has failed, or has closed permanently."""
         self.ending_links: dict[ProcessId, tuple[int, asyncio.TimerHandle]] = {}
         """The former members whose links end after `LET_GO_S`, each with its close code and its timer."""
 
     @property
     def members(self) -> tuple[ProcessId, ...]:
-        """The members as far as this process knows, itself included unless it has ended."""
+        """The members that this process knows, including itself unless it has left, failed or been evicted."""
         host = self._host
         own = () if self.has_ended else (host.name,)
         return tuple(sorted((*own, *host.protocol.present())))
 
     @property
     def is_member(self) -> bool:
-        """Whether this process has entered its group with the state, and is not on its way out."""
+        """Whether this process has joined its group and has the state, and is neither leaving nor evicted."""
         return self.stage is MemberStage.MEMBER
 
     @property
@@ -69,17 +69,17 @@ class TCBMembership(DurableMembership):
 
     @property
     def stage(self) -> MemberStage:
-        """Where this member stands in its group."""
+        """This member's stage in its lifecycle, such as joining, member, leaving or evicted."""
         return stage_of(self.lifecycle, self._host.protocol, is_stopped=self._is_stopped)
 
     @property
     def has_ended(self) -> bool:
-        """Whether the member has left, was evicted, has failed or has closed for good."""
+        """Whether the member has left, was evicted, has failed or has closed permanently."""
         return self.stage in ENDS
 
     @property
     def seeds(self) -> list[Address]:
-        """The addresses at which the group is looked for: those of the settings, or else of former members."""
+        """The addresses at which to look for the group: the configured ones, or else the former members' addresses."""
         host = self._host
         given = (*host.settings.peers.values(), *host.join_list.addresses)
         return list(dict.fromkeys(given or (Address(*each) for each in self.lifecycle.rejoin_state.contacts)))
@@ -92,7 +92,7 @@ class TCBMembership(DurableMembership):
         return 1 + sum(host.protocol.counts().values()) if former else 0
 
     def former_members(self) -> dict[ProcessId, int]:
-        """Return the identities that can be no members again, each with the close code that tells it so."""
+        """Return the identities that can never be members again, each with the close code that tells it why."""
         host = self._host
         ending_links = {name: code for name, (code, _) in self.ending_links.items()}
         return {**dict.fromkeys(host.protocol.gone, EVICTED), **ending_links, **host.mesh.gone}
@@ -106,7 +106,7 @@ class TCBMembership(DurableMembership):
 
     @property
     def has_stored_writes(self) -> bool:
-        """Whether the journal or the state of a member that has always been alone has anything to lose."""
+        """Whether a member that has always been alone has stored any message or row, which a resync would lose."""
         host = self._host
         # Rows can also come from an import, without a message.
         return not host.settings.is_stateless and bool(host.protocol.delivered(host.name) or len(State(host.table)))
@@ -135,7 +135,7 @@ class TCBMembership(DurableMembership):
             host.bootstrap.end_wait()
 
     def revive(self) -> None:
-        """Undo the eviction of this member, which goes on alone because no other has the group's state."""
+        """Undo the eviction of this member, which continues alone because no other process has the group's state."""
         host = self._host
         self.lifecycle.revive()
         self.ending = ""
@@ -166,7 +166,8 @@ class TCBMembership(DurableMembership):
 
     def eviction(self) -> EvictedError:
         host = self._host
-        # No journal carries the list to a next incarnation, so an outdated member lists others' messages here too.
+        # A member that has lost state and has no journal lists the messages of all origins, since nothing carries the
+        # list to a next incarnation.
         is_last = host.storage.recorder is None and self.lifecycle.outdated
         return EvictedError(
             f"{host.name!r} is out of group {host.group!r}: {self.ending or 'it was evicted'}; close it and open it "
@@ -193,7 +194,7 @@ class TCBMembership(DurableMembership):
         return event
 
     def note_change(self, event: MembershipChanged) -> None:
-        """Update the lifecycle for an event of the process, end the links of former members, and log the change."""
+        """Update the lifecycle for a membership event, end the links of former members, and log the change."""
         host = self._host
         if host.name in event.evicted:
             self.is_evicted = True
@@ -213,28 +214,30 @@ class TCBMembership(DurableMembership):
                 host.log(logging.INFO, f"{name} has {'joined' if name in event.joined else 'left'}")
 
     def _end_links(self, event: MembershipChanged) -> None:
-        """Let go of the members that are gone as of `event`."""
+        """Schedule the end of the links to the members that `event` removes."""
         host = self._host
         for code, names in ((LEAVING, event.left), (EVICTED, event.evicted)):
             for name in names:
                 self.let_go_soon(name, code)
         if host.name in event.joined:
-            # No event tells a joiner of those that went just before its join, and the process may still send to them.
+            # No event tells a joiner of the members that were removed just before its join, and the protocol may still
+            # send to them.
             for name in sorted(host.protocol.gone - host.mesh.gone.keys()):
                 self.let_go_soon(name, LEAVING if host.protocol.has_left(name) else EVICTED)
 
     def let_go_soon(self, name: ProcessId, code: int) -> None:
-        """End the link to a former member after `LET_GO_S`, in which it can still be told of its end."""
+        """End the link to a former member after `LET_GO_S`, during which it can still be told of its removal."""
         host = self._host
         if name != host.name and name not in self.ending_links:
             handle = asyncio.get_running_loop().call_later(LET_GO_S, host.perform, inputs.LetGo(name, code))
             self.ending_links[name] = (code, handle)
 
     def take_goodbye(self, peer: ProcessId) -> None:
-        """Tell the process that `peer` has closed for good, and so will send nothing more."""
+        """Tell the protocol that `peer` has shut down permanently, and so will send nothing more."""
         host = self._host
         host.grants.end()
-        # A copy of an evicted member would take `LEAVING` for this member's graceful shutdown, and evict it.
+        # Keep the peer's original close code. A clone of an evicted member would read `LEAVING` as this member's
+        # graceful shutdown, and evict it.
         if peer in self.ending_links:
             host.mesh.gone[peer] = self.ending_links[peer][0]
         if not self.has_ended:
@@ -258,7 +261,7 @@ class TCBMembership(DurableMembership):
         return self._host.protocol.needs_link(name)
 
     def step_down(self, entry: inputs.Ousted) -> None:
-        """Act on the input with which this member leaves its side of a split brain, or learns that it is outdated."""
+        """End this member because it has lost a split brain or has lost state, for the journal input `Ousted`."""
         self.ending = entry.outdated
         self.lifecycle.give_way(entry.donor, entry.address, outdated=bool(entry.outdated), forced=entry.forced)
         self._host.protocol.put_out()
@@ -269,7 +272,7 @@ class TCBMembership(DurableMembership):
         self._host.mesh.let_go(peer, code)
 
     def cancel_link_timers(self) -> None:
-        """Cancel the timers of `let_go_soon`. A snapshot still lists their links."""
+        """Cancel the timers that end the links to former members. A snapshot still lists these links."""
         for _, handle in self.ending_links.values():
             handle.cancel()
 
@@ -279,13 +282,13 @@ class TCBMembership(DurableMembership):
             self.violation = why
 
     def stop(self) -> None:
-        """End this incarnation without a membership event, because the host has failed or closes for good."""
+        """End this incarnation without a membership event, because the host has failed or closes permanently."""
         self._is_stopped = True
 
     def restore_lifecycle(self, lifecycle: Lifecycle) -> None:
-        """Continue with the lifecycle of a snapshot."""
+        """Restore the record of this member's join, leave and eviction from a snapshot."""
         self.lifecycle = lifecycle
 
     def resume_stage(self) -> None:
-        """Take over an eviction that the journal has recorded."""
+        """After a replay, mark this member as evicted if the journal has recorded its eviction."""
         self.is_evicted = self.stage is MemberStage.EVICTED

@@ -1,7 +1,7 @@
-"""This part sends TCB's multicasts, and has the application open the sealed payloads that events wait for.
+"""This module sends TCB's multicasts, and has the application open the sealed payloads that events wait for.
 
-`Group` and `Applier` call it. A multicast is in the journal before the protocol sees it, and uses the same send window
-as a broadcast. Which member holds which topic is the task of `holding`.
+`Group` and `Applier` call it. A multicast is in the journal before the protocol sees it, and shares the send window
+with broadcasts. The module `holding` manages which member holds which topic.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""This module gathers the messages of a burst into span frames, and reads such frames.
+"""This module batches the messages of a burst into span frames, and decodes such frames.
 
-The host adds each message that it sends, and pushes the open span before it writes or takes a snapshot. A span uses
-one frame number for each message, so a replay, which makes no spans, reaches the same numbers.
+The host adds each message that it sends, and pushes the open span before it writes or takes a snapshot. A span uses one
+sequence number for each message, so a replay, which makes no spans, assigns identical numbers.
 """
 
 from __future__ import annotations
@@ -29,11 +29,11 @@ _encode: Final = msgspec.msgpack.Encoder().encode
 _decode: Final = msgspec.msgpack.Decoder(MessageSpan).decode
 _payload_of: Final = attrgetter("payload")
 _LENGTH_BYTES: Final = 5
-"""The most that MessagePack puts before a payload."""
+"""The largest length header, in bytes, that MessagePack puts before a payload."""
 
 
 def read_span(body: bytes) -> MessageSpan:
-    """Return the span in the body of a span frame. Raises `ProtocolViolationError`, and one of `UNDECODABLE`."""
+    """Decode the batch of messages in a span frame. Raises `ProtocolViolationError`, or one of `UNDECODABLE`."""
     span = _decode(body[CONTENT_START:])
     if len(span.payloads) != frames_in(body):
         raise ProtocolViolationError(f"a span of {len(span.payloads)} messages cannot use {frames_in(body)} numbers")
@@ -41,11 +41,11 @@ def read_span(body: bytes) -> MessageSpan:
 
 
 class OutgoingSpan:
-    """The own messages that have followed one another since the last output, and are not yet in the links.
+    """A batch of this member's consecutive messages since the last write, which are not yet queued on the links.
 
-    The first message of a burst is pushed as any other, so a message that travels alone is not touched. The host calls
-    `push` before any other message, and before anything reads the links' buffers or numbers: output, a tally, a
-    snapshot. So nothing is delayed or reordered, and the links count as if each message had been pushed at once.
+    The first message of a burst is queued singly, so a lone message is not affected. The host calls `push` before any
+    other message, and before anything reads the links' buffers or numbers: output, a tally, a snapshot. So nothing is
+    delayed or reordered, and the links count as if each message had been queued at once.
     """
 
     __slots__ = ("_base", "_destinations", "_links", "_members", "_messages", "_push_one", "_room", "last")
@@ -55,7 +55,7 @@ class OutgoingSpan:
     ) -> None:
         """`push_one` pushes a single message to the links of its destinations."""
         self.last: DottedMessage | None = None
-        """The message that the next one must follow. It is `None` while there is nothing to follow."""
+        """The last message of the current burst, which the next must directly follow, or `None` outside a burst."""
         self._members = links
         self._push_one = push_one
         self._destinations: Sequence[ProcessId] = ()
@@ -63,15 +63,15 @@ class OutgoingSpan:
         self._messages: list[DottedMessage] = []
         self._base = 0
         self._room = 0
-        """How many more bytes the span may take."""
+        """How many more bytes of messages fit into the current batch."""
 
     def follow(self, destinations: Sequence[ProcessId], message: DottedMessage) -> None:
-        """Gather what follows `message`, which the host has pushed to `destinations`."""
+        """Begin a burst with `message`, which the host has already queued for `destinations`."""
         self.last = message
         self._destinations = destinations
 
     def add(self, destinations: Sequence[ProcessId], message: WireMessage) -> bool:
-        """Gather `message` if it continues the burst, and return whether it does. Otherwise push what is gathered."""
+        """Batch `message` if it continues the burst, and return whether it does. Otherwise queue the open batch."""
         last = self.last
         if last is not None and type(message) is DottedMessage and destinations is self._destinations:
             follows_only_last = message.context == ((last.origin, last.counter),) and message.seen is None
@@ -86,12 +86,12 @@ class OutgoingSpan:
         return False
 
     def has_room(self, count: int) -> bool:
-        """Return whether a burst is being gathered, and `count` more messages of `SPAN_BYTES` in all fill no link."""
+        """Return whether a batch is open, and `count` more messages of `SPAN_BYTES` in total would fill no link."""
         gathered = len(self._messages)
         return gathered > 0 and all(link.has_room_for_span(gathered + count) for link in self._links)
 
     def extend(self, destinations: Sequence[ProcessId], messages: list[DottedMessage]) -> bool:
-        """Gather all of `messages` and return true, or gather none. They continue the span of the last message."""
+        """Add all `messages`, which continue the current burst, to the batch and return true, or add none."""
         last = self.last
         if last is None or not messages or destinations is not self._destinations:
             return False
@@ -106,7 +106,7 @@ class OutgoingSpan:
         return True
 
     def _begin(self, last: DottedMessage) -> bool:
-        """Begin a span after `last` and return true, if all destinations have room and one is connected."""
+        """Begin a batch after `last` and return true, if all destinations have buffer space and one is connected."""
         self._links = []
         for name in self._destinations:
             link = self._members.get(name)
@@ -114,13 +114,14 @@ class OutgoingSpan:
                 return False
             self._links.append(link)
         if not any(link.connected for link in self._links):
-            return False  # no output would follow, and so no `push`
+            # Without a connection no write would follow, and so nothing would call `push`.
+            return False
         self._base = last.digest
         self._room = SPAN_BYTES - len(last.topic.encode())
         return True
 
     def push(self) -> None:
-        """Push the gathered messages to the links, and end the burst."""
+        """Queue the batched messages on the links, and end the burst."""
         self.last = None
         messages = self._messages
         if not messages:

@@ -1,4 +1,4 @@
-"""This module resumes the journal of a TCB member, and passes on what an ended incarnation leaves to the next.
+"""This module recovers a TCB member from its journal, and passes what an ended incarnation knows to the next.
 
 `DurableHost` restores the process and repeats the inputs. This module adds the lifecycle, the links and the rows, and
 the rules by which earlier releases wrote their inputs. The host calls it during a replay, and the launcher before and
@@ -37,7 +37,7 @@ if TYPE_CHECKING:
     from causalcast.runtime.journal.snapshot import HostState, RecoveredSteps, SentMessage
 
     Step: TypeAlias = tuple[int, SentMessage | Event | None] | None
-    """The time of a repeated input and its step in the trace, if the trace has one for it."""
+    """The time of a replayed input and its step in the trace, or `None` if the trace has no step for it."""
 
 
 class HostRecovery:
@@ -57,7 +57,7 @@ class HostRecovery:
             await in_thread(partial(host.table.load_snapshot, recorder.journal))
 
     def restore(self, state: HostState) -> None:
-        """Continue with the backlog and the links of a snapshot, whose lifecycle the host has taken."""
+        """Restore the backlog and the links from a snapshot, after the host has restored the lifecycle."""
         host = self._host
         moving = state.moving
         assert moving is not None
@@ -70,7 +70,7 @@ class HostRecovery:
     def repeat(
         self, entry: inputs.AnyInput, writer: Release, repeat_plainly: Callable[[inputs.AnyInput], Step]
     ) -> Step:
-        """Repeat an input by the rules of the release `writer`. `repeat_plainly` does what all hosts do with it."""
+        """Replay an input by the rules of the release `writer`. `repeat_plainly` is the base class's replay."""
         host = self._host
         protocol = host.protocol
         protocol.follow_rules_of(writer)
@@ -85,7 +85,7 @@ class HostRecovery:
             protocol.begin_run(entry.time_ns)
             protocol.delay_joiners(on=host.membership.lifecycle.entered)
             if not host.membership.lifecycle.entered:
-                # There is no trace yet that could go on.
+                # A member that has not finished joining has no trace yet, so return no step.
                 return None
         return repeat_plainly(entry)
 
@@ -97,19 +97,19 @@ class HostRecovery:
         try:
             tag = multicast.send(payload, topic, entry.to, entry.sealed)
         except CausalcastError:
-            # What the process refused then, it refuses now.
+            # A multicast that the protocol refused in the original run is refused again in the replay.
             return None
         if host.storage.undone is not None and multicast.is_mine(topic, entry.to):
             host.storage.undone.append(Delivered(Message(payload, tag, topic)))
         return entry.time_ns, host.sent(tag, topic, b"")._replace(payload_bytes=len(payload))
 
     def give_as_first_release(self, state: bytes | None) -> None:
-        """Repeat that `give_state` returned `state` under 0.1.0, which sent that inside the protocol."""
+        """Replay a `give_state` result from a journal of 0.1.0, which sent the state inside the protocol."""
         self._given.add(state)
         self._host.protocol.send_state_from(lambda: self._given.take(self._host.name))
 
     def complete(self, past: RecoveredSteps | None) -> RecoveredSteps | None:
-        """Prepare protocol and links to go on, and return the steps for the trace. Raises `JournalError`."""
+        """Finish a replay by readying protocol and links, and return the trace's steps. Raises `JournalError`."""
         host = self._host
         protocol = host.protocol
         lifecycle = host.membership.lifecycle
@@ -134,7 +134,7 @@ class HostRecovery:
 
     @property
     def is_spent(self) -> bool:
-        """Whether the incarnation in the journal cannot go on, and has no events left to redeliver."""
+        """Whether the journal's incarnation has ended or failed to join, and has no events left to redeliver."""
         host = self._host
         lifecycle = host.membership.lifecycle
         if not lifecycle.entered:
@@ -146,9 +146,10 @@ class HostRecovery:
         return not any(isinstance(event, Delivered | Lost) for event in owed)
 
     async def prepare_rejoin(self) -> RejoinState | None:
-        """Return what the next incarnation of this name has to know, or `None` if this one goes on after all.
+        """Return what the next incarnation needs to rejoin, or `None` if this incarnation continues after all.
 
-        An evicted member first looks for a donor, see `rejoin`. Raises as `start` does.
+        An evicted member first looks for a member whose state it can copy, see `rejoin`. Raises `OSError` and
+        `JoinError`.
         """
         host = self._host
         lifecycle = host.membership.lifecycle
@@ -158,12 +159,13 @@ class HostRecovery:
             await host.listen()
             return await host.rejoin.prepare()
         contacts = tuple(filter(None, map(host.mesh.address_of, host.protocol.present())))
-        # A leaver waits only so long for the others to take its last messages.
+        # List unconfirmed messages even after a leave, because a leaving member waits only for a limited time for the
+        # others to consume its last messages.
         rejoin_state = lost.with_unconfirmed(lifecycle.rejoin_state, host.protocol, host.name, None, outdated=False)
         return replace(rejoin_state, contacts=contacts, donor=None)
 
     def offer_state(self, rejoin_state: RejoinState) -> None:
-        """Let the application keep what it needs of the state of this former member, which is closed."""
+        """Offer this closed former member's state to the application's `set_aside`, before it is discarded."""
         host = self._host
         if host.settings.store.set_aside is not None and host.membership.lifecycle.entered:
             host.table.stop_tracking()

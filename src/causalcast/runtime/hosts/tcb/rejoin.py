@@ -35,27 +35,27 @@ if TYPE_CHECKING:
 
 
 class Rejoin:
-    """The search for a donor, by a host that has recovered from the journal of an evicted member."""
+    """An evicted member's search for a member whose state it can copy, after it has recovered from its journal."""
 
     def __init__(self, host: TCBHost) -> None:
         self.conflict = ""
-        """Why none of the members that answer may be the donor. It is empty if there is no such member."""
+        """Why the state of none of the answering members may be copied. It is empty if no member was rejected."""
         self._host = host
         self._mesh = host.mesh
         self._settings = host.settings
         self._bootstrap = host.bootstrap
         self._detector = host.forks
         self._chosen = ""
-        """The donor that an operator has named during this search."""
+        """The member from which an operator has told this evicted member to resync, during this search."""
 
     async def choose(self, name: str) -> None:
-        """Take the member `name` as the donor, whatever it lacks. Raises `NotAMemberError`."""
+        """Resync from the member `name`, even if it lacks data of this member. Raises `NotAMemberError`."""
         self._chosen = (await self._detector.find(name, self._addresses()))[1].identity
 
     async def prepare(self) -> RejoinState | None:
-        """Search until there is a donor, and return what the next incarnation has to know.
+        """Search for a member whose state to copy, and return what the next incarnation needs to rejoin.
 
-        Returns `None` if this incarnation goes on instead. Raises `JoinError`.
+        Returns `None` if this incarnation continues alone instead. Raises `JoinError`.
         """
         lifecycle = self._host.membership.lifecycle
         bootstrap = self._bootstrap
@@ -76,7 +76,7 @@ class Rejoin:
             if rejoin_state is not None or self._settings.apply is None:
                 return rejoin_state or self._rejoin_state(None, None)
             processes = {answer.incarnation for answer in answers.values()}
-            # Two rounds with the same processes prove a moment at which none of them was a member.
+            # Two polls that find an identical set of processes prove that at some moment none of them was a member.
             if bootstrap.forced or (self._is_last(replies) and processes == before):
                 self._host.perform(Revived())
                 self._host.log(
@@ -107,15 +107,15 @@ class Rejoin:
         ]
 
     def _is_chosen(self, answer: PeerAnswer) -> bool:
-        """Return whether an operator has named the member that gave `answer`, in this run or before the eviction."""
+        """Return whether an operator has chosen the member that gave `answer` as the source of a resync."""
         lifecycle = self._host.membership.lifecycle
         chosen = self._chosen or (lifecycle.donor if lifecycle.forced else "")
         return member_name(answer.identity) == member_name(chosen)
 
     def _is_last(self, replies: Replies) -> bool:
-        """Return whether no process has a better state than this one.
+        """Return whether no other process has a more complete state than this evicted member.
 
-        That is known only if every seed has answered, and every former fellow member at one address or another.
+        That is known only if every seed has answered, and every former peer has answered at some address.
         """
         answers = [reply for reply in replies.values() if isinstance(reply, PeerAnswer)]
         names = {member_name(answer.identity) for answer in answers}
@@ -128,7 +128,7 @@ class Rejoin:
         return all(answer.state_rank and (answer.state_rank, answer.identity) <= own_rank for answer in with_group)
 
     async def _take_donor(self, members: dict[Address, PeerAnswer]) -> RejoinState | None:
-        """Return the rejoin state for the best of `members` that may be the donor. If none may, set `conflict`."""
+        """Choose the best of `members` to copy the state from, and return the rejoin state. Else set `conflict`."""
         host = self._host
         settings = self._settings
 
@@ -147,7 +147,8 @@ class Rejoin:
             answer = members[address]
             is_rival = answer.group_id != self._mesh.me.roster
             name = member_name(answer.identity)
-            with contextlib.suppress(LinkError):  # the next round asks again
+            # Ignore a failed query, since the next round repeats it.
+            with contextlib.suppress(LinkError):
                 comparison = None if is_rival else await self._detector.compare(address, answer)
                 lacks = is_rival or (
                     comparison is not None and bool(comparison.theirs.lacks or comparison.theirs.undoes)
@@ -169,7 +170,7 @@ class Rejoin:
     def _rejoin_state(
         self, donor: Address | None, comparison: HistoryComparison | None, *, is_rival: bool = False
     ) -> RejoinState:
-        """Return what the next incarnation needs to join through `donor`, with the list of what is discarded."""
+        """Return what the next incarnation needs to rejoin through `donor`, including the discarded messages."""
         host = self._host
         lifecycle = self._host.membership.lifecycle
         rejoin_state = with_unconfirmed(

@@ -1,19 +1,19 @@
-"""This module tracks the members of a second group of the same name (`rivals`), and resolves the split brain.
+"""This module detects a second group with this group's name, and resolves that split brain.
 
 A second group arises when all members on the `join` list (the *seeds*) restart without journals while other members
 keep running. So a group that has no member at any seed keeps calling its seeds. A process that is about to bootstrap a
 group first listens for such a call, and joins the caller's group instead (`seed_lines`). If there are two groups
-nevertheless, which is a split brain, `protocols.giving_way` decides, and the same calls lead the members of the losing
-group into the other group.
+nevertheless, which is a split brain, `protocols.giving_way` decides, and these calls also lead the members of the
+losing group into the winning group.
 
-All that holds only between *related* groups, since a member of another deployment may have been given a seed's old IP
-address. One group must have a member at a seed of the other. Then they are related at once if their lists have an entry
-in common, or if a founder without a list has the name of a former member of the other group. Any others are related
-after the 60-second delay of `protocols.deployments`. Only the caller can measure that delay, so it vouches for the
-group at that one address, and for the next start of a member that has lost a split brain there. Each other process
-there has its own delay. A founder without a list is recognized by its name. But if the group has never had that name,
-it may take a new one at each start, such as a container's host name. Then any next start without a list is vouched for,
-or it would never join.
+All that holds only between *related* groups, which belong to one deployment, since a member of another deployment may
+have been given a seed's old IP address. One group must have a member at a seed of the other. Then they are related at
+once if their lists have an entry in common, or if a process that bootstrapped without a list has the name of a former
+member of the other group. Any other groups are related after the 60-second delay of `protocols.deployments`. Only the
+caller can measure that delay, so it vouches for the group at that one address, and for the next start of a member that
+has lost a split brain there. Each other process there has its own delay. A process that bootstraps without a list is
+recognized by its name. But if the group has never had that name, the process may take a new name at each start, such as
+a container's host name. Then any next start without a list is vouched for, or it would never join.
 
 If the group at a bus's seed has lost a split brain and not rejoined for `RIVAL_S`, as with NAT, the bus joins it.
 
@@ -69,7 +69,7 @@ class _SeedHolder(NamedTuple):
 
     group_id: str
     start: tuple[str, ...]
-    """See `start_of`."""
+    """What identifies that member if it restarts at its address: its `join` list, or its name. See `start_of`."""
 
 
 def _claimant(standing: GroupStanding) -> Claimant:
@@ -77,17 +77,17 @@ def _claimant(standing: GroupStanding) -> Claimant:
 
 
 def _remember[K](latest: dict[K, float], key: K) -> None:
-    """Enter `key` with the present time, and keep only the last `SEARCHED_ADDRESSES` keys."""
+    """Store the current time under `key` in `latest`, and keep only the last `SEARCHED_ADDRESSES` keys."""
     latest[key] = time.monotonic()
     if len(latest) > SEARCHED_ADDRESSES:
         del latest[next(iter(latest))]
 
 
 class Rivals:
-    """A cache of the members of second groups, and the calls to seeds at which this group has no member."""
+    """Detects and resolves split brains, by tracking members of second groups and by querying the seeds."""
 
     def __init__(self, host: MemberCore, *, holds_a_seed: Callable[[], bool], ask_seeds: Callable[[], None]) -> None:
-        """`holds_a_seed` tells whether a member that is heard listens at a seed. `ask_seeds` begins to ask some."""
+        """`holds_a_seed` tells whether a reachable member listens at a seed. `ask_seeds` starts querying seeds."""
         self._host = host
         self._mesh = host.mesh
         self._holds_a_seed = holds_a_seed
@@ -96,49 +96,52 @@ class Rivals:
         self.heard: dict[Address, tuple[ProcessId, float]] = {}
         """The members of second groups by address, each with the time at which it was last heard."""
         self._related_at: dict[Address, float] = {}
-        """The latest addresses at which a member of a related group has answered."""
+        """The latest addresses at which a member of a second group of this deployment has answered."""
         self._callers: dict[Address, float] = {}
-        """The latest members of other groups that have this process for a seed, or that have beaten a fellow."""
+        """Addresses of other groups' members that list this process as a seed, or won a split brain against a peer."""
         self._related: dict[str, float] = {}
-        """The ids of the latest groups that are known to be related, each with the time at which it was last heard."""
+        """The ids of the latest other groups known to be of this deployment, each with when it was last seen."""
         self._at_seeds = ListedForeigners()
-        """The seeds at which a member of a second group answers that is not known to be related."""
+        """The seeds at which a second group answers that is not yet known to belong to this deployment."""
         self._seed_holders: dict[Address, _SeedHolder] = {}
-        """The members of second groups at the seeds. One that has yielded stays until a member answers there."""
+        """The second group's member at each seed. After losing a split brain, it stays until a member answers there."""
         self._namesake_met_at = -math.inf
-        """When this member has last stayed because a name was running in both groups."""
+        """When this member last refused to join another group because one name was running in both groups."""
         self._awaited_rival = ("", 0.0, 0.0)
         """The id of the last group that has lost a split brain to this bus, and when it has first and last answered."""
         self._twin = ""
         self._twin_met_at = -math.inf
-        """Who has last answered that this member's own name runs in its group too, and when."""
+        """The last member of another group that reported this member's name as running there too, and when."""
         self._fellows_told_at = -math.inf
-        """When all members were last told to ask a member of a second group, by this member or by another."""
+        """When any member last told this group to query a member of a second group."""
         self._calling: asyncio.Task[None] | None = None
         self._beaten: dict[Address, float] = {}
-        """The seeds at which a second group yields, and when that was last seen. Its next start needs a timely call."""
+        """The seeds whose second group loses the split brain, and when each was last seen.
+
+        These seeds are called often, so that their next start joins this group instead of bootstrapping again.
+        """
 
     @property
     def has_namesake(self) -> bool:
-        """Whether another group has lately answered that it has a running member of this one's name."""
+        """Whether another group has recently answered that it has a running member with this member's name."""
         return time.monotonic() - self._twin_met_at <= DISPUTE_S
 
     @property
     def conflict(self) -> str:
-        """What an operator is told of the second groups; empty if there is none."""
+        """A description of the split brain for operators, or empty if no second group is known."""
         if self.has_namesake:
             return twin_conflict(self._twin, member_name(self._host.name))
         return self._describe(min(self.heard.values())[0]) if self.heard else ""
 
     def related_members(self) -> dict[ProcessId, Address]:
-        """Return the addresses of the members of second groups that are `heard` and known to be in a related group."""
+        """Return the addresses of the recently seen members of second groups that belong to this deployment."""
         return {name: address for address, (name, _) in self.heard.items() if address in self._related_at}
 
     def _describe(self, rival: ProcessId) -> str:
         return (_ANOTHER_GROUP if self._host.settings.policy.has_operator else _ANOTHER_BUS).format(rival)
 
     def standing(self) -> GroupStanding:
-        """Return what this member says of its group. That costs O(members)."""
+        """Return this member's summary of its group, which decides who wins a split brain. It costs O(members)."""
         mesh = self._mesh
         others = self._host.protocol.listened()
         bus_rank = min((self._host.name, *others)) if self._host.liveness.needs_no_majority else ""
@@ -146,14 +149,15 @@ class Rivals:
             may_give_way = not self._host.membership.has_stored_writes
             heard = 0
         else:
-            # A bus finds the other group again without a list.
+            # A bus may lose a split brain even without a `join` list, because it finds the winning group again without
+            # one.
             incarnations = (mesh.me.incarnation, *map(mesh.book.incarnation, others))
             may_give_way = bool(bus_rank) or all(map(is_replaceable, incarnations))
             heard = 1 + sum(map(mesh.is_connected, others))
         return GroupStanding(mesh.me.roster, may_give_way, heard, self._join_list, bus_rank=bus_rank)
 
     def standing_for(self, seed: Address) -> GroupStanding:
-        """Return what this member says of its group when it calls `seed`, and whom it vouches for there."""
+        """Return the summary of this group to send to `seed`, naming any group there known to be of this deployment."""
         standing = self.standing()
         holder = self._seed_holders.get(seed)
         if holder is None or holder.group_id not in self._related:
@@ -168,7 +172,7 @@ class Rivals:
         return not (protocol.contact or protocol.known or protocol.gone or self._mesh.gone)
 
     def is_related(self, answer: PeerAnswer) -> bool:
-        """Return whether the member that has given `answer` is known to be in a related group."""
+        """Return whether the member that gave `answer` is known to be in a group of this deployment."""
         if answer.group_id in self._related:
             return True
         if not self._join_list:
@@ -187,7 +191,7 @@ class Rivals:
     # ------------------------------------------------------------------ preventing a second group
 
     def tick(self) -> None:
-        """Forget the members of second groups that have fallen silent, and begin to call the seeds if that is due."""
+        """Forget silent members of second groups, and start querying the seeds if that is due."""
         now = time.monotonic()
         if self.heard:
             self.heard = {where: each for where, each in self.heard.items() if now - each[1] <= DISPUTE_S}
@@ -195,7 +199,7 @@ class Rivals:
             self._calling = self._mesh.spawn(self._call_seeds())
 
     def _must_call(self) -> bool:
-        """Return whether no seed is in the group. Of those that hear each other, the smallest name calls."""
+        """Return whether this member must query the seeds: no member is at a seed, and no connected name is smaller."""
         host = self._host
         if not self._join_list or any(name < host.name and link.connected for name, link in self._mesh.links.items()):
             return False
@@ -211,7 +215,7 @@ class Rivals:
             await asyncio.sleep(SEED_CALL_S)
 
     def called_by(self, address: Address, standing: GroupStanding) -> None:
-        """Remember a member of another group that has this process for a seed."""
+        """Remember a calling member of another group that lists this process as a seed."""
         own_id = self._mesh.me.roster
         if standing.group_id == own_id:
             return
@@ -225,7 +229,7 @@ class Rivals:
             _remember(self._related, standing.group_id)
 
     def take_callers(self) -> list[Address]:
-        """Return the addresses of the members that have called since the last time."""
+        """Return and forget the addresses of the other groups' members that have called this process as their seed."""
         callers = list(self._callers)
         self._callers.clear()
         return callers
@@ -251,14 +255,17 @@ class Rivals:
         self._at_seeds.none_at(address)
 
     def told_of(self, address: Address, group_id: str) -> None:
-        """Take note that a fellow yields to the other group at `address`, and tells all members so."""
+        """Record that a peer has lost a split brain to the group at `address`, and is telling all members."""
         self._fellows_told_at = time.monotonic()
         _remember(self._callers, address)
         if group_id:
             _remember(self._related, group_id)
 
     async def answered(self, address: Address, answer: PeerAnswer, *, is_seed: bool) -> None:
-        """Act on a second group's answer: yield if the rule says so. `is_seed`: this member's list has `address`."""
+        """Handle a second group's answer, and rejoin there if it wins.
+
+        `is_seed`: `address` is on this member's list.
+        """
         host = self._host
         now = time.monotonic()
         self.met(answer.identity, address)
@@ -280,10 +287,12 @@ class Rivals:
             _remember(self._beaten, address)
             if self._has_outstayed(answer, own) and await self.join_loser(address, answer):
                 return
-        # A group with another kind of state would refuse this member, which would then bootstrap a group once more.
+        # Move only to a group with a compatible kind of state. Another would refuse this member, which would then
+        # bootstrap a group once more.
         if gives_way(own, other) and (answer.state == host.settings.takes or host.settings.send_only):
             why = "it has bootstrapped a second group" if own.is_lone_founder else _NOTHING_TO_LOSE
-            # As after a `resync`, a lone founder's next start with its journal takes the state of the other group.
+            # A member that bootstrapped alone is forced, as by `resync`, so that its next start with its journal copies
+            # the other group's state.
             await self._give_way(address, answer, why, forced=own.is_lone_founder)
 
     async def join_loser(self, address: Address, answer: PeerAnswer) -> bool:
@@ -298,7 +307,7 @@ class Rivals:
         return may_work
 
     def _has_outstayed(self, answer: PeerAnswer, own: Claimant) -> bool:
-        """Note that the other group at a seed has to rejoin this one, and return whether `RIVAL_S` has passed."""
+        """Record that a seed's group has lost a split brain, and return whether it has not rejoined for `RIVAL_S`."""
         assert answer.standing is not None
         # Another deployment at a seed's address has no reason to rejoin, so its staying there proves nothing.
         shares_list = not set(self._join_list).isdisjoint(answer.standing.join_list)
@@ -313,13 +322,13 @@ class Rivals:
         return now - since >= RIVAL_S
 
     def outnumbers(self, answer: PeerAnswer) -> bool:
-        """Return whether both sides are buses, and this side is larger than that of the member which has answered."""
+        """Return whether both partitions are buses, and this one is larger than that of the answering member."""
         own = self.standing()
         other = answer.standing
         return other is not None and bool(own.bus_rank and other.bus_rank) and own.heard > other.heard
 
     def _found_at_seed(self, seed: Address, holder: _SeedHolder) -> None:
-        """Note who answers at `seed`. A group inherits neither the minute nor the call back of an earlier one."""
+        """Record which group answers at `seed`. A new group there restarts the delay and ends the frequent calls."""
         earlier = self._seed_holders.pop(seed, holder)
         if earlier.group_id != holder.group_id:
             self._at_seeds.none_at(seed)
@@ -329,9 +338,9 @@ class Rivals:
             self._seed_holders.pop(next(iter(self._seed_holders)))
 
     async def settle(self, address: Address, answer: PeerAnswer) -> bool:
-        """Act on a conflict with another side of this group, and return whether that needs no operator.
+        """Handle a conflict with another partition of this group, and return whether it needs no operator.
 
-        Only a bus yields here. Each side has evicted the other, and has gone on without it.
+        Each partition has evicted the other, and has continued without it. Only a bus resyncs by itself here.
         """
         own = self.standing()
         other = answer.standing
@@ -344,7 +353,7 @@ class Rivals:
         return not (mine.must_stay and theirs.must_stay)
 
     def has_a_name_twice(self, answer: PeerAnswer) -> bool:
-        """Return whether one name runs both here and in the group that has given `answer`, and warn of that.
+        """Return whether one name is running both in this group and in the answering group, and warn if so.
 
         Two names can be checked: this member's own, and that of the member that has answered. A name counts as running
         while it has a connection. So after a restart whose machine had stopped, this holds until the old connection
@@ -370,7 +379,7 @@ class Rivals:
             self._twin_met_at = time.monotonic()
 
     async def _give_way(self, address: Address, rival: PeerAnswer, why: str, *, forced: bool = False) -> None:
-        """End this member, and have its fellows ask the other group too. Otherwise it might join them again."""
+        """End this member after a lost split brain, and tell its peers to check too, so it does not rejoin them."""
         host = self._host
         mesh = self._mesh
         if self.has_a_name_twice(rival):
@@ -388,7 +397,7 @@ class Rivals:
             host.perform(Ousted(ending, rival.identity, (address.host, address.port), forced))
 
     async def _tell(self, fellow: Address, request: AskRival) -> None:
-        # A fellow that misses the request finds the other group later, at a seed.
+        # A peer that misses the request finds the other group later, at a seed.
         with contextlib.suppress(LinkError, TimeoutError):
             async with asyncio.timeout(ASK_S), self._mesh.rpc(fellow, request) as rpc:
                 await rpc.read(ANSWER)

@@ -1,6 +1,6 @@
-"""This module passes each request of another process to the part that owns its subject.
+"""This module dispatches each RPC request of another process to the component that handles it.
 
-The host calls it once for each incoming RPC. It keeps no state between them.
+The host calls it once for each incoming RPC. It keeps no state between RPCs.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class RpcServer:
-    """The parts that answer requests. The server has no state of its own."""
+    """Dispatches RPC requests to the host's components. The server has no state of its own."""
 
     _lines: ContactLines
     _admission: Admission

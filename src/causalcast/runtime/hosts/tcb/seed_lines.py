@@ -5,7 +5,7 @@ such a call with `wants_line`. The member then connects with `OfferLine`, and se
 connection as if the seed had dialled it. When the connection ends, the member offers the next one, until the seed
 declines. The member also dials their link, when the seed asks with `DialJoiner`.
 
-So the steps of a join are the same in either direction. `ContactLines` is the seed's side.
+So the steps of a join do not depend on who dials. `ContactLines` is the seed's side.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 
 
 class SeedLines:
-    """The connections that one member offers, at most one to each of its seeds."""
+    """The reverse connections that a member opens so that its restarted seeds can join, at most one to each seed."""
 
     def __init__(self, host: MemberCore, reply: Callable[[Rpc, Request], Awaitable[None]]) -> None:
         """`reply` answers one request of a joiner."""
@@ -36,10 +36,10 @@ class SeedLines:
         self._mesh = host.mesh
         self._reply = reply
         self._joiners: dict[Address, set[ProcessId]] = {}
-        """The seeds that are being served, each with the identity to which this member has begun a link there."""
+        """The seeds with a reverse connection, each with the joining identity that this member is dialling there."""
 
     def offer(self, seed: Address) -> None:
-        """Keep a connection to `seed` for as long as it wants one."""
+        """Keep a reverse connection open to `seed`, for as long as the seed wants one for its join."""
         if seed not in self._joiners:
             self._joiners[seed] = set()
             self._mesh.spawn(self._keep_offering(seed))
@@ -53,7 +53,7 @@ class SeedLines:
             del self._joiners[seed]
 
     async def _serve_one_line(self, seed: Address) -> bool:
-        """Offer a connection, and serve it until it ends. Return whether the seed may need another."""
+        """Open a reverse connection to `seed` and serve it until it ends. Return whether the seed may need another."""
         is_accepted = False
         with suppress(LinkError, TimeoutError):
             async with self._mesh.rpc(seed, OfferLine()) as rpc:
@@ -63,7 +63,8 @@ class SeedLines:
                     return False
                 rpc.remote_host = seed.host
                 await self._serve(seed, rpc)
-        # Once their link is up, this member calls that seed no more, and so would not be asked again.
+        # Keep offering while the link to the joiner is up, since this member then stops querying that seed, and would
+        # not be asked again.
         return is_accepted or any(map(self._mesh.is_connected, self._joiners[seed]))
 
     async def _serve(self, seed: Address, rpc: Rpc) -> None:

@@ -1,4 +1,4 @@
-"""This module decides when a member of TCB writes a snapshot, and what that has beyond the process.
+"""This module decides when a TCB member writes a snapshot, and what it contains besides the protocol's state.
 
 The host calls it periodically, and whenever the recorder wants to replace the journal's inputs.
 """
@@ -29,18 +29,18 @@ if TYPE_CHECKING:
 
 
 class HostSnapshots:
-    """The snapshots of one host. Without a journal they do nothing."""
+    """Schedules and writes the snapshots of one host. Without a journal it does nothing."""
 
     def __init__(self, host: TCBHost) -> None:
         self._host = host
         self._logged = 0
         """The value of `Journal.logged` at the last tick."""
         self._rest = Rest()
-        """Notices when writing has come to rest, after which the journal needs no spare space."""
+        """Detects when writing to the journal has stopped, after which the journal needs no spare space."""
         self._is_at_rest = False
-        """Whether the next snapshot gives the journal's spare space back."""
+        """Whether the next snapshot releases the journal's spare disk space, because writing has stopped."""
         self._journaled_peers: dict[ProcessId, inputs.Met] = {}
-        """For each peer, the last meeting that this run has recorded since the last snapshot."""
+        """For each peer, the last handshake that this run has recorded in the journal since the last snapshot."""
 
     def tick(self) -> None:
         """Ask for a snapshot if one would free memory or disk now, and store the inputs so far."""
@@ -67,7 +67,7 @@ class HostSnapshots:
     def least_log(self) -> int:
         """Return how many bytes of inputs make a snapshot worthwhile while the protocol's graph is large.
 
-        Such a graph soon becomes stable or goes to the backlog. A snapshot before that would double its memory.
+        Such a graph soon becomes stable or goes to the backlog. A snapshot before then would double its memory.
         """
         host = self._host
         return host.protocol.excess_weight // 2
@@ -75,8 +75,8 @@ class HostSnapshots:
     def write(self) -> bool:
         """Hand a snapshot and the unsaved rows to the journal, and return whether it has accepted them.
 
-        The snapshot names pages of the backlog. So these are synced before it, and released pages are reused only after
-        it.
+        The snapshot refers to pages of the backlog file. So these pages are synced before the snapshot, and released
+        pages are reused only after the snapshot.
         """
         host = self._host
         assert host.storage.recorder is not None
@@ -94,7 +94,7 @@ class HostSnapshots:
         return accepted
 
     async def save(self) -> None:
-        """Bring the rows of `load_rows` to the disk, if there is a journal. Raises `JournalError`."""
+        """Write the rows received during a join to disk, if there is a journal. Raises `JournalError`."""
         host = self._host
         if (recorder := host.storage.recorder) is not None and host.table.unsaved:
             recorder.checkpoint()
@@ -105,7 +105,7 @@ class HostSnapshots:
                 )
 
     def load_rows(self, rows: Sequence[tuple[str, bytes | None]]) -> None:
-        """Add rows that have come from the contact to the state. `save` brings them to the disk."""
+        """Add rows that a joiner has received to its state. `save` writes them to disk."""
         host = self._host
         changes = dict(rows)
         host.table.load_changes(changes)
@@ -117,13 +117,13 @@ class HostSnapshots:
         host = self._host
         mesh = host.mesh
         fragments = {peer: link.fragments for peer, link in mesh.links.items() if link.fragments}
-        # A peer may have no link in this snapshot, so the next meeting with each peer is recorded again.
+        # A peer may have no link in this snapshot, so record the next handshake with each peer again.
         self._journaled_peers.clear()
         lifecycle = replace(host.membership.lifecycle, busy=host.protocol.delays_joiners)
         return DynamicHostState(mesh.book.all(), fragments, mesh.gone, ending_links, lifecycle, host.pages.snapshot())
 
     def record_meeting(self, meeting: inputs.Met) -> None:
-        """Write `meeting` to the journal, unless that has the same since the last snapshot."""
+        """Journal a peer's incarnation and address, unless an equal record was written since the last snapshot."""
         if self._host.storage.recorder is not None and self._journaled_peers.get(meeting.peer) != meeting:
             self._journaled_peers[meeting.peer] = meeting
             self._host.storage.recorder.append(meeting)

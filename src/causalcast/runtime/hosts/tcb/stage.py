@@ -1,4 +1,4 @@
-"""This module tells where a member stands in its group. The stage is derived from recorded facts, and never assigned.
+"""This module derives a member's lifecycle stage from recorded facts. The stage is never assigned directly.
 
 The protocol knows what the group has agreed, and the journal's `Lifecycle` knows what the application was told. They
 can differ for a moment. A joiner is a member for the protocol once a majority has welcomed it. Its stage stays
@@ -21,21 +21,21 @@ class MemberStage(Enum):
     """`JOINING`, `MEMBER` and `LEAVING` follow each other. From each of them a member can reach any of the `ENDS`."""
 
     JOINING = auto()
-    """It looks for its group, copies the state, or waits to be admitted."""
+    """The process is looking for its group, copying the state, or waiting to be admitted."""
     MEMBER = auto()
-    """It sends, votes, admits joiners and relays. No other stage does."""
+    """The member sends, votes, admits joiners and relays, which it does in no other stage."""
     LEAVING = auto()
-    """It has sent its last message, and waits until the others have confirmed that."""
+    """The member has sent its last message, and waits until the others have confirmed its leave."""
     LEFT = auto()
-    """It has left, or its join was refused."""
+    """The member has left its group, or its join was refused."""
     EVICTED = auto()
-    """The others have evicted it, or it has yielded to another history. Only the input `Revived` leads back."""
+    """The member was evicted, or has lost a split brain. Only the input `Revived` makes it a member again."""
     STOPPED = auto()
-    """It has failed, or has closed for good."""
+    """The member's host has failed, or has closed permanently."""
 
 
 ENDS: Final = (MemberStage.LEFT, MemberStage.EVICTED, MemberStage.STOPPED)
-"""In these stages the protocol is given no frame."""
+"""The final stages of a member, in which no received frame is passed to the protocol."""
 
 
 def stage_of(lifecycle: Lifecycle, protocol: TCBProtocol, *, is_stopped: bool) -> MemberStage:

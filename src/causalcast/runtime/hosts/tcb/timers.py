@@ -26,7 +26,8 @@ class TCBTimers(Timers):
             host.deferral.schedule(delay_ns)
         else:
             super().start(delay_ns, timer)
-            host.reachability.look_soon()  # the protocol waits for something
+            # The protocol waits for a peer, so have the failure detector poll soon.
+            host.reachability.look_soon()
 
     def set_phantom_timer(self, delay_ns: int) -> None:
         """Set the timer for phantoms without deferring it."""

@@ -1,4 +1,4 @@
-"""A state transfer sends a copy of the contact's state to one joiner, and outlasts the connections that carry it.
+"""A state transfer sends a copy of a member's state to one joiner, and resumes after a broken connection.
 
 The joiner numbers its fetches, and says how many chunks of the present one it has. The contact keeps the chunks that
 are not acknowledged, which `STATE_WINDOW_BYTES` bounds, and resumes after the joiner's last one.
@@ -24,18 +24,18 @@ if TYPE_CHECKING:
 
 
 class StateTransfer:
-    """The copy for one joiner, and the position in the joiner's present fetch.
+    """The snapshot of the state that is being sent to one joiner, and the position in the joiner's current fetch.
 
-    The chunks of a fetch are in this order: `_acknowledged` many that are dropped, then `_sent`, then `_again`, which
-    were sent on a connection that broke, then those that `_chunks` has not made yet.
+    The chunks of a fetch are in this order: the first `_acknowledged` chunks, which are dropped, then `_sent`, then
+    `_again`, which were sent on a connection that broke, then the chunks that `_chunks` has not made yet.
     """
 
     def __init__(self, copy: TableCopy, expires: float) -> None:
         self.copy = copy
         self.expires = expires
-        """The time at which the transfer is dropped, unless the joiner has come for more."""
+        """The time at which the state transfer is dropped, unless the joiner fetches more before then."""
         self.carrier: object = None
-        """The RPC that carries the transfer now. An RPC that finds another one here has been replaced, and stops."""
+        """The RPC that currently carries the state transfer. An earlier RPC stops when it sees that it is replaced."""
         self._number = 0
         self._chunks: Iterator[RowChunk] = iter(())
         self._acknowledged = 0
@@ -43,7 +43,7 @@ class StateTransfer:
         self._again: deque[RowChunk] = deque()
 
     def seek(self, fetch: Fetch) -> None:
-        """Begin `fetch`, or go back to where its connection broke. Raises `LinkError`, and then changes nothing."""
+        """Begin `fetch`, or resume it where its connection broke. Raises `LinkError`, and then changes nothing."""
         if fetch.number <= self._number:
             arrived = fetch.received - self._acknowledged
             if fetch.number < self._number or not 0 <= arrived <= len(self._sent) + len(self._again):
@@ -59,7 +59,7 @@ class StateTransfer:
         self._sent.clear()
 
     def next(self, unacknowledged: int) -> RowChunk | None:
-        """Return the next chunk, if there is one. All that were returned before the last `unacknowledged` have come."""
+        """Return the next chunk of state, if any, and drop all sent chunks except the last `unacknowledged`."""
         while len(self._sent) > unacknowledged:
             self._sent.popleft()
             self._acknowledged += 1

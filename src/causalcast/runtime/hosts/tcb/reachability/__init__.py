@@ -1,11 +1,11 @@
-"""This package says whether a peer can be reached, and by which way: its own link, a relay, or the collector.
+"""This package says whether a peer can be reached, and by which route: its own link, a relay, or the collector.
 
-`Reachability` owns the parts that find this out, and the rest of the host asks only it:
+`Reachability` owns the components that find this out, and the rest of the host asks only `Reachability`:
 
 * `last_heard` has the times at which each peer was heard, and their thresholds.
-* `failure_detector` polls those periodically, reports silent members, and votes.
-* `relay` gets around a bad link, and `collector` is the relay by which the idle links of a large group rest.
-* `repair_pacing` keeps the protocol from fetching what one of these ways still brings.
+* `failure_detector` polls these times periodically, reports silent members, and votes on evictions.
+* `relay` routes around a bad link, and `collector` is the relay that replaces heartbeats in a large group.
+* `repair_pacing` keeps the protocol from fetching messages that are still in flight on one of these routes.
 * `link_report` tells an operator what a peer lacks, and why.
 """
 
@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 
 
 class Reachability:
-    """The ways from one member to the others."""
+    """Tracks whether one member reaches each other member, directly or through a relay."""
 
     def __init__(
         self,
@@ -44,13 +44,13 @@ class Reachability:
         next_relayed: Callable[[RelayCursor], bytes],
         defers: Callable[[], bool],
     ) -> None:
-        """`on_look` is called after each look of the failure detector. `defers` tells whether phantoms are deferred.
+        """`on_look` is called after each poll of the failure detector. `defers` tells whether phantoms are deferred.
 
         The other callbacks are the host's methods.
         """
         self._host = host
         self.last_heard = LastHeard(host.mesh)
-        """Answers the questions about a peer's own link."""
+        """When each peer was last heard, directly or through a relay or the collector."""
         self._relays = Relays(host, self.last_heard, takes_messages, next_relayed)
         self._collector = Collector(host, self.last_heard, next_relayed, defers)
         self._subscription = Subscription(
@@ -70,12 +70,12 @@ class Reachability:
 
     @property
     def silent(self) -> dict[ProcessId, float]:
-        """The members that no way has heard for too long, each with its seconds of silence."""
+        """The members that have long been silent, directly and through relays, each with its seconds of silence."""
         return self._detector.silent
 
     @property
     def unheard(self) -> set[ProcessId]:
-        """The peers whose own link was down or had missed its heartbeats at the last look. A tick visits only these."""
+        """The peers whose link was down or had missed heartbeats at the last poll. A tick checks only these peers."""
         return self._detector.unheard
 
     @property
@@ -89,25 +89,26 @@ class Reachability:
         return self._detector.postpones_a_vote
 
     def total_silence(self) -> dict[ProcessId, float]:
-        """See `FailureDetector.total_silence`."""
+        """Return each silent member's seconds of silence, including the time counted before this member joined."""
         return self._detector.total_silence()
 
     def inherit_silence(self, silence: Mapping[ProcessId, float]) -> None:
-        """Go on counting from the `total_silence` of this joiner's contact."""
+        """Continue counting the members' silence from the values of the member that admits this joiner."""
         self._detector.inherit(silence)
 
     def is_reachable(self, name: ProcessId) -> bool:
-        """Return whether the messages of `name` come now, by its own link or through a relay."""
+        """Return whether the messages of `name` currently arrive, over its own link or through a relay."""
         return self.has_way_from(name) and name not in self.silent
 
     def has_way_from(self, name: ProcessId) -> bool:
-        """Return whether `name` is connected or relayed."""
+        """Return whether the member `name` is connected directly, or another member relays its messages."""
         return self._host.mesh.is_connected(name) or bool(self._relays.supplier_of(name))
 
     async def wait_for_listener(self, unless: Callable[[], bool] = bool) -> bool:
-        """Wait until some member has answered after the call and has all frames so far, or no other member is left.
+        """Wait until some member has responded and acknowledged all frames so far, or no other member is left.
 
-        The wait also ends once `unless()` is true. Returns whether a member has answered.
+        Only a response after this call counts. The wait also ends once `unless()` is true. Returns whether a member has
+        responded.
         """
         mesh = self._host.mesh
         protocol = self._host.protocol
@@ -116,8 +117,10 @@ class Reachability:
 
         def listens(name: ProcessId) -> bool:
             if name in protocol.parked:
-                sent.pop(name, None)  # what it lacks is not in its link yet
-            if name in protocol.parked or mesh.health(name).is_silent:  # asking sends a probe
+                # The messages that this member lacks are in the backlog, and not yet in its link.
+                sent.pop(name, None)
+            # Calling `health` also sends the probe that makes the member respond.
+            if name in protocol.parked or mesh.health(name).is_silent:
                 return False
             link = mesh.links[name]
             has_all = link.next_number - link.unacknowledged >= sent.setdefault(name, link.next_number)
@@ -135,7 +138,7 @@ class Reachability:
         return self._relays.supplier_of(origin)
 
     async def arrivals_of(self, origins: Iterable[ProcessId]) -> None:
-        """Wait until the messages that `origins` have made so far have come, or come neither by link nor by relay."""
+        """Wait until the messages that `origins` have sent so far have arrived, or have no working link or relay."""
         await self._pacing.arrivals_of(origins)
 
     async def catch_up_with(self, name: ProcessId) -> bool:
@@ -149,25 +152,25 @@ class Reachability:
         return await poll_until(lambda: not (protocol.awaits_causes and any(protocol.lacks(*dot) for dot in missing)))
 
     def delay_repair(self, fire: Callable[[], None]) -> None:
-        """Call `fire` once nothing that the protocol's repair waits for is under way."""
+        """Call `fire` once no message that the protocol's repair would request is still in flight."""
         self._pacing.delay(fire)
 
     # ------------------------------------------------------------------ what the host does
 
     def start(self) -> None:
-        """Begin to look at the members periodically."""
+        """Start the failure detector's periodic polling of the members."""
         self._detector.start()
 
     def stop(self) -> None:
-        """Stop looking."""
+        """Stop the failure detector's polling."""
         self._detector.stop()
 
     def look_soon(self) -> None:
-        """Look at the members again soon, because something has happened."""
+        """Make the failure detector poll soon, because an event may have changed the members' state."""
         self._detector.look_soon()
 
     def tick(self) -> None:
-        """Begin the relays that are needed, and choose the collector."""
+        """Start any needed relays around bad links, and choose the member that collects phantoms and heartbeats."""
         self._relays.tick(self.unheard)
         self._subscription.tick()
 

@@ -1,14 +1,17 @@
-"""In a large group one member, the *collector*, relays the phantoms and the liveness of all. Idle links then rest.
+"""In a large group one member, the *collector*, relays the phantoms and the liveness of all members.
 
-Otherwise one message would cost a phantom from all to all, and an idle group a heartbeat from all to all. The collector
-is the relay of `relay`, with every member as an origin and without dots. It makes each part once, for all subscribers.
+Idle links then *rest*: they carry neither phantoms nor heartbeats.
 
-Nothing has to be agreed. Each member subscribes to the least name that it reaches, and asks those origins to spare it
-their phantoms and heartbeats that the collector says it reaches. It takes the request back as soon as the collector
-leaves an origin out, or falls silent itself. So members with different collectors only cost
-more. A hung member is noticed after `SILENCE_S` as before, since each part says when the collector last heard it.
+Otherwise one message would cost a phantom between all pairs of members, and an idle group a heartbeat between all
+pairs. The collector is the relay of `relay`, with every member as an origin and without dots. It builds each report
+(`RelayPart`) once, for all subscribers.
 
-Waking a process costs more than its periodic work. So an idle subscriber does that work when a part arrives.
+Nothing has to be agreed. Each member subscribes to the reachable member with the smallest name. It then asks each
+origin that the collector reaches to stop sending it phantoms and heartbeats. It withdraws the request as soon as the
+collector omits that origin, or falls silent itself. So members with different collectors only cause more traffic. A
+hung member is still noticed after `SILENCE_S`, since each report says when the collector last heard it.
+
+Waking a process costs more than its periodic work. So an idle subscriber does that work when a report arrives.
 """
 
 from __future__ import annotations
@@ -41,7 +44,7 @@ if TYPE_CHECKING:
 
 
 class Collector:
-    """The supplier's side. It costs O(members) for each part, and nothing while nobody subscribes."""
+    """Relays all members' phantoms and liveness to subscribers. A report costs O(members), and none is sent unasked."""
 
     def __init__(
         self,
@@ -53,7 +56,7 @@ class Collector:
         """`defers` tells whether phantoms wait for heartbeats, see `deferral`."""
         self._defers = defers
         self._gathered = 0
-        """How many phantoms have come since the last part."""
+        """How many phantoms have arrived since the collector's last report to its subscribers."""
         self._last_heard = last_heard
         self._next_relayed = next_relayed
         self._host = host
@@ -61,13 +64,13 @@ class Collector:
         self._loop = asyncio.get_running_loop()
         self._subscribers: dict[Rpc, None] = {}
         self._cursor: RelayCursor | None = None
-        """What all subscribers have been given. It is `None` while there are none."""
+        """The position up to which phantoms were relayed to all subscribers, or `None` without subscribers."""
         self._next_part: asyncio.TimerHandle | None = None
         self._next_part_at = 0.0
         self._is_gathering = False
 
     async def serve(self, rpc: Rpc) -> None:
-        """Send parts to a subscriber until its RPC ends, which raises `LinkError`."""
+        """Send reports of phantoms and liveness to a subscriber until its RPC ends, which raises `LinkError`."""
         host = self._host
         if not self._may_serve(rpc):
             raise LinkError(f"{host.name} collects nothing for {rpc.peer} now")
@@ -98,16 +101,17 @@ class Collector:
             self._next_part.cancel()
 
     def _gather(self) -> None:
-        """Pass a new phantom on soon, together with those that come meanwhile.
+        """Schedule a report that relays a new phantom soon, together with any that arrive meanwhile.
 
-        Deferred phantoms wait for the next part. More than one for each member show a load, which must not wait.
+        Deferred phantoms wait for the next periodic report. More than one for each member indicates load, and then they
+        are relayed soon too.
         """
         self._gathered += 1
         members = len(self._mesh.links) + 1
         if not self._is_gathering and (self._gathered > members or not self._defers()):
             self._is_gathering = True
             gathering_s = gathering_ns(members) / 1e9 * self._host.settings.phantom_slowdown(members)
-            # A part is also the heartbeat, which must not be late.
+            # A report also serves as the heartbeat, so never postpone the next one.
             self._send_in(min(gathering_s, self._next_part_at - self._loop.time()))
 
     def _send_in(self, seconds: float) -> None:
@@ -119,7 +123,7 @@ class Collector:
     def _send(self) -> None:
         assert self._cursor is not None
         if not self._is_gathering:
-            # The subscribers wake up for the part, and read this member's own heartbeats with it.
+            # Send this member's own heartbeats now, since the subscribers wake up for the report anyway.
             self._mesh.share_tick()
         self._is_gathering = False
         self._gathered = 0
@@ -127,23 +131,24 @@ class Collector:
         part = self._part(self._cursor)
         for rpc in list(self._subscribers):
             if self._may_serve(rpc):
-                # Not early: the part may have this member's own phantom.
+                # Wait for the disk sync, since the report may contain this member's own phantom.
                 rpc.send(part)
             else:
                 self._mesh.end_rpc(rpc)
 
     def _part(self, cursor: RelayCursor) -> RelayPart:
         host = self._host
-        # A member that spares this one sends it nothing to pass on.
+        # Omit members that send this member no phantoms, since there is nothing of theirs to relay.
         sparing = host.protocol.sparing
         heard = self._last_heard.for_subscribers(name for name in host.protocol.present() if name not in sparing)
         return RelayPart(self._next_relayed(cursor), {host.name: 0.0, **heard}, self._loop.time())
 
 
 class Subscription:
-    """The receiver's side.
+    """A member's subscription to the collector, which relays the phantoms and liveness of all members.
 
-    Invariant: this member has asked to be spared only by members that a collector has listed within `ABSENT_S`.
+    Invariant: this member has suspended phantoms and heartbeats only from members that a collector has listed within
+    `ABSENT_S`.
     """
 
     def __init__(
@@ -164,23 +169,23 @@ class Subscription:
         self._mesh = host.mesh
         self._loop = asyncio.get_running_loop()
         self._collector: ProcessId = ""
-        """The member to which this one subscribes; this member itself if that has the least name."""
+        """The member that relays phantoms and liveness to this member, or this member if it has the smallest name."""
         self._following: asyncio.Task[None] | None = None
         self._last_part = -ABSENT_S
         self._sent: dict[ProcessId, int] = {}
-        """For each resting link, the number of its next frame when the last part came."""
+        """For each link with suspended heartbeats, its next sequence number when the collector last reported."""
         self._failed_at: dict[ProcessId, float] = {}
         self._paused_until = 0.0
 
     @property
     def covers_all(self) -> bool:
-        """Whether all links rest, or this member is the collector of all."""
+        """Whether the collector replaces the heartbeats of all links, or this member is a fully connected collector."""
         if self._collector == self._host.name:
             return all(link.connected for link in self._mesh.links.values())
         return len(self._sent) == len(self._mesh.links) > 0
 
     def tick(self) -> None:
-        """Subscribe to the best collector, and wake the links that no collector stands for. This costs O(members)."""
+        """Subscribe to the best collector, and resume heartbeats that no collector replaces. It costs O(members)."""
         now = self._loop.time()
         if now - self._last_part >= ABSENT_S:
             self._rest_only({})
@@ -194,7 +199,7 @@ class Subscription:
             self._following = self._mesh.spawn(self._follow(collector)) if is_other else None
 
     def _choose(self, now: float) -> ProcessId:
-        """Return the member that is to be the collector; empty if there is to be none."""
+        """Return the member that should relay all phantoms and liveness, or empty if no collector is to be used."""
         host = self._host
         links = self._mesh.links
         if len(links) + 1 < COLLECTED_MEMBERS or not self._is_patient or now < self._paused_until:
@@ -213,12 +218,16 @@ class Subscription:
         return host.name
 
     async def _follow(self, collector: ProcessId) -> None:
-        """Subscribe to `collector`. Once that ends, say when and whom the next `tick` may ask."""
+        """Subscribe to `collector`.
+
+        When that ends, record any failure, so that the next `tick` avoids a quick retry.
+        """
         began = self._loop.time()
         try:
             await self._take_parts(collector)
         except TimeoutError:
-            # The cause may be this member's own link, or an overloaded group. Trying each member would add to that.
+            # Pause before trying another collector: the cause may be this member's own link, or an overloaded group,
+            # and trying each member would add load.
             self._paused_until = self._loop.time() + SILENCE_S
             self._failed_at[collector] = self._loop.time()
             self._rest_only({})
@@ -230,7 +239,7 @@ class Subscription:
         self._look_soon()
 
     async def _take_parts(self, collector: ProcessId) -> None:
-        """Take parts until that fails. Raises `LinkError`, or `TimeoutError` if none comes for `ABSENT_S`."""
+        """Process the collector's reports. Raises `LinkError`, or `TimeoutError` if none arrives for `ABSENT_S`."""
         if (address := self._mesh.address_of(collector)) is None:
             raise LinkError(f"the address of {collector} is not known")
         async with asyncio.timeout(ABSENT_S) as limit, self._mesh.rpc(address, OpenRelay((), {})) as rpc:
@@ -253,7 +262,8 @@ class Subscription:
         if part.batch:
             host.perform(Relayed(collector, part.batch))
         if host.protocol.awaits_causes:
-            self._look_soon()  # a resting link may have broken unnoticed, and need a relay
+            # Poll soon, since a link without heartbeats may have broken unnoticed, and need a relay.
+            self._look_soon()
         resting = mesh.vouch_for(part.quiet_s, sent_before=self._sent)
         self._last_heard.note_collected(part.quiet_s, resting)
         for name in resting.keys() - host.protocol.sparing:
@@ -261,11 +271,11 @@ class Subscription:
                 del resting[name]
         self._rest_only(resting)
         if (not part.batch or self._defers()) and self.covers_all:
-            # Under a load, parts with phantoms come more often than heartbeats.
+            # Limit the rate of ticks, because under load reports with phantoms arrive more often than heartbeats.
             mesh.share_tick(least_s=HEARTBEAT_S / 2 if part.batch else 0.0)
 
     def _rest_only(self, sent: dict[ProcessId, int]) -> None:
-        """Have exactly the members in `sent` spare this one. See `_sent` for the values."""
+        """Ask exactly the members in `sent` to stop sending phantoms and heartbeats. The values are as in `_sent`."""
         host = self._host
         self._sent = sent
         if sent.keys() != host.protocol.sparing and host.membership.is_member:
@@ -273,4 +283,5 @@ class Subscription:
             host.perform(AskedToBeSpared(sorted(self._sent)))
             self._look_soon()
             for name in woken:
-                self._mesh.health(name)  # a probe, whose echo comes sooner than the next heartbeat
+                # Send a probe, whose echo arrives sooner than the next heartbeat.
+                self._mesh.health(name)

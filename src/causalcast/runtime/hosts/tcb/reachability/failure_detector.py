@@ -4,11 +4,11 @@ Silence alone evicts nobody unless `evict_after` is set. Otherwise this member o
 member once a majority has voted against it. So a minority partition cannot evict the majority. A member
 that a relay or the collector reaches is not silent. A bus also evicts without a majority, see `protocols.unattended`.
 
-Only the time in which this member is connected to a majority counts against a silent one, and the count begins anew
+Only the time in which this member is connected to a majority counts against a silent member, and the count restarts
 whenever the majority is lost. For example, a is partitioned off for 55 s, and b's network link fails just before a
 returns. By then a has not heard b for 55 s, but that says nothing about b. So a gives b a whole grace period from its
-own return on. Likewise, when a partition heals, the first members that meet do not evict those whose links come up a
-second later.
+own return on. Likewise, when a partition heals, the first members that reconnect do not evict the members whose links
+come up a second later.
 """
 
 from __future__ import annotations
@@ -43,15 +43,15 @@ if TYPE_CHECKING:
 
 
 def is_patient(settings: Settings) -> bool:
-    """Return whether nothing is decided before `SILENCE_S`, which leaves the time to wake a resting link."""
+    """Return whether no eviction timeout is below `SILENCE_S`, which leaves time to resume suspended heartbeats."""
     return min(settings.grace_period or SILENCE_S, settings.evict_after or SILENCE_S) >= SILENCE_S
 
 
 class FailureDetector:
-    """Looks at the other members periodically, in O(members), and gives the host its `tick`.
+    """Polls the other members' silence periodically, in O(members), and drives the host's `tick`.
 
-    The group is *calm* while all members are heard, none comes or goes, and no part of the host has work in hand. The
-    looks then share the wake-up of the heartbeats. Whatever can end the calm must call `look_soon`.
+    The group is *calm* while all members are heard, none joins or leaves, and no component of the host has pending
+    work. The polls then share the wake-up of the heartbeats. Any event that can end the calm must call `look_soon`.
     """
 
     def __init__(
@@ -72,43 +72,44 @@ class FailureDetector:
         self.silent: dict[ProcessId, float] = {}
         """The members that were not heard for longer than `_patience`, each with its seconds of silence."""
         self.unheard: set[ProcessId] = set()
-        """See `Reachability.unheard`."""
+        """The peers whose link was down or had missed heartbeats at the last poll."""
         self.needs_no_majority = False
-        """Whether this member is a bus, and at the last look no other member had a journal or a state."""
+        """Whether this member is a bus, and at the last poll no other member had a journal or a state."""
         self._host = host
         self._mesh = host.mesh
         self._settings = host.settings
         self._silence: dict[ProcessId, float] = {}
         """The seconds of silence of every member and joiner, counting only time in which this process was running."""
         self._inherited: dict[ProcessId, float] = {}
-        """At a bus: for how long each member had been silent at the contact, until it is heard here.
+        """On a bus: how long each member had been silent when this member joined, kept until it connects.
 
-        Without this, a dead member would stay for ever where no process lives as long as the grace period.
+        Without these times, a dead member would never be evicted in a group where no process lives as long as the grace
+        period.
         """
         self._looked = 0.0
         self._returned_at = -math.inf
-        """When a silent member has last come back."""
+        """When a silent member last became reachable again."""
         self._ticking: asyncio.TimerHandle | None = None
         self._patience = min(SILENCE_S, host.settings.grace_period or SILENCE_S)
         self._absence: dict[ProcessId, float] = {}
         """For each silent member that a majority could evict now, the seconds of silence that count against it."""
         self._step = min(self._patience / 2, host.settings.evict_after or SILENCE_S) / DETECTIONS
         self._pause = self._step
-        """The longest time from the last look to the next. It is longer than `_step` only while the group is calm."""
+        """The longest time from the last poll to the next. It exceeds `_step` only while nothing needs attention."""
 
     def start(self) -> None:
-        """Begin to look periodically."""
+        """Start polling the members' silence periodically."""
         self._looked = asyncio.get_running_loop().time()
         self._look()
 
     def stop(self) -> None:
-        """Stop looking."""
+        """Stop polling the members' silence."""
         self._is_calm = False
         if self._ticking is not None:
             self._ticking.cancel()
 
     def look_soon(self) -> None:
-        """End a calm pause, because something has happened."""
+        """Cut a long pause between polls short, because an event may have changed the members' state."""
         if self._is_calm and self._ticking is not None:
             self._is_calm = False
             self._ticking.cancel()
@@ -116,16 +117,16 @@ class FailureDetector:
 
     @property
     def postpones_a_vote(self) -> bool:
-        """Whether a majority was regained so lately that a silent member may still be about to return."""
+        """Whether a majority was regained so recently that a silent member may still be about to return."""
         return any(seconds <= self._patience for seconds in self._absence.values())
 
     def total_silence(self) -> dict[ProcessId, float]:
-        """Return the members that are silent here or were so at the contact, each with the sum of both times."""
+        """Return each silent member's seconds of silence, including the time counted before this member joined."""
         names = (*self._inherited, *self.silent)
         return {name: self._inherited.get(name, 0.0) + self._silence.get(name, 0.0) for name in names}
 
     def inherit(self, silence: Mapping[ProcessId, float]) -> None:
-        """Continue to count from the `total_silence` of this joiner's contact."""
+        """Continue counting the members' silence from the values of the member that admits this joiner."""
         self._inherited = dict(silence)
 
     def _look(self) -> None:
@@ -133,7 +134,7 @@ class FailureDetector:
         loop = asyncio.get_running_loop()
         self._ticking = loop.call_later(self._step, self._look)
         now = loop.time()
-        # Time in which this process was stopped or busy itself is no silence of the others.
+        # Do not count time in which this process was itself stopped or busy as the other members' silence.
         passed = min(now - self._looked, self._pause + self._step)
         self._looked = now
         self._pause = self._step
@@ -163,16 +164,18 @@ class FailureDetector:
             self._ticking = self._mesh.timers.call_within(pause, self._look)
 
     def _calm_pause(self, longest_silence: float) -> float:
-        """Return how long the next look may wait; 0 unless the group is calm."""
+        """Return how long the next poll may be delayed, or 0 if the group needs frequent polls."""
         protocol = self._host.protocol
         if not protocol.gauges.is_steady or protocol.awaits_causes or self._has_work():
             return 0.0
         if self._subscription.covers_all:
             return min(CALM_S, self._patience - longest_silence)
-        # A large group is about to have a collector. An impatient member must notice when it was stopped itself.
+        # Keep polling often in a large group, which is about to have a collector, and with short eviction timeouts,
+        # where this member must notice when it was stopped itself.
         if self.unheard or len(self._mesh.links) + 1 >= COLLECTED_MEMBERS or not is_patient(self._settings):
             return 0.0
-        # Frequent looks would notice missed heartbeats no sooner, at worst.
+        # Poll again when the longest silence could reach `ABSENT_S`. In the worst case, frequent polls would notice
+        # missed heartbeats no sooner.
         return ABSENT_S + self._step - longest_silence
 
     def _announce(self, present: list[ProcessId]) -> None:
@@ -194,7 +197,7 @@ class FailureDetector:
                 host.log_news(f"{name} is back")
 
     def _count_absences(self, were_silent: Collection[ProcessId], passed: float) -> None:
-        """Add the `passed` seconds to the absence of each silent member against which there is a majority."""
+        """Add the `passed` seconds to the absence of each silent member that a reachable majority could evict."""
         silent = frozenset(self.silent)
         before = self._absence
         self._absence = {
@@ -219,9 +222,11 @@ class FailureDetector:
                 host.perform(Suspected(name))
         own_name = member_name(host.name)
         for name in [name for name in present if own_name in name]:
-            # A clone and its original may join at once, and a returning contact may bring a join that was abandoned.
+            # Evict other members with this member's name. A clone and its original may join at once, and a returning
+            # contact may bring a join that was abandoned.
             is_namesake = member_name(name) == own_name and host.protocol.listens_to(name)
-            # Of two that are connected only the smaller identity evicts, so that they do not evict each other.
+            # Of two connected members with one name, only the smaller identity evicts, so that they do not evict each
+            # other.
             prevails = name in self.silent or (host.name < name and self._mesh.is_connected(name))
             if is_namesake and prevails:
                 host.log(logging.WARNING, f"{name} has the same name: it is evicted")
@@ -233,7 +238,7 @@ class FailureDetector:
         self._vote()
 
     def _give_up(self) -> None:
-        """Evict the silent members for which a bus keeps nothing more."""
+        """On a bus, evict without a vote the silent members whose grace period or buffer space has run out."""
         host = self._host
         protocol = host.protocol
         is_stalled = len(protocol.present()) - len(protocol.listened()) >= BUS_OPEN_EVICTIONS
@@ -242,8 +247,8 @@ class FailureDetector:
         # Stalled evictions end only if the last dead member is evicted before the next one dies.
         absent = [name for name in self.unheard if is_stalled and self._silence.get(name, 0.0) > ABSENT_S]
         silence = {name: self._silence[name] + self._inherited.get(name, 0.0) for name in {*self.silent, *absent}}
-        # A member that is back may have heard the others until now. It would take their eviction over, and carry it to
-        # a majority that still counts that member.
+        # Restart the wait when a member returns, since it may have been connected to the silent members until now. It
+        # would adopt their eviction, and carry it to a majority that still counts the returned member.
         waited = {name: min(seconds, self._looked - self._returned_at) for name, seconds in silence.items()}
         expected = {name for name in silence if is_expected_back(self._mesh.book.incarnation(name))}
         for name in given_up_together(waited, expected, is_full=is_full, grace_s=grace_s):
@@ -253,7 +258,7 @@ class FailureDetector:
         self._absence = {name: seconds for name, seconds in self._absence.items() if protocol.listens_to(name)}
 
     def _vote(self) -> None:
-        """Vote against the silent members that are due."""
+        """Update this member's vote to the set of silent members that it wants evicted."""
         host = self._host
         voted = host.protocol.own_vote
         wanted = set(filter(self._wants_evicted, self._absence))
@@ -275,5 +280,5 @@ class FailureDetector:
         is_overdue = seconds > grace and not is_expected_back(self._mesh.book.incarnation(name))
         if is_overdue or self._is_out_of_room():
             return True
-        # Only members that send reach their bound, and they need the votes of the others.
+        # Support another member's vote, since only members that send fill their backlog, and they need a majority.
         return any(voter != host.name for voter in host.protocol.voters_against(name))

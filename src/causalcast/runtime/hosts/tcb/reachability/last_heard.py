@@ -1,14 +1,15 @@
-"""This module says what it means that a peer is *heard*. No other part of the host reads the time of a peer's bytes.
+"""This module tracks when each peer was last *heard*. No other component of the host reads these times directly.
 
 There are three sources: the peer's own link, the member that relays the peer, and the collector. A link has two times:
 
 * `Connection.spoke` is when bytes last came.
-* `Connection.heard` is also renewed by an excuse: this member has paused its reading, or the link rests and the
-  collector vouches for the peer.
+* `Connection.heard` is also renewed while silence is expected: this member has paused its reading, or the link's
+  heartbeats are suspended and the collector vouches for the peer.
 
-For example, tokyo hangs at 0 s while its link to paris rests. The collector last heard tokyo at 0 s, and keeps listing
-it for a few seconds, which excuses the link. So `is_heard` stays true for a while, and paris parks nobody needlessly.
-But `silence_s` counts from 0 s, because it ignores those excuses. So the vote against tokyo is not late.
+For example, tokyo hangs at 0 s while the heartbeats of its link to paris are suspended. The collector last heard tokyo
+at 0 s, and keeps listing it for a few seconds, which renews `heard`. So `is_heard` stays true for a while, and paris
+parks nobody needlessly. But `silence_s` counts from 0 s, because it ignores these renewals. So the vote against tokyo
+is not late.
 """
 
 from __future__ import annotations
@@ -26,15 +27,15 @@ if TYPE_CHECKING:
 
 
 class LastHeard:
-    """The loop times at which each peer was last heard, and the questions about them. Each costs O(1) for a peer."""
+    """The loop times at which each peer was last heard, directly or by others. Each query costs O(1) for a peer."""
 
     def __init__(self, mesh: DynamicMesh) -> None:
         self._mesh = mesh
         self._now = asyncio.get_running_loop().time
         self._by_relay: dict[ProcessId, float] = {}
-        """For each peer that is relayed, when a supplier last heard it."""
+        """For each peer whose messages are relayed, when a relaying member last heard from it."""
         self._by_collector: dict[ProcessId, float] = {}
-        """For each peer whose link rests or has just been woken, when a collector last heard it."""
+        """For each peer whose heartbeats are suspended or have just resumed, when a collector last heard from it."""
 
     # ------------------------------------------------------------------ by any way
 
@@ -43,7 +44,7 @@ class LastHeard:
         return self.survey((name,))[0][name]
 
     def survey(self, names: Iterable[ProcessId]) -> tuple[dict[ProcessId, float], set[ProcessId]]:
-        """Return the `silence_s` of each of `names`, and those for which `is_heard` is false."""
+        """Return the seconds of silence of each of `names`, and the names whose own link is down or overdue."""
         now = self._now()
         silence = {}
         unheard = set()
@@ -56,7 +57,8 @@ class LastHeard:
                 heard = connection.heard
                 if now - heard >= ABSENT_S:
                     unheard.add(name)
-                # The excuses for the rest of a link come from the collector, whose own time is the more exact one.
+                # Ignore the renewals of `heard` that the collector caused, since the collector's own time is more
+                # exact.
                 if name in self._by_collector and connection.reading:
                     heard = connection.spoke
             silence[name] = now - max(heard, self._by_relay.get(name, 0.0), self._by_collector.get(name, 0.0))
@@ -65,11 +67,11 @@ class LastHeard:
     # ------------------------------------------------------------------ by the peer's own link
 
     def was_ever_heard(self, name: ProcessId) -> bool:
-        """Return whether the link to `name` has brought anything since this process started."""
+        """Return whether the link to `name` has received any bytes since this process started."""
         return bool(self._mesh.heard(name))
 
     def quiet_s(self, name: ProcessId) -> float:
-        """Return for how long the link to `name` has brought nothing, and has had no excuse for that."""
+        """Return the seconds of silence on the link to `name`, not counting times in which silence was expected."""
         return self._now() - self._mesh.heard(name)
 
     def is_heard(self, name: ProcessId) -> bool:
@@ -88,11 +90,11 @@ class LastHeard:
     # ------------------------------------------------------------------ what this member tells others
 
     def for_relay(self, names: Iterable[ProcessId]) -> dict[ProcessId, float]:
-        """Return those of `names` that this member reaches, each with its `quiet_s`."""
+        """Return the `names` that this member reaches directly, each with its seconds of silence."""
         return {name: self.quiet_s(name) for name in names if self.is_heard(name)}
 
     def for_subscribers(self, names: Iterable[ProcessId]) -> dict[ProcessId, float]:
-        """Return what `for_relay` does, for a collector. It allows for a heartbeat that is a little late."""
+        """Return the reachable `names` and their seconds of silence, allowing for a slightly late heartbeat."""
         now = self._now()
         quiet_s = {name: now - connection.heard for name in names if (connection := self._mesh.connection(name))}
         return {name: seconds for name, seconds in quiet_s.items() if seconds < ABSENT_S + ANSWER_LEAST_S}
@@ -100,26 +102,26 @@ class LastHeard:
     # ------------------------------------------------------------------ what others tell this member
 
     def was_relayed(self, name: ProcessId) -> bool:
-        """Return whether the present relay of `name` has heard it."""
+        """Return whether the member that currently relays `name` has heard from it."""
         return name in self._by_relay
 
     def note_relayed(self, name: ProcessId, quiet_s: float) -> None:
-        """Note that a supplier heard `name` `quiet_s` ago."""
+        """Record that a relaying member last heard from `name` `quiet_s` seconds ago."""
         self._by_relay[name] = max(self._by_relay.get(name, 0.0), self._now() - max(quiet_s, 0.0))
 
     def forget_relayed(self, name: ProcessId) -> None:
-        """Forget what suppliers have said of `name`, whose relay has ended."""
+        """Forget when relaying members last heard from `name`, because its relay has ended."""
         self._by_relay.pop(name, None)
 
     def note_collected(self, quiet_s: Mapping[ProcessId, float], names: Iterable[ProcessId]) -> None:
-        """Note that the collector heard each of `names` its `quiet_s` ago."""
+        """Record when the collector last heard from each of `names`, given as seconds ago in `quiet_s`."""
         now = self._now()
         for name in names:
             seconds = quiet_s[name]
             self._by_collector[name] = now - seconds if seconds > 0 else now
 
     def forget_collected(self, *, resting: Collection[ProcessId]) -> None:
-        """Forget what collectors have said of the peers that are not `resting`, and whose links know better by now."""
+        """Forget the collector's times for peers not in `resting`, once their links are down or have newer times."""
         for name in self._by_collector.keys() - resting:
             connection = self._mesh.connection(name)
             if connection is None or connection.spoke >= self._by_collector[name]:

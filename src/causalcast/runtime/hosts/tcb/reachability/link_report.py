@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
 
 def described(link: LinkState, host: MemberCore, reachability: Reachability, backlog_bytes: int) -> LinkState:
-    """Return the state of a link with all that only `tcb-dynamic` knows. This costs O(members)."""
+    """Return the state of `link` with the peer's backlog, lag and obstacle added. This costs O(members)."""
     peer = link.peer
     count_writes = host.settings.count_writes
     lacking = {origin: count_writes(origin, *counts) for origin, counts in host.protocol.lacking(peer).items()}
@@ -30,7 +30,8 @@ def described(link: LinkState, host: MemberCore, reachability: Reachability, bac
 def _obstacle(link: LinkState, host: MemberCore, reachability: Reachability, origins: list[ProcessId]) -> str:
     """Return the most likely reason why a reachable peer lacks messages of `origins`, or would lack new ones."""
     peer = link.peer
-    if host.storage.unwritable:  # nothing leaves or is taken in meanwhile, so every peer would seem to be at fault
+    # While the journal is unwritable, nothing is sent or accepted, so every peer would seem to be at fault.
+    if host.storage.unwritable:
         return f"{host.name} sends it nothing while it waits for {host.storage.unwritable}"
     if link.connected and reachability.last_heard.has_missed_heartbeats(peer):
         return "it has stopped answering"

@@ -4,12 +4,12 @@ The member that lacks them asks: it opens an RPC to the nearest other member, th
 delivers of that *origin* as soon as it has it. So one bad link delays nobody else, stability advances, and nobody votes
 against a member that others hear. The supplier keeps nothing but the connection, see `RelayCursor`.
 
-A relay beside a slow link carries the same messages twice. That helps only if the two ways do not share their
+A relay beside a slow link carries each message a second time. That helps only if the two routes do not share their
 bottleneck, which only a trial can tell. A relay that falls behind too, and is not much faster, ends for `RELAY_REST_S`.
 
-A supplier that does not hear the origin is asked once. It remembers who has asked, and sends them `HEARS` over their
-links when it reaches the origin again. So a member that is away costs the others nothing. Only a new connection to the
-supplier, which may have forgotten the question, leads to another question.
+A supplier that cannot reach the origin is asked once. It remembers who has asked, and sends these members `HEARS` over
+their links when it reaches the origin again. So a member that is down costs the others nothing. Only a new connection
+to the supplier, which may have forgotten the request, leads to another request.
 
 In a large group one member relays the phantoms and the liveness of all, see `collector`.
 
@@ -69,43 +69,43 @@ if TYPE_CHECKING:
 
 
 class RelayPart(msgspec.Struct, array_like=True, gc=False):
-    """One of the replies to `OpenRelay`."""
+    """One message of a relay's stream, with relayed messages and liveness. It is a reply to `OpenRelay`."""
 
     batch: bytes
-    """An encoded `RelayedBatch`; empty if there is no news."""
+    """An encoded `RelayedBatch` of messages and phantoms, or empty if there is nothing new to relay."""
     quiet_s: dict[str, float]
-    """For each origin that the supplier reaches, the seconds since it last did."""
+    """For each origin that the relaying member reaches, the seconds since it last heard from that origin."""
     clock: float
-    """The supplier's monotonic clock. Only differences count: they show how long parts have queued."""
+    """The relaying member's monotonic clock. Only differences count: they show the stream's queueing delay."""
     echoing: tuple[str, ...] = ()
-    """Unused. It keeps the positions of the other fields."""
+    """An unused field, which keeps the positions of the later fields in the encoding."""
     addresses: dict[str, str] = {}
-    """Where the origins in `quiet_s` listen, if that differs from the part before."""
+    """The addresses of the reachable origins, sent only if they have changed since the previous message."""
 
 
 RELAY_PART: Final = msgspec.msgpack.Decoder(RelayPart)
 
 
 class _Route:
-    """The relay of one origin, at the member that receives it."""
+    """The state of the relay of one origin's messages, at the member that receives them."""
 
     def __init__(self, origin: ProcessId) -> None:
         self.origin = origin
         self.was_down = False
         """Whether the origin's link has been silent while this relay ran."""
         self.supplier: ProcessId = ""
-        """The member that has said that it reaches the origin, while its RPC stands."""
+        """The member that currently relays the origin and reports it reachable, or empty if none does."""
         self.asked: dict[ProcessId, Connection[MemberLink]] = {}
-        """The suppliers that will say when they hear the origin, each with the connection over which it will."""
+        """The members that will report when they reach the origin again, each with the connection on which it will."""
         self.may_ask = asyncio.Event()
-        """Set when a supplier may be worth a question again."""
+        """Set when some member may be worth asking again to relay the origin."""
         self.rpc: Rpc | None = None
         self.made_at = 0.0
-        """The loop time at which the last part would have come over an empty connection."""
+        """The loop time at which the relay's last message would have arrived without queueing delay."""
         self.received = 0
-        """The bytes of all batches."""
+        """The total bytes of the batches that the relay has delivered."""
         self.search: asyncio.Task[None] | None = None
-        """The task that looks for the origin at the address that a supplier has named last."""
+        """The task that looks for the origin at the address that a relaying member has last reported."""
 
     def end_search(self) -> None:
         if self.search is not None:
@@ -113,7 +113,7 @@ class _Route:
 
 
 class Relays:
-    """Both sides of relaying at one member."""
+    """Requests relays for members whose link is bad, and relays messages for other members that ask."""
 
     def __init__(
         self,
@@ -132,7 +132,7 @@ class Relays:
         self._down: dict[ProcessId, float] = {}
         """The members whose link was down at the last tick, and since when."""
         self._awaited: dict[str, tuple[int, float]] = {}
-        """By column, a dot that others' dots or phantoms wait for, and since when."""
+        """For each origin's column, the missing dot that other dots or phantoms wait for, and since when."""
         self._resting_until: dict[ProcessId, float] = {}
         self._askers: dict[ProcessId, set[ProcessId]] = {}
         """For each origin that this member could not relay, the members that wait to be told when it can."""
@@ -154,7 +154,7 @@ class Relays:
         return not has_answer and self._host.protocol.listens_to(origin) and bool(self._suppliers(origin))
 
     def is_bringing(self, origin: ProcessId) -> bool:
-        """Return whether a relay has messages of `origin` under way, as far as this end can tell."""
+        """Return whether messages of `origin` seem to be in flight on a relay."""
         route = self._routes.get(origin)
         if route is None or route.rpc is None or not route.rpc.connected:
             return False
@@ -163,9 +163,10 @@ class Relays:
     # ------------------------------------------------------------------ when a relay is needed
 
     def tick(self, unheard: set[ProcessId]) -> None:
-        """Begin a relay that is needed: one at a time, since the group may be overloaded.
+        """Start at most one needed relay, since the group may be overloaded.
 
-        Only `unheard` and late members can need one. Finding the latter costs a pass over the graph while dots wait.
+        Only `unheard` and late members can need a relay. Finding the late members costs a pass over the graph while
+        dots wait.
         """
         protocol = self._host.protocol
         others = protocol.listened()
@@ -185,7 +186,8 @@ class Relays:
             if name in self._routes or name in self._mesh.barred or self._mesh.refusal(name):
                 continue
             if name in self._down:
-                # One look is not enough, and a link that has never been up gets the time that it takes to open.
+                # One poll is not enough to count a link as down, and a link that has never been up gets the time of a
+                # handshake.
                 is_needed = now - self._down[name] > (0 if self._last_heard.was_ever_heard(name) else HANDSHAKE_S)
             else:
                 is_needed = self._is_far_behind(name, late_s.get(name, 0.0))
@@ -196,7 +198,7 @@ class Relays:
                 return
 
     def _measure_lateness(self, now: float) -> dict[ProcessId, float]:
-        """Return, for each origin that dots or phantoms here wait for, for how long one has waited."""
+        """Return, for each origin with a missing message, how long other dots or phantoms have waited for it."""
         protocol = self._host.protocol
         still_awaited = {column: mark for column, mark in self._awaited.items() if protocol.lacks(column, mark[0])}
         self._awaited = {column: still_awaited.get(column, (count, now)) for column, count in protocol.awaited_dots()}
@@ -208,12 +210,12 @@ class Relays:
     def _is_down(self, name: ProcessId, *, is_awaited: bool) -> bool:
         if not self._mesh.is_connected(name):
             return True
-        # Asking costs a probe, which a link that works and is not waited for is spared.
+        # Checking the link's health costs a probe, so skip it for a link that works and that no message waits for.
         is_suspect = is_awaited or self._last_heard.has_missed_heartbeats(name)
         return is_suspect and self._mesh.health(name).is_silent
 
     def _is_far_behind(self, origin: ProcessId, late_s: float) -> bool:
-        """Return whether a relay is worth a trial. A supplier that is much nearer is likely to use another line."""
+        """Return whether to try a relay for a slow link. A much nearer member likely uses another network path."""
         if late_s < LATE_S or origin in self._resting_until:
             return False
         nearest = next(map(self._mesh.health, self._suppliers(origin)), None)
@@ -246,7 +248,7 @@ class Relays:
         return math.inf if round_trip_s is None else round_trip_s
 
     async def _keep(self, route: _Route) -> None:
-        """Have `route` supplied for as long as it is needed."""
+        """Keep a relay running for the origin of `route`, for as long as it is needed."""
         fetching = self._mesh.spawn(self._fetch_from_any(route))
         try:
             while await self._is_still_needed(route):
@@ -276,13 +278,14 @@ class Relays:
         before = mesh.health(origin)
         relayed_before = route.received
         if route.was_down and not self._is_much_nearer(route.supplier, origin):
-            # The link is back, perhaps with a backlog, which a relay over the same line would only slow down.
+            # End the relay: the link is back, perhaps with a backlog, which a relay over a shared network path would
+            # only slow down.
             self._resting_until[origin] = self._loop.time() + RELAY_REST_S
             return False
         with suppress(TimeoutError):
             async with asyncio.timeout(2 * before.patience_s):
                 await mesh.drained(origin, with_replies=False)
-                # An origin that has parked this member sends nothing until it is asked.
+                # An origin that has switched this member to its backlog sends nothing until it is asked.
                 await poll_until(lambda: not self._host.protocol.fetches_from(origin), every_s=SLOW_POLL_S)
             return mesh.health(origin).is_silent
         is_much_faster = route.received - relayed_before > 2 * (
@@ -294,13 +297,13 @@ class Relays:
         return False
 
     def _lags(self, route: _Route) -> bool:
-        """Return whether parts queue on their way. The supplier makes one at least every `RELAY_BEAT_S`."""
+        """Return whether the relay's stream is delayed by a queue. Its source sends at least every `RELAY_BEAT_S`."""
         return self._loop.time() - route.made_at > RELAY_BEAT_S + LATE_S
 
     # ------------------------------------------------------------------ the receiver
 
     async def _fetch_from_any(self, route: _Route) -> None:
-        """Try the suppliers in turn, and stay with one for as long as it reaches the origin."""
+        """Ask the other members round-robin to relay the origin, and stay with one while it reaches the origin."""
         backoff = Backoff(SLOW_POLL_S, SEARCH_S)
         for turn in itertools.count():
             while not (suppliers := self._unasked(route)):
@@ -309,7 +312,7 @@ class Relays:
                 backoff.reset()
             supplier = suppliers[turn % len(suppliers)]
             connection = self._mesh.connection(supplier)
-            # This comes before the question, because `HEARS` may overtake the answer.
+            # Record the request before sending it, because a `HEARS` frame may overtake the answer.
             if connection is not None:
                 route.asked[supplier] = connection
             try:
@@ -319,7 +322,7 @@ class Relays:
             await backoff.pause()
 
     def _unasked(self, route: _Route) -> list[ProcessId]:
-        """Return the suppliers that may hear the origin of `route` without saying so, the nearest first."""
+        """Return the members that could relay the origin and have no pending request for it, the nearest first."""
         connection_to = self._mesh.connection
         route.asked = {
             name: connection for name, connection in route.asked.items() if connection_to(name) is connection
@@ -332,7 +335,7 @@ class Relays:
             route.may_ask.set()
 
     async def _fetch(self, route: _Route, supplier: ProcessId, backoff: Backoff) -> None:
-        """Take what `supplier` relays, until another supplier deserves a try. Raises `LinkError`."""
+        """Receive what `supplier` relays, until it no longer reaches the origin. Raises `LinkError`."""
         host = self._host
         mesh = self._mesh
         if (address := mesh.address_of(supplier)) is None:
@@ -393,7 +396,7 @@ class Relays:
     # ------------------------------------------------------------------ the supplier
 
     def _tell_askers(self, others: list[ProcessId]) -> None:
-        """Tell the members that have asked in vain for a relay of one of the `others` that is heard again."""
+        """Notify the members whose relay request failed, once the requested origin among `others` is reachable."""
         for origin in list(self._askers):
             askers = self._askers[origin]
             if origin in others and self._last_heard.is_heard(origin):
@@ -420,7 +423,7 @@ class Relays:
             addresses = {name: str(where) for name in quiet_s if (where := mesh.links[name].where)}
             changed = {name: address for name, address in addresses.items() if told.get(name) != address}
             told = addresses
-            # Each dot and phantom is on its origin's disk, so this member's own disk is not waited for.
+            # Do not wait for this member's disk sync, since each dot and phantom is already on its origin's disk.
             rpc.send(RelayPart(batch, quiet_s, self._loop.time(), addresses=changed), early=True)
             await rpc.until(lambda: rpc.resend_bytes < STATE_WINDOW_BYTES)
             await asyncio.sleep(0)

@@ -1,4 +1,4 @@
-"""This module holds the timer of the protocol's repair back while what it would ask for may be under way.
+"""This module delays the protocol's repair timer while the messages that it would request may still be in flight.
 
 The protocol has no clock and sees no bytes, so it cannot tell a slow link from a dead one. Asking again on a slow link
 would fetch the same messages twice, and make it slower still. So the timer fires only once the links that the repair
@@ -6,11 +6,11 @@ waits for have brought all that they had, or are silent. A timer may be late, so
 
 The timer also waits for the link of a member that it could ask, and for as long as all such links are silent. A request
 names what is lacking now, and its link keeps it until it arrives. For example, both of tokyo's links stall for 20 s
-while a message of london waits for one of paris. A request to london would arrive after the stall, and fetch all that
-both have sent meanwhile, which their own links bring too.
+while a message of london waits for a message of paris. A request to london would arrive after the stall, and fetch all
+that both have sent meanwhile, which their own links bring too.
 
-A member also leaves the messages of those who send them themselves out of its `Lacking`, unless a gap in them has
-stalled.
+A member's `Lacking` request also omits the origins that send it their messages directly, unless a gap in their messages
+has stalled.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 
 
 class RepairPacing:
-    """Delays at most one firing of the repair's timer."""
+    """Delays the timer of the protocol's repair of missing messages. At most one firing is pending."""
 
     def __init__(self, host: MemberCore, relays: Relays) -> None:
         self._relays = relays
@@ -40,7 +40,7 @@ class RepairPacing:
         self._waiting: asyncio.Task[None] | None = None
 
     def delay(self, fire: Callable[[], None]) -> None:
-        """Call `fire` once nothing that the repair waits for is under way. This replaces an earlier call."""
+        """Call `fire` once no message that the repair would request is in flight. This replaces an earlier call."""
         if self._waiting is not None:
             self._waiting.cancel()
         self._waiting = self._host.mesh.spawn(self._fire_when_drained(fire))
@@ -51,29 +51,31 @@ class RepairPacing:
         await self._arrivals_of_awaited()
         while not await self._drain_a_supplier():
             await poll_until(self._may_have_a_supplier, every_s=SLOW_POLL_S)
-            # The link that has returned brings its own backlog, and a relay over it may bring what is missing.
+            # Drain again: the reconnected link brings its own backlog, and a relay over it may bring the missing
+            # messages.
             await self._drain_a_supplier()
             await self._arrivals_of_awaited()
         self._waiting = None
         fire()
 
     async def _drain_a_supplier(self) -> bool:
-        """Wait until a member that could be asked has brought all that it had. Returns false if all such are silent."""
+        """Wait until the link of a member that the repair could ask is drained. Return false if all are silent."""
         suppliers = self._host.protocol.askable()
         for name in suppliers:
-            # Every repair waits here, mostly for one round trip, so the slow pace would be most of the wait.
+            # Poll quickly, since every repair waits here, mostly for one round trip, and slow polling would dominate
+            # the wait.
             await self._host.mesh.drained(name, with_replies=False, every_s=POLL_S)
             if not self._is_silent(name):
                 return True
         return not suppliers
 
     def _may_have_a_supplier(self) -> bool:
-        """Return whether a member that could be asked is not silent, or nobody is left to ask."""
+        """Return whether a member that the repair could ask is not silent, or nobody is left to ask."""
         suppliers = self._host.protocol.askable()
         return not (suppliers and all(map(self._is_silent, suppliers)))
 
     def _is_silent(self, name: ProcessId) -> bool:
-        """Return whether the link to `name` is silent. One that the request would begin is not."""
+        """Return whether the link to `name` is silent. A link that does not exist yet does not count as silent."""
         mesh = self._host.mesh
         return name in mesh.links and mesh.health(name).is_silent
 
@@ -81,9 +83,10 @@ class RepairPacing:
         await self.arrivals_of(sorted({member_of(column) for column, _ in self._host.protocol.awaited_dots()}))
 
     async def arrivals_of(self, origins: Iterable[ProcessId]) -> None:
-        """Wait until the messages that `origins` have made so far have come, or come neither by link nor by relay."""
+        """Wait until the messages that `origins` have sent so far have arrived, or have no working link or relay."""
         deadline = time.monotonic() + RELAY_BEGINS_S
-        for origin in origins:  # one at a time, so that a large group has few probes and timers
+        # Wait for one origin at a time, so that a large group has few probes and timers.
+        for origin in origins:
             await self._arrival_of(origin, deadline)
 
     async def _arrival_of(self, origin: ProcessId, deadline: float) -> None:
@@ -93,7 +96,7 @@ class RepairPacing:
         def has_a_way() -> bool:
             return not (mesh.health(origin).is_silent and relays.is_due(origin))
 
-        # Links return one by one, and a relay takes a moment to begin.
+        # Give a silent origin until `deadline`, since links reconnect one by one, and a relay takes a moment to start.
         await poll_until(has_a_way, every_s=SLOW_POLL_S, deadline=deadline)
         await mesh.drained(origin, with_replies=False, unless=lambda: bool(relays.supplier_of(origin)))
         await poll_until(lambda: not relays.is_bringing(origin), every_s=SLOW_POLL_S)
