@@ -22,18 +22,18 @@ if TYPE_CHECKING:
 
 
 WRITTEN_CALLS: Final = 16
-"""So many sends of a thread after a pause are not part of a burst. `SyncBus` writes them without a delay."""
+"""How many sends after a pause are not treated as a burst. `SyncBus` writes these sends without delay."""
 
 
 class Burst(threading.local):
-    """The sends that one thread has made without a pause."""
+    """Counts the sends that one thread has made without a pause, to detect a burst."""
 
     calls = 0
     ends_at = 0.0
-    """The `time.monotonic` after which the next send begins the count anew. The sender sets it after each send."""
+    """The monotonic time after which the next send restarts the count. The sender sets it after each send."""
 
     def includes_next(self) -> bool:
-        """Count a send, and return whether it comes after the first `WRITTEN_CALLS`."""
+        """Count a send, and return whether it is part of a burst, which begins after `WRITTEN_CALLS` sends."""
         calls = self.calls + 1 if time.monotonic() < self.ends_at else 1
         self.calls = calls
         return calls > WRITTEN_CALLS
@@ -50,7 +50,7 @@ def result_at_once[T](work: Coroutine[Any, Any, T]) -> T:
 
 
 class Call[T]:
-    """One step that a thread wants run in the member's thread. A step that would have to wait returns `None`."""
+    """A function that another thread wants run in the member's thread. It returns `None` if it would have to wait."""
 
     __slots__ = ("_answered", "_context", "_error", "_result", "_step")
 
@@ -63,7 +63,7 @@ class Call[T]:
         self._answered.acquire()
 
     def result(self) -> T | None:
-        """Block until the call is answered. Return the step's result, or `None` if the call was declined."""
+        """Block until the member's thread has answered. Return the function's result, or `None` if it was declined."""
         self._answered.acquire()
         if self._error is not None:
             raise self._error
@@ -75,11 +75,11 @@ class Call[T]:
         return self._step is not None
 
     def end(self) -> None:
-        """Note that the caller has gone on. If it was interrupted, a step that has not begun will never run."""
+        """Note that the caller has stopped waiting. If it was interrupted, a function that has not begun never runs."""
         self._step = None
 
     def run(self) -> bool:
-        """Run the step, and return whether it had a result."""
+        """Run the caller's function, wake the caller, and return whether the result was not `None`."""
         try:
             if (step := self._step) is not None:
                 self._result = self._context.run(step)
@@ -89,12 +89,12 @@ class Call[T]:
         return self._result is not None
 
     def decline(self) -> None:
-        """Answer without running the step."""
+        """Wake the caller without running its function."""
         self._answered.release()
 
 
 class BurstCalls:
-    """The calls that await the member's thread: at most one for each other thread.
+    """The calls that await the member's thread, at most one from each other thread.
 
     The member's thread takes no lock that a caller may hold, because a signal handler may close the member while the
     interrupted caller holds it. A caller appends and then reads `_is_serving`, and `_serve` clears that flag and then
@@ -104,14 +104,14 @@ class BurstCalls:
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self._loop = loop
         self._calls: deque[Call[Any] | None] = deque()
-        """`None` asks for a return to the event loop."""
+        """The pending calls. An entry of `None` makes the member's thread return to the event loop."""
         self._arrival = threading.Lock()
         """Released to wake `_serve`. Unlike `queue.SimpleQueue`, a lock also works where threads are greenlets."""
         self._is_serving = False
         self._undo: Callable[[], None] | None = None
 
     def put(self, call: Call[Any]) -> None:
-        """Have `call` answered. Any thread may call this."""
+        """Queue `call` for the member's thread. Any thread may call this."""
         self._calls.append(call)
         if self._is_serving:
             self._wake()
@@ -119,27 +119,27 @@ class BurstCalls:
             self._loop.call_soon_threadsafe(self._serve)
 
     def end(self, call: Call[Any]) -> None:
-        """Note that the thread which has put `call` no longer waits for it."""
+        """Note that the thread which queued `call` no longer waits for it."""
         call.end()
         if self._undo is not None and self._calls:
             self._wake()
 
     def interrupt(self) -> None:
-        """Return to the event loop soon, because other work awaits it. Any thread may call this."""
+        """Make the member's thread stop serving calls and return to its event loop. Any thread may call this."""
         if self._is_serving:
             self._calls.append(None)
             self._wake()
 
     def before_anything_else(self, undo: Callable[[], None]) -> None:
-        """In a step: have `undo` called before the next step, and before the event loop runs any other callback.
+        """From within a served call, schedule `undo` to run before the next call and before any event-loop callback.
 
-        The next step also waits until this step's caller has woken, so that the caller can use the result first.
+        The next call also waits until this call's thread has woken, so that this thread can use the result first.
         """
         self._undo = undo
 
     def _wake(self) -> None:
         if self._arrival.locked():
-            with suppress(RuntimeError):  # another thread has released it meanwhile
+            with suppress(RuntimeError):  # another thread has just released the lock
                 self._arrival.release()
 
     def _serve(self) -> None:

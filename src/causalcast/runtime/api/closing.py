@@ -16,9 +16,11 @@ if TYPE_CHECKING:
 
 
 async def loss_beyond(host: BaseHost, seconds: float, *, only_own: bool) -> LastHolderError | None:
-    """Return the error for the host's `unreachable_for_good`, unless all their ports refuse within `seconds`.
+    """Return an error if the last messages can never reach some former members, unless these have terminated.
 
-    Call it after the host has closed. Otherwise two members that leave together would wait for each other.
+    A member has terminated if its port refuses connections within `seconds`.
+
+    Call this after the host has closed. Otherwise two members that leave together would wait for each other.
     """
     addresses = host.departure.unreachable_for_good(only_own=only_own)
     if not addresses:
@@ -44,7 +46,10 @@ async def loss_beyond(host: BaseHost, seconds: float, *, only_own: bool) -> Last
 
 
 class LastMessages:
-    """The evidence that is gathered during one close. Make it before the member begins to leave, and `stop` it."""
+    """Probes the peers' ports during a close, to decide whether unacknowledged messages are an error.
+
+    Create it before the member begins to leave, and `stop` it afterwards.
+    """
 
     def __init__(self, host: BaseHost) -> None:
         self._host = host
@@ -53,11 +58,11 @@ class LastMessages:
         self._timer: asyncio.Handle = asyncio.get_running_loop().call_soon(self._probe)
 
     async def wait_for_list(self) -> None:
-        """If the member has reached nobody, and so counts nobody, wait until all addresses of its list refuse."""
+        """If the member has never reached a peer, wait until all addresses of its `join` list refuse connections."""
         await poll_until(lambda: not (self._host.membership.has_reached_nobody and self.error()))
 
     def error(self) -> LastHolderError | None:
-        """Return the error for messages that no member has acknowledged, unless all members seem to have ended."""
+        """Return the error for messages that no member has acknowledged, unless all peers seem to have terminated."""
         host = self._host
         if not host.departure.has_unacknowledged:
             return None
@@ -70,12 +75,12 @@ class LastMessages:
         )
 
     def stop(self) -> None:
-        """Stop probing."""
+        """Stop probing the peers' ports."""
         self._timer.cancel()
         self._probes.stop()
 
     async def wait_stopped(self) -> None:
-        """Wait until no task of a probe is left."""
+        """Wait until all tasks that probe the peers' ports have ended."""
         await self._probes.wait_stopped()
 
     def _missing(self) -> dict[str, Address | None]:

@@ -1,4 +1,4 @@
-"""The file of a member's `send` and `receive` rows, which `causalcast.open(link_trace=...)` asks for."""
+"""The link trace is a file with a row for each frame that a member sends or receives, see `open(link_trace=...)`."""
 
 from __future__ import annotations
 
@@ -20,12 +20,15 @@ if TYPE_CHECKING:
 
 
 class LinkTrace:
-    """Has a host write its link rows from now on. If the file cannot be written, the rows end and the group goes on."""
+    """Writes a trace row for each frame of a member.
+
+    After a write error the trace ends, but the member keeps running.
+    """
 
     def __init__(
         self, host: BaseHost, folder: str | os.PathLike[str], stack: Stack, roster: Roster, *, goes_on: bool
     ) -> None:
-        """With `goes_on` the rows of an earlier run are continued. Raises `OSError` if the file cannot be opened."""
+        """With `goes_on`, append to the trace of an earlier run. Raises `OSError` if the file cannot be opened."""
         self._host = host
         self._sink, known = open_sink(folder, host.name, goes_on=goes_on)
         self._error: OSError | None = None
@@ -57,7 +60,7 @@ class LinkTrace:
         self._host.log(logging.ERROR, f"the link trace ends here: {error}")
 
     def close(self) -> None:
-        """Flush and close the file. Raises the `OSError` that ended the rows early, if one did, but only once."""
+        """Flush and close the trace file. The first call raises the `OSError` that ended the trace early, if any."""
         if self._is_closed:
             return
         self._is_closed = True

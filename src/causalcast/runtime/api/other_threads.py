@@ -15,10 +15,10 @@ LOOP_ANSWER_S: Final = 0.25
 
 
 def read_from_outside[T](loop: asyncio.AbstractEventLoop, read: Callable[[], T]) -> T:
-    """Return `read()`, which changes nothing, to a thread other than that of `loop`.
+    """Run the read-only function `read` on `loop` from another thread, and return its result.
 
     The loop runs `read` between two of its callbacks, so that the result is consistent. But the loop may be blocked,
-    even by waiting for this thread. The state is then read here.
+    even by waiting for the calling thread. In that case the calling thread runs `read` itself.
     """
     answer: Future[T] = Future()
 
@@ -33,6 +33,7 @@ def read_from_outside[T](loop: asyncio.AbstractEventLoop, read: Callable[[], T])
     while loop.is_running():
         if wait([answer], LOOP_ANSWER_S).done:
             return answer.result()
-        with suppress(RuntimeError, LookupError):  # a long callback has changed a table during the read
+        # A long callback of the event loop has changed a collection during the read.
+        with suppress(RuntimeError, LookupError):
             return read()
     return read()

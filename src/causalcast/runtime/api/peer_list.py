@@ -1,4 +1,4 @@
-"""What `peers` means on overlays and trees, whose members can only join: whom each member asks to let it in."""
+"""This module turns `peers` into a `join` list for the overlays and LoCaMu, whose members can enter only by joining."""
 
 from __future__ import annotations
 
@@ -19,10 +19,10 @@ if TYPE_CHECKING:
 
 
 def with_contacts_from_peers(settings: Settings, stack: Stack) -> Settings:
-    """Return `settings` with contacts in place of `peers`, if the stack needs that. Raises `InvalidNameError`.
+    """Return `settings` with a `join` list in place of `peers`, if the protocol needs that. Raises `InvalidNameError`.
 
-    A member of an overlay asks all its peers. A node of a tree asks its parent, and the root asks its children. A bus
-    on a tree asks all its peers, the smallest name first, since that one may not be the root.
+    A member of an overlay asks all its peers. A LoCaMu node asks its parent, and the root asks its children. A bus on
+    LoCaMu asks all its peers, the smallest name first, since the smallest name may not be the root.
     """
     if not settings.peers or not (stack.dynamic and (stack.session_links or isinstance(stack, TreeStack))):
         return settings
@@ -30,7 +30,7 @@ def with_contacts_from_peers(settings: Settings, stack: Stack) -> Settings:
     if isinstance(stack, TreeStack) and settings.policy.starts_without_absentees:
         names.sort()
         if names[0] < settings.name:
-            # A bus that has been in a tree is past the cold start, in which programs count on the wait.
+            # Wait for the root only at the first start, where programs rely on that. A bus that rejoins does not wait.
             wait_s = GRACE_S if settings.way_back is None else 0.0
             settings = replace(settings, first_peer=settings.peers[names[0]], parent=names[0], root_wait_s=wait_s)
         else:
@@ -44,16 +44,19 @@ def with_contacts_from_peers(settings: Settings, stack: Stack) -> Settings:
 
 
 def listed_addresses(settings: Settings) -> list[str]:
-    """Return the entries of `join` or `peers` by which a member knows its deployment, see `protocols.deployments`.
+    """Return the addresses in `join` or `peers` that identify a member's deployment, see `protocols.deployments`.
 
-    A single peer tells nothing, since the two members of a group list only each other.
+    A single peer is ignored, since the two members of a group list only each other, and so share no address.
     """
     peers = settings.peers.values() if len(settings.peers) > 1 else ()
     return [str(address) for address in (*settings.contacts, *peers)]
 
 
 def _parents(names: Collection[ProcessId]) -> dict[ProcessId, ProcessId]:
-    """Return each node's parent. The smallest name without a dot is the root, and the other such are its children."""
+    """Return each LoCaMu node's parent.
+
+    Of the names without a dot, the smallest is the root and the parent of the rest.
+    """
     tops = sorted(name for name in names if not parent(name))
     for name in sorted(names):
         if parent(name) and (parent(name) not in names or parent(name) in tops[1:]):

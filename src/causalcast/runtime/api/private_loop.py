@@ -16,7 +16,7 @@ _Running: TypeAlias = "tuple[asyncio.AbstractEventLoop | None, asyncio.Task[obje
 
 
 def _swap_running(new: _Running) -> _Running:
-    """Set the running loop of this thread of the system, and return the earlier one.
+    """Set asyncio's running loop and current task for this OS thread, and return the previous pair.
 
     The current task belongs to the thread and not to the loop, so it is swapped too.
     """
@@ -32,11 +32,11 @@ def _swap_running(new: _Running) -> _Running:
 
 @contextmanager
 def _loop_of_this_greenlet() -> Iterator[None]:
-    """Show the event loop that runs in the block only to the calling greenlet, and hide that of any other from it.
+    """Make the event loop that runs in the block visible only to the calling greenlet, and hide other loops from it.
 
-    Under gevent and eventlet with monkey patching, a thread is a greenlet. But asyncio has one running loop for each
-    thread of the system. Other greenlets would take this loop for theirs, and `asyncio.run` and Django's ORM would
-    refuse to work.
+    Under gevent and eventlet with monkey patching, a thread is a greenlet. But asyncio has one running loop for each OS
+    thread. Other greenlets would mistake this loop for their own, and `asyncio.run` and Django's ORM would refuse to
+    work.
     """
     greenlet = sys.modules.get("greenlet")
     own = None if greenlet is None else greenlet.getcurrent()
@@ -62,7 +62,7 @@ def _loop_of_this_greenlet() -> Iterator[None]:
     finally:
         swap()
         is_active = False
-        if greenlet.gettrace() is on_switch:  # otherwise a later tracer still calls this one
+        if greenlet.gettrace() is on_switch:  # otherwise a later tracer still chains to this tracer
             greenlet.settrace(earlier)
 
 
@@ -76,7 +76,7 @@ def has_patched_threads(library: str) -> bool:
 
 
 def _refuse_asyncio_hub() -> None:
-    """That hub gives asyncio its blocking selector back, so a loop in a greenlet would never yield to the others."""
+    """Raise `RuntimeError` under eventlet's asyncio hub, where a second event loop would block all other greenlets."""
     if has_patched_threads("eventlet"):
         hub = sys.modules["eventlet.hubs"].get_hub()
         if type(hub).__module__ == "eventlet.hubs.asyncio":
@@ -87,10 +87,10 @@ def _refuse_asyncio_hub() -> None:
 
 
 class PrivateLoop:
-    """The loop runs from the construction until `stop`. No other thread or greenlet takes it for its own."""
+    """An event loop that runs in its own thread until `stop`, invisible to all other threads and greenlets."""
 
     def __init__(self, name: str, factory: Callable[[], asyncio.AbstractEventLoop]) -> None:
-        """Raises `OSError` without file descriptors for a loop, and `RuntimeError` under eventlet's asyncio hub."""
+        """Start the loop. Raises `OSError` if descriptors run out, and `RuntimeError` under eventlet's asyncio hub."""
         _refuse_asyncio_hub()
         self._stop: Future[None] = Future()
         made: Future[asyncio.AbstractEventLoop] = Future()
@@ -118,6 +118,6 @@ class PrivateLoop:
                     for task in tasks:
                         task.cancel()
                     loop.run_until_complete(asyncio.wait(tasks))
-                # In this last turn, the results of those tasks also reach their callers.
+                # In this last iteration, the results of the cancelled tasks also reach their callers.
                 loop.run_until_complete(loop.shutdown_asyncgens())
                 loop.close()

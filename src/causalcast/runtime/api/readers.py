@@ -1,7 +1,7 @@
-"""Warnings about iterations that cannot get the messages which their program probably expects.
+"""This module warns when a program iterates a group or topic in a way that will probably miss messages.
 
 None of these cases is an error: workers may share one iteration on purpose, a subscription may come late, and a member
-that only sends may want the news about other members. So each is logged once, and the iteration goes on.
+that only sends may want the membership events. So each case is logged once, and the iteration continues.
 """
 
 from __future__ import annotations
@@ -15,24 +15,27 @@ if TYPE_CHECKING:
     from causalcast.runtime.hosts.base import BaseHost
 
 SUBSCRIBING_S: Final = 1.0
-"""How long a topic may be iterated ahead of its subscription. Programs often start the reader's task first."""
+"""How long a topic may be iterated without a subscription before a warning. Programs often start iterating first."""
 MOST_WARNINGS: Final = 100
 """How many warnings one member gives, however many topics its program misuses."""
 
 
 class Readers:
-    """Watches the tasks that iterate one member or its topics. An event that needs no wait costs nothing here."""
+    """Watches the tasks that iterate a member or its topics, to warn of misuse. Only a task that blocks is checked."""
 
     def __init__(self, *, is_send_only: bool) -> None:
         self._is_send_only = is_send_only
         self._waiting: dict[asyncio.Event, asyncio.Task[Any] | None] = {}
-        """By the signal of each queue that is awaited, the task that last began to wait for it."""
+        """For the wake-up event of each awaited queue, the task that most recently began to wait for it."""
         self._checks: dict[str, asyncio.TimerHandle] = {}
-        """By topic, the timer that will look for its subscription."""
+        """For each iterated topic, the timer that will check whether it has a subscription."""
         self._warnings: set[str] = set()
 
     async def wait(self, host: BaseHost, arrived: asyncio.Event, topic: str | None = None) -> None:
-        """Wait until `arrived` is set anew. It signals the queue of `topic`, or else that of the group."""
+        """Clear `arrived` and wait until it is set.
+
+        It signals an event of `topic`, or without a topic, of the group.
+        """
         if self._is_send_only:
             self._warn(host, "is iterated, but gets no messages, because it was opened with send_only=True")
         other = self._waiting.get(arrived)
@@ -55,7 +58,7 @@ class Readers:
             self._checks[topic] = asyncio.get_running_loop().call_later(SUBSCRIBING_S, self._check, host, topic, queue)
 
     def close(self) -> None:
-        """Cancel the checks that are due, because iteration has ended."""
+        """Cancel the pending checks for subscriptions, because iteration has ended."""
         for timer in self._checks.values():
             timer.cancel()
 
@@ -65,7 +68,7 @@ class Readers:
         if has_had_events or host.has_subscription(topic):
             return
         if host.awaits_subscriptions:
-            # A program that subscribes to one topic after another may not have come to this one yet.
+            # A program that subscribes to its topics one after another may not have reached this topic yet.
             self.expect_subscription(host, topic, queue)
         else:
             advice = "call `await topic.subscribe()` first"
