@@ -135,8 +135,7 @@ class Recovery:
         def listed() -> dict[bytes, Any]:
             return as_dict(server.ask(b"CAUSAL", b"LOST", b"LIST"))
 
-        if (fingerprint := listed().get(b"journal")) is None:
-            raise StoreError(f"{server.title} cannot show which journal it has: restart it with this release")
+        fingerprint = listed().get(b"journal")
         if not fingerprint or fingerprint != fingerprint_of(self._journal):
             name = server.info(b"causal")["site"]
             raise StoreError(f"{server.title} is {name}, which does not run on {self._journal}: give --port or --site")

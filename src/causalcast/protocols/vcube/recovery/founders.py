@@ -10,8 +10,8 @@ A group can also use a name that never had a founder: a spare name starts with a
 
 A founder's fingerprint is also the suffix of its name in message ids, since every member has the entry before any of
 that founder's publications. A founder of release 0.7.0 or earlier keeps its plain ids, so the table marks the founders
-that have a suffix. Such a release drops the marks. A member that learns of a founder only from there shows plain ids,
-until it has a link to a member that knows the mark.
+that have a suffix. A table that such a release has stored has no marks. A member that learns of a founder only from
+that table shows plain ids, until it has a link to a member that knows the mark.
 """
 
 from __future__ import annotations

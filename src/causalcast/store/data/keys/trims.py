@@ -27,9 +27,8 @@ The fields that have neither a cell nor an unseen write are taken out together, 
 steps. That costs what `take` of the value's type does, and a scan of the unsettled fields. The others cost what a
 removal by name does.
 
-Since a trim and a removal by name mean the same, the two are tested against each other, and a store with an older site
-falls back to names. The tombstones of the rows never cover a live field, so a restart needs no timestamps to tell
-garbage from data.
+Since a trim and a removal by name mean the same, the two are tested against each other. The tombstones of the rows
+never cover a live field, so a restart needs no timestamps to tell garbage from data.
 """
 
 from __future__ import annotations

@@ -18,6 +18,5 @@ stable. XREAD uses the same positions, kept by the connection. XACK leaves a mar
 only what it has seen would let finished work return.
 
 A consumer's two times share one field. The time of its last entry is written only where it differs from that of its
-last read, and only in format 3. So stored fields keep their meaning, and a site of 0.1.2 never meets the longer
-value.
+last read, and only in format 3. So the fields that earlier formats have stored keep their meaning.
 """

@@ -8,8 +8,7 @@ A rank comes from the ranks that the other sites announce, never from the time o
   even if it has not noticed its absence.
 
 For example, paris, london and tokyo have the ranks 1, 2 and 3. While paris is partitioned, london takes 0. On its
-return paris takes 4. Earlier releases announce the time of their start, in milliseconds, which is compared as any other
-rank.
+return paris takes 4.
 """
 
 from __future__ import annotations

@@ -88,10 +88,7 @@ async def replay(lost: LostWrites, client: Client, *, unproven: bool) -> Reply:
         try:
             report = await _submit(client, commands)
         except ReplyError as error:
-            raise ReplyError(
-                f"ERR the replay stopped at {entries[0][0]}, and can be repeated; every site must run this release of "
-                f"causalcast or a later one: {error}"
-            ) from None
+            raise ReplyError(f"ERR the replay stopped at {entries[0][0]}, and can be repeated: {error}") from None
         counts.update(report[::2])
         pairs = zip(report[::2], report[1::2], strict=True)
         left = [(reason, text) for reason, text in pairs if reason not in {REPLAYED, ALREADY, UNPROVEN}]
